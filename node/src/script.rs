@@ -18,7 +18,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use leasehold_model::{Alerts, Script};
-pub(crate) use leasehold_node_core::words::{WordsError, split};
+pub(crate) use leasehold_node_config::words::{WordsError, split};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Gid, Group, Pid, Uid, User};
 use tokio::process::{Child, Command};

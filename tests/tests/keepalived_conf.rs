@@ -70,7 +70,7 @@ fn keepalived_reads_every_document_that_leasehold_writes() -> Result<()> {
 
 /// Every document without an error in the data of the core's tests.
 fn documents() -> Vec<PathBuf> {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/core/tests/data");
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/config/tests/data");
     let entries = |folder: PathBuf| {
         let all = fs::read_dir(&folder).unwrap_or_else(|error| panic!("{folder:?}: {error}"));
         all.map(|entry| entry.expect("an entry").path()).collect::<Vec<_>>()

@@ -47,7 +47,7 @@ fn root() -> PathBuf {
 }
 
 fn files() -> Vec<PathBuf> {
-    let folder = root().join("node/core/tests/data/corpus");
+    let folder = root().join("node/config/tests/data/corpus");
     let all = fs::read_dir(&folder).expect("the corpus").map(|entry| entry.expect("one").path());
     let mut all: Vec<PathBuf> =
         all.filter(|path| path.extension().is_some_and(|own| own == "conf")).collect();
@@ -122,7 +122,7 @@ const HEAD: &str = "\
 
 <!-- Made by tests/tests/keepalived_verdicts.rs; the test compares. Do not edit. -->
 
-Every file of `node/core/tests/data/corpus`, read by Debian's keepalived 2.2.7 (`keepalived -t`, in a network namespace
+Every file of `node/config/tests/data/corpus`, read by Debian's keepalived 2.2.7 (`keepalived -t`, in a network namespace
 with the interfaces eth0 to eth3) and by `leasehold import ds1=FILE`.
 
 - *taken*: nothing to say (keepalived exits with 0).

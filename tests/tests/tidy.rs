@@ -27,7 +27,8 @@ const LAYERS: &[Layer] = &[
     layer(1, "leasehold-proto"),
     layer(1, "leasehold-raft-core"),
     layer(1, "leasehold-dataplane-core"),
-    layer(1, "leasehold-node-core"),
+    layer(1, "leasehold-node-config"),
+    layer(2, "leasehold-node-core"),
     layer(2, "leasehold-raft"),
     layer(2, "leasehold-dataplane"),
     layer(3, "leasehold"),
@@ -42,7 +43,7 @@ const LAYERS: &[Layer] = &[
             "leasehold-proto",
             "leasehold-raft-core",
             "leasehold-dataplane-core",
-            "leasehold-node-core",
+            "leasehold-node-config",
             "leasehold-raft",
             "leasehold-sim",
         ]),
@@ -51,8 +52,13 @@ const LAYERS: &[Layer] = &[
 ];
 
 /// Crates that decide and never look: what they are told is all they know.
-const PURE: [&str; 4] =
-    ["leasehold-model", "leasehold-raft-core", "leasehold-dataplane-core", "leasehold-node-core"];
+const PURE: [&str; 5] = [
+    "leasehold-model",
+    "leasehold-node-config",
+    "leasehold-raft-core",
+    "leasehold-dataplane-core",
+    "leasehold-node-core",
+];
 
 /// What a pure crate may not use, not even through another crate.
 const IMPURE: [&str; 16] = [
@@ -111,7 +117,7 @@ fn cores_are_pure() {
                 )
             }));
         }
-        if folder.ends_with("/core")
+        if (folder.ends_with("/core") || folder == "node/config")
             && read(&folder, "clippy.toml") != read("raft/core", "clippy.toml")
         {
             faults.push(format!("{folder}/clippy.toml: link it to raft/core/clippy.toml"));

@@ -83,8 +83,8 @@ fn tracked(instance: &Instance, director: &str) -> impl Iterator<Item = (String,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document;
     use crate::greetings::ROUNDS;
+    use leasehold_node_config::document;
 
     const CONFIG: &str = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
          virtual_ipaddress = [\"192.0.2.9/24\", \"192.0.2.10/24\"]\n\

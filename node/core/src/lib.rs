@@ -1,15 +1,10 @@
-//! What a node decides without looking: the configuration as people write it, and who should
-//! hold what.
+//! What a node decides without looking: who should hold what, and what follows from it.
 //!
-//! Nothing here opens a file, reads a clock or knows how anything travels: texts, reports and
+//! Nothing here opens a file, reads a clock or knows how anything travels: states, reports and
 //! lengths of time are arguments, and every answer is a value.
 
-mod diagnostic;
-pub mod document;
-pub mod edit;
 pub mod gateways;
 pub mod greetings;
-pub mod keepalived;
 pub mod membership;
 pub mod notify;
 pub mod place;
@@ -17,6 +12,3 @@ pub mod placement;
 pub mod plan;
 pub mod real_servers;
 pub mod tracking;
-pub mod words;
-
-pub use diagnostic::{Diagnostic, Place, Severity};

@@ -20,9 +20,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, Instance, Tracking, Weight};
-
-use crate::placement::OWNER;
+use leasehold_model::{Config, Instance, OWNER, Tracking, Weight};
 
 pub use counting::{Quorum, Streak};
 pub use reading::{ProcessName, number, oddity};

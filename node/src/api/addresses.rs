@@ -53,7 +53,7 @@ pub(super) mod tests {
     use std::net::IpAddr;
 
     use leasehold_model::Role;
-    use leasehold_node_core::document;
+    use leasehold_node_config::document;
     use leasehold_raft::state::Member;
 
     use super::*;

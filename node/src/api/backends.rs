@@ -1,7 +1,7 @@
 //! Whether every director's kernel can serve what a configuration asks for.
 
 use leasehold_model::{Config, Dataplane, Role};
-use leasehold_node_core::document;
+use leasehold_node_config::document;
 use leasehold_raft::state::State;
 
 use crate::daemon::governor::Reports;

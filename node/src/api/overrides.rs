@@ -1,7 +1,7 @@
 //! What `leasehold rs` asks for: an operator's word on one real server.
 
 use leasehold_model::{Config, Override, Overrides, RealName};
-use leasehold_node_core::real_servers;
+use leasehold_node_config::servers;
 use leasehold_proto::control::OverrideRealServerRequest;
 use leasehold_proto::control::override_real_server_request::Word;
 use leasehold_raft::state::{Command, State};
@@ -24,7 +24,7 @@ pub(super) fn wanted(
             return Err(Status::invalid_argument("enable, drain, disable or weight?"));
         }
     };
-    let found = real_servers::find(&state.config, &request.virtual_server, &request.real_server);
+    let found = servers::find(&state.config, &request.virtual_server, &request.real_server);
     let real_server = found.map_err(|why| Status::not_found(why.to_string()))?;
     let mut overrides = (*state.overrides).clone();
     let before = match word {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId, Revision};
+use leasehold_node_config::{Diagnostic, document};
 use leasehold_node_core::plan::{self, Outlook, Plan};
-use leasehold_node_core::{Diagnostic, document};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, RollbackRequest};
 use leasehold_raft::state::{Command, Entry, MESSAGE_MAX, Note, Origin, Outcome, State};
 use tonic::{Response, Status};

@@ -1,7 +1,7 @@
 //! The document in force, those before it, and how each came to be.
 
 use leasehold_model::Revision;
-use leasehold_node_core::document;
+use leasehold_node_config::document;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
     self, ExportRequest, ExportResponse, HistoryRequest, HistoryResponse,

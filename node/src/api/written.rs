@@ -1,6 +1,6 @@
 //! A configuration that a client sends as people write it.
 
-use leasehold_node_core::document;
+use leasehold_node_config::document;
 use leasehold_proto::control::ApplyRequest;
 use tonic::Status;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use leasehold_model::Config;
-use leasehold_node_core::{Diagnostic, document, keepalived};
+use leasehold_node_config::{Diagnostic, document, keepalived};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
 
 use super::args::{Apply, Export, Import};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use leasehold_model::Config;
-use leasehold_node_core::edit::{Edit, Edited, Noun, Refused, list};
-use leasehold_node_core::real_servers;
+use leasehold_node_config::edit::{Edit, Edited, Noun, Refused, list};
+use leasehold_node_config::servers;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse};
 use tonic::Code;
 
@@ -30,7 +30,7 @@ pub(super) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
             let (mut config, _) = config::in_force(target)?;
             if !name.is_empty() {
                 let asked = name.join(" ");
-                let one = real_servers::virtual_server_named(&config, &asked)?.clone();
+                let one = servers::virtual_server_named(&config, &asked)?.clone();
                 config.virtual_servers = vec![one];
             }
             if *json {

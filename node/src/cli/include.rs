@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileTypeExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use glob::Pattern;
-use leasehold_node_core::keepalived::{Included, Includes};
+use leasehold_node_config::keepalived::{Included, Includes};
 use nix::fcntl::OFlag;
 
 use super::config::MAX_FILE;

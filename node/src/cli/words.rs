@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory};
-use leasehold_node_core::edit::{Flag, Noun, Verb, Word, flags};
+use leasehold_node_config::edit::{Flag, Noun, Verb, Word, flags};
 
 use super::args::Arguments;
 

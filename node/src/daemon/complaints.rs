@@ -82,7 +82,7 @@ fn asked(state: &State) -> BTreeMap<GroupId, Asked> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_node_core::document;
+    use leasehold_node_config::document;
 
     use super::*;
 

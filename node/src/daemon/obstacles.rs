@@ -58,7 +58,7 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
 
 #[cfg(test)]
 mod tests {
-    use leasehold_node_core::document;
+    use leasehold_node_config::document;
 
     use super::*;
 

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use leasehold_model::{Config, Instance};
-use leasehold_node_core::document;
+use leasehold_node_config::document;
 use leasehold_raft::identity::{Identity, Settings};
 use serde::Serialize;
 use serde_json::Value;

@@ -40,6 +40,6 @@ pub use virtual_server::{
     SchedulerFlags, Script, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
     VirtualServer, VirtualServerGroup,
 };
-pub use vrrp::{Adverts, ForeignMaster, Garp, Vmac, VrrpVersion};
+pub use vrrp::{Adverts, ForeignMaster, Garp, OWNER, Vmac, VrrpVersion};
 pub use ways::{Hearing, Lack, Ways};
 pub use zoned::{Zoned, zone_of};

@@ -5,7 +5,7 @@ use std::path::Path;
 use hyper_util::rt::TokioIo;
 use leasehold_lab::{LabError, Result};
 use leasehold_model::Config;
-use leasehold_node_core::document::parse_toml;
+use leasehold_node_config::document::parse_toml;
 use leasehold_proto::control::ApplyRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use tokio::net::UnixStream;

@@ -32,7 +32,6 @@ use serde::{Deserialize, Serialize};
 pub use decide::{BALANCE_AFTER, Placer, successors};
 pub use explain::{Explanation, Holding, Part};
 pub use reach::{Reach, complaints, networks};
-pub(crate) use standing::OWNER;
 pub use standing::{Bar, Standing, effective, interfaces, standing};
 
 /// A member, and what it last said of itself.

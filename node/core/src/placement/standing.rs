@@ -3,13 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use leasehold_model::{ForeignMaster, Instance, Role};
+use leasehold_model::{ForeignMaster, Instance, OWNER, Role};
 use serde::{Deserialize, Serialize};
 
 use super::{Director, Slot};
-
-/// The priority of an address owner (RFC 9568, 5.2.4). Tracking does not change it.
-pub(crate) const OWNER: u8 = 255;
 
 /// What keeps a director from holding an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

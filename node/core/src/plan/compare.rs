@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use leasehold_model::{Config, Global, RealServer, VirtualServer};
+use leasehold_node_config::document;
 use toml::{Table, Value};
 
 use super::{Change, Setting, What};
-use crate::document;
 
 /// Every part that differs: the global settings, then section by section, each by name.
 #[must_use]

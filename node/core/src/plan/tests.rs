@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{Cause, Config, Eligibility, GroupId, NodeId, Role};
+use leasehold_node_config::document;
 
 use super::*;
-use crate::document;
 use crate::placement::{Director, Slot};
 
 fn read(text: &str) -> Config {

@@ -8,8 +8,8 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-use leasehold_node_core::keepalived::{self, NoIncludes, Source};
-use leasehold_node_core::{Diagnostic, document};
+use leasehold_node_config::keepalived::{self, NoIncludes, Source};
+use leasehold_node_config::{Diagnostic, document};
 
 /// A document of `data/bad.txt`: after `=== NAME` its text, after `---` what is said.
 struct Case<'a> {

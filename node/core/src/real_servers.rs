@@ -1,5 +1,8 @@
 //! Who sees a real server up and who down, as far as directors have told.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 
 use leasehold_model::{Config, Down, RealName};

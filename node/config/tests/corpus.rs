@@ -7,8 +7,8 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use leasehold_node_core::document;
-use leasehold_node_core::keepalived::{self, Included, Includes, Source};
+use leasehold_node_config::document;
+use leasehold_node_config::keepalived::{self, Included, Includes, Source};
 
 /// Of a file that says much, as many messages as show what it is about.
 const SHOWN: usize = 12;

@@ -4,6 +4,9 @@
 //! know: `192.168.1.100:80`, with `/udp` behind or `udp://` in front, `192.168.1.100 80`,
 //! `fwmark 7`, `group web`, and a group's bare name.
 
+#[cfg(test)]
+mod tests;
+
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{Config, Family, Fwmark, Protocol, RealName, Service, VirtualServer};

@@ -1,7 +1,7 @@
 //! Mutations of every file in the tests' data, for both parsers: no panic, no hang, no memory that
 //! grows without bound, and no refusal in silence.
 //!
-//! The short form is one of the tests. `FUZZ_SECONDS=600 cargo test -p leasehold-node-core --test
+//! The short form is one of the tests. `FUZZ_SECONDS=600 cargo test -p leasehold-node-config --test
 //! fuzz -- --nocapture` goes on for so many seconds of the processor's time, prints what it did, and
 //! keeps the slowest and the largest input of each parser. `FUZZ_SEED` begins elsewhere;
 //! `FUZZ_INPUT=FILE` runs one input that was kept, alone.
@@ -19,8 +19,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold_node_core::keepalived::{self, Included, Includes, Source};
-use leasehold_node_core::{Diagnostic, document};
+use leasehold_node_config::keepalived::{self, Included, Includes, Source};
+use leasehold_node_config::{Diagnostic, document};
 use measure::{Records, Watchdog, peak, spent};
 use mutate::{Chance, Texts};
 

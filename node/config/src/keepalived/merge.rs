@@ -4,14 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Candidate, Config, Instance, Vip};
+use leasehold_model::{Candidate, Config, Instance, OWNER, Vip};
 
 use super::lex::{Pos, Report};
 use super::lower::{At, File, Router};
 use super::vip::Address;
 use crate::diagnostic::Places;
 use crate::document::canonical;
-use crate::placement::OWNER;
 
 pub(super) type Files<'a> = [(Option<&'a str>, File)];
 

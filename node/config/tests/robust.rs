@@ -1,7 +1,7 @@
 //! No text, however broken, makes the importer panic, hang or drop something in silence.
 
-use leasehold_node_core::document;
-use leasehold_node_core::keepalived::{self, NoIncludes, Source};
+use leasehold_node_config::document;
+use leasehold_node_config::keepalived::{self, NoIncludes, Source};
 use proptest::prelude::*;
 
 const SAMPLE: &str = "\

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{Config, Protocol, Service, VirtualServer};
 
-use crate::real_servers::Read;
+use crate::servers::Read;
 
 /// # Errors
 /// Where it can't be a virtual server's.

@@ -10,7 +10,7 @@ use super::schema::{self, Table};
 use super::tree::{self, Node, Value};
 use super::{Edit, Edited, Names, Refused, Verb, name};
 use crate::document::{self, Reading};
-use crate::real_servers::{find, virtual_server_named};
+use crate::servers::{find, virtual_server_named};
 
 /// Which part of the configuration it is.
 #[derive(Clone, Copy, Debug)]

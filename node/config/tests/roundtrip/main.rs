@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 
 use draw::Draw;
 use leasehold_model::Config;
-use leasehold_node_core::keepalived::{self, NoIncludes, Source, to_keepalived};
-use leasehold_node_core::{Diagnostic, document};
+use leasehold_node_config::keepalived::{self, NoIncludes, Source, to_keepalived};
+use leasehold_node_config::{Diagnostic, document};
 use proptest::prelude::*;
 
 /// Far more than the largest document takes.
@@ -106,7 +106,7 @@ fn the_generated_documents_are_those_in_the_data() {
         let expected = fs::read_to_string(&path).unwrap_or_default();
         assert!(
             expected == text,
-            "{} is out of date: LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-core",
+            "{} is out of date: LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config",
             path.display()
         );
     }

@@ -3,12 +3,11 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Adverts, Auth, AuthType, Family, ForeignMaster, Instance, Network, Notify, Route, RouteKind,
-    Rule, Scope, Vip, Vmac, VrrpVersion,
+    Adverts, Auth, AuthType, Family, ForeignMaster, Instance, Network, Notify, OWNER, Route,
+    RouteKind, Rule, Scope, Vip, Vmac, VrrpVersion,
 };
 
 use super::{UNSPEAKABLE, Writer, global, words};
-use crate::placement::OWNER;
 
 /// The lowest that keepalived knows.
 const SPARE: u8 = 1;

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use jsonschema::Validator;
-use leasehold_node_core::document;
+use leasehold_node_config::document;
 use serde_json::{Value, json};
 
 fn root() -> PathBuf {
@@ -52,7 +52,7 @@ fn the_published_schema_is_current() {
         return;
     }
     let published = fs::read_to_string(&path).unwrap_or_default();
-    let hint = "LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-core --test schema";
+    let hint = "LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config --test schema";
     assert!(published == schema, "{} is out of date: {hint}", path.display());
 }
 

@@ -9,8 +9,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use leasehold_model::Config;
-use leasehold_node_core::keepalived::{Included, Includes, Source};
-use leasehold_node_core::{Diagnostic, document, keepalived};
+use leasehold_node_config::keepalived::{Included, Includes, Source};
+use leasehold_node_config::{Diagnostic, document, keepalived};
 
 #[test]
 fn keepalived_files_become_one_configuration() {
@@ -99,7 +99,7 @@ fn expect(path: &Path, actual: &str) {
     assert!(
         expected == actual,
         "{} is out of date\n--- expected\n{expected}\n--- actual\n{actual}\n\
-         if the actual text is right: LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-core",
+         if the actual text is right: LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config",
         path.display()
     );
 }

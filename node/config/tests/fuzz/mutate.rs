@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold_node_core::keepalived;
+use leasehold_node_config::keepalived;
 
 /// A xorshift generator: the same seed, the same inputs.
 pub(super) struct Chance(u64);

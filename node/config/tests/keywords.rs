@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use leasehold_node_core::keepalived::{self, Keyword, NoIncludes, Source, Status};
+use leasehold_node_config::keepalived::{self, Keyword, NoIncludes, Source, Status};
 
 /// What `data/keywords.txt` says: names by the block they stand in.
 fn list() -> BTreeMap<String, BTreeSet<String>> {

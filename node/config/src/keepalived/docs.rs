@@ -7,7 +7,7 @@ use super::keywords::{self, Block, Status};
 const HEAD: &str = "\
 # keepalived.conf in Leasehold
 
-<!-- Made from node/core/src/keepalived/keywords; a test compares. Do not edit. -->
+<!-- Made from node/config/src/keepalived/keywords; a test compares. Do not edit. -->
 
 `leasehold import ds1=FILE ds2=FILE` makes one configuration of the cluster from each node's
 keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to every director.

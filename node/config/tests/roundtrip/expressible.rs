@@ -11,7 +11,7 @@ use leasehold_model::{
     HttpVersion, Instance, Notify, ParamMatch, RealServer, Scope, Service, Sni, TrackProcess,
     Tracking, Trust, TunnelChecksum, Url, Vip, VirtualServer, VirtualServerGroup, VrrpVersion,
 };
-use leasehold_node_core::words;
+use leasehold_node_config::words;
 
 /// What directors have of their own is said of each of `nodes`, and of no other.
 pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
