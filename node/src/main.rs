@@ -21,8 +21,7 @@ mod wake;
 
 use std::process::ExitCode;
 
-/// Consensus on this build's store.
-type Group = leasehold_raft::group::Group<leasehold_raft::store::StateMachine>;
+use leasehold_node_lease::Group;
 
 fn main() -> ExitCode {
     cli::main()

@@ -4,13 +4,9 @@
 //! does not wake a dozen threads for each. What is read is always the newest, never older than what
 //! the lease thread acts on.
 
-use std::time::Duration;
-
+use leasehold_node_core::member::REST;
 use tokio::sync::watch::error::RecvError;
 use tokio::sync::watch::{self, Ref};
-
-/// Far below what anybody notices of a new configuration, and a hundred looks a second at most.
-pub(crate) const REST: Duration = Duration::from_millis(10);
 
 /// A [`watch::Receiver`] that is not woken more often than that.
 #[derive(Debug)]

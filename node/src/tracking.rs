@@ -23,11 +23,11 @@ use leasehold_model::{
 use leasehold_node_core::tracking::{
     Condition, Facts, ProcessName, Quorum, Verdict, followed, judge,
 };
+use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, Held, State};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
-use crate::daemon::lease_thread::Order;
 use crate::paced::Paced;
 use crate::script::split;
 use scripts::Scripts;

@@ -41,9 +41,7 @@ use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
 use crate::confirm::Confirmer;
-use crate::network::{
-    Caller, ChannelError, Channels, Lane, Network, Peers, RaftService, Served, Way,
-};
+use crate::network::{Caller, Channels, Network, Peers, RaftService, Served};
 use crate::types::Peer;
 
 /// The stores a group runs on.
@@ -285,11 +283,6 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         let limit = self.inner.settings.confirm_limit();
         // Twice: a call may have to wait for the round under way before its own begins.
         self.inner.confirmer.confirm(limit * 2).await
-    }
-
-    /// A channel to a peer for renewals and questions, kept open between calls.
-    pub fn lease_channel(&self, node: NodeId, address: &str) -> Result<Way, ChannelError> {
-        self.inner.peers.channel(node, address, Lane::Lease)
     }
 
     /// Resolves when consensus has died in this process, with the reason. The process must end

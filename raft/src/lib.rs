@@ -3,7 +3,7 @@
 pub use leasehold_raft_core::{hearing, lease, model, state};
 
 mod ack;
-mod clock;
+pub mod clock;
 mod confirm;
 pub mod group;
 pub mod identity;

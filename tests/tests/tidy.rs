@@ -31,12 +31,13 @@ const LAYERS: &[Layer] = &[
     layer(2, "leasehold-node-core"),
     layer(2, "leasehold-raft"),
     layer(2, "leasehold-dataplane"),
-    layer(3, "leasehold"),
-    layer(3, "leasehold-sim"),
+    layer(3, "leasehold-node-lease"),
+    layer(4, "leasehold"),
+    layer(4, "leasehold-sim"),
     // The cores serve the models and the simulation; the cluster itself is driven as a binary.
     Layer {
         name: "leasehold-jepsen",
-        rank: 4,
+        rank: 5,
         only: Some(&[
             "leasehold-lab",
             "leasehold-model",
@@ -48,7 +49,7 @@ const LAYERS: &[Layer] = &[
             "leasehold-sim",
         ]),
     },
-    Layer { name: "leasehold-tests", rank: 4, only: Some(&["leasehold-lab"]) },
+    Layer { name: "leasehold-tests", rank: 5, only: Some(&["leasehold-lab"]) },
 ];
 
 /// Crates that decide and never look: what they are told is all they know.
@@ -79,6 +80,11 @@ const IMPURE: [&str; 16] = [
     "aya",
     "reqwest",
 ];
+
+/// The commands of the lease protocol's inner machines. A second loop around those would drift
+/// away from the one that ships.
+const INNER: [&str; 2] = ["HolderCommand", "GrantorCommand"];
+const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/src/model/"];
 
 const LINES_MAX: usize = 500;
 
@@ -212,6 +218,11 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
                 faults.push(format!("{path}:{number}: `{leftover}`: {instead}"));
             }
         }
+        if let Some(inner) = INNER.iter().find(|inner| line.contains(*inner))
+            && !DRIVE_INNER.iter().any(|folder| path.starts_with(folder))
+        {
+            faults.push(format!("{path}:{number}: `{inner}`: drive `Leader` or `Member` instead"));
+        }
         if line.contains("expect(unsafe_code") && !unsafe_belongs_here {
             faults.push(format!("{path}:{number}: unsafe code lives in the fence, or in a sys.rs"));
         }
@@ -311,6 +322,13 @@ mod judged {
     #[test]
     fn an_impure_dependency_is_found_also_at_a_distance() {
         assert!(impure(&dependencies_of("leasehold-proto")).any(|used| used == "tokio"));
+    }
+
+    #[test]
+    fn a_second_loop_around_the_inner_machines_is_found() {
+        let text = "//! A loop.\nuse leasehold_raft::lease::HolderCommand;\n";
+        assert_eq!(source_faults("jepsen/sim/src/holding.rs", text).len(), 1);
+        assert_eq!(source_faults("node/core/src/member/mod.rs", text).len(), 0);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use http_body_util::{BodyExt, Full};
 use leasehold_model::NodeId;
+use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
@@ -12,7 +13,7 @@ use tokio::sync::mpsc;
 use tonic::body::Body;
 use tower::Service;
 
-use crate::daemon::{self, Caller, Errand, Ledger, Parts, Services};
+use crate::daemon::{self, Errand, Ledger, Parts, Services};
 use crate::disk::Disk;
 use crate::network::{Answer, Call, Life, Network};
 use crate::plant::Plant;
@@ -191,7 +192,7 @@ impl Host {
             .ledger
             .lock()
             .ok()
-            .and_then(|ledger| ledger.nodes.get(&call.from.0).copied().map(Caller));
+            .and_then(|ledger| ledger.nodes.get(&call.from.0).copied().map(Caller::Node));
         let (Some(services), Some(caller)) = (services, caller) else { return };
         let (network, here) = (self.site.network.clone(), self.index);
         tokio::spawn(async move {

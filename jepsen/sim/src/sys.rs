@@ -20,11 +20,6 @@ pub(crate) fn set_now(nanos: u64) {
     NOW.set(Some(nanos));
 }
 
-/// What the clock shows to the host whose turn it is.
-pub(crate) fn boot_now() -> leasehold_model::BootNanos {
-    leasehold_model::BootNanos(NOW.get().unwrap_or_default())
-}
-
 /// From here on this thread's entropy follows from `seed`.
 pub(crate) fn set_entropy(seed: u64) {
     ENTROPY.set(Some(seed));

@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId};
+use leasehold_node_core::member::CLOSED;
 use serde_json::{Value, json};
 
 use crate::clock::Clock;
 use crate::plant::Plant;
 use crate::trace::Trace;
 
-/// The slot that never opens.
-pub(crate) const CLOSED: GroupId = GroupId(0);
+/// How long a healthy kernel takes to bind and unbind.
+pub(crate) const QUICK: Duration = Duration::from_millis(2);
 
 /// What a clock shows when the daemon starts after a boot, in nanoseconds.
 const BOOTED: u64 = 10_000_000_000;
@@ -22,10 +24,11 @@ const BOOTED: u64 = 10_000_000_000;
 pub(crate) struct Kernel {
     pub(crate) clock: Clock,
     /// Addresses behind the fence, and whose deadline each waits for.
-    vips: BTreeMap<IpAddr, GroupId>,
+    pub(crate) vips: BTreeMap<IpAddr, GroupId>,
     /// By the host's own clock.
     deadlines: BTreeMap<GroupId, BootNanos>,
     bound: BTreeSet<IpAddr>,
+    pub(crate) binds_in: Duration,
     /// Its daemon leads the cluster, as far as it knows.
     pub(crate) leads: bool,
 }
@@ -62,6 +65,7 @@ impl Shared {
             vips: BTreeMap::new(),
             deadlines: BTreeMap::new(),
             bound: BTreeSet::new(),
+            binds_in: QUICK,
             leads: false,
         });
         Self(Arc::new(Mutex::new(World {
@@ -108,10 +112,9 @@ impl World {
         host: usize,
         (group, epoch): (GroupId, Epoch),
         deadline: BootNanos,
-        first: bool,
     ) {
         let kernel = &mut self.kernels[host];
-        kernel.deadlines.insert(group, deadline);
+        let first = kernel.deadlines.insert(group, deadline).is_none();
         let (now, until) = (self.now, kernel.clock.when(deadline.0));
         let data = json!({"group": group, "epoch": epoch, "until_us": until / 1000});
         self.note(host, if first { "open" } else { "renew" }, &data);
@@ -192,6 +195,10 @@ impl World {
             self.kernels.iter().flat_map(|one| one.bound.iter().copied()).collect();
         for address in bound {
             let answerers = self.answerers(address);
+            let unfenced = |host: &&usize| !self.kernels[**host].vips.contains_key(&address);
+            if let Some(host) = answerers.iter().find(unfenced) {
+                self.accuse(format!("host {host} has {address} bound outside its fence"));
+            }
             if answerers.len() > 1 {
                 self.accuse(format!("hosts {answerers:?} answer for {address} at once"));
             }

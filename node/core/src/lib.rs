@@ -5,6 +5,8 @@
 
 pub mod gateways;
 pub mod greetings;
+pub mod leader;
+pub mod member;
 pub mod membership;
 pub mod notify;
 pub mod place;

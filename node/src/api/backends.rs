@@ -2,9 +2,8 @@
 
 use leasehold_model::{Config, Dataplane, Role};
 use leasehold_node_config::document;
+use leasehold_node_core::leader::Reports;
 use leasehold_raft::state::State;
-
-use crate::daemon::governor::Reports;
 
 /// Whether it takes IPVS on every director.
 pub(super) fn needs_ipvs(config: &Config) -> bool {

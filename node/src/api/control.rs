@@ -16,6 +16,7 @@ use leasehold_proto::control::{
     HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse, MoveRequest,
     OverrideRealServerRequest, RollbackRequest, StatusRequest, StatusResponse, WatchRequest,
 };
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Fingerprint, Token};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{Command, State};
@@ -28,7 +29,6 @@ use super::serve::MESSAGE_LIMIT;
 use super::status::View;
 use super::{forwarded, heard, kernel_table, overrides, place, watch, written};
 use crate::daemon::membership;
-use crate::daemon::situation::unix_ms;
 
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
 

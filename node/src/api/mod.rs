@@ -8,7 +8,6 @@ pub(crate) mod control;
 mod door;
 mod forwarded;
 mod kernel_table;
-pub(crate) mod lease;
 mod overrides;
 mod place;
 mod revise;

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId, Revision};
 use leasehold_node_config::{Diagnostic, document};
+use leasehold_node_core::leader::{Reports, Situation};
 use leasehold_node_core::plan::{self, Outlook, Plan};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, RollbackRequest};
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Command, Entry, MESSAGE_MAX, Note, Origin, Outcome, State};
 use tonic::{Response, Status};
 
 use super::control::ControlService;
 use super::revisions::HISTORY_ELSE;
 use super::{addresses, backends, forwarded, heard, overrides, room};
-use crate::daemon::governor::Reports;
-use crate::daemon::situation::{Situation, unix_ms};
 use crate::utc::utc;
 
 /// A document that was found to be in order, and what is to be noted with it.

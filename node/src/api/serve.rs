@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use leasehold_model::NodeId;
+use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
@@ -14,16 +15,15 @@ use leasehold_raft::state::State;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::UnixListenerStream;
+use tonic::Request;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
-use tonic::{Extensions, Request, Status};
 use tonic_health::pb::health_server::{Health, HealthServer};
 
 use super::admission::AdmissionService;
 use super::control::ControlService;
 use super::door::{self, Door};
-use super::lease::LeaseService;
 use super::standard;
 
 /// The largest message: a configuration of 16384 VIPs with room to spare.
@@ -41,20 +41,6 @@ pub(crate) struct Services {
     pub(crate) admission: AdmissionService,
     pub(crate) control: ControlService,
     pub(crate) state: watch::Receiver<Arc<State>>,
-}
-
-/// The member that calls. The gate before the service has let only members through.
-pub(crate) fn member<T>(request: &Request<T>) -> Result<NodeId, Status> {
-    caller_of(request.extensions())
-}
-
-fn caller_of(extensions: &Extensions) -> Result<NodeId, Status> {
-    match extensions.get::<Caller>() {
-        Some(Caller::Node(node)) => Ok(*node),
-        Some(Caller::Client(_) | Caller::Local) | None => {
-            Err(Status::permission_denied("only nodes may call this service"))
-        }
-    }
 }
 
 /// The gate; and whoever it lets through is no stranger at the door from then on.
@@ -86,8 +72,7 @@ pub(crate) async fn peers(
     let is_member = move |node| counts(&state.borrow(), node);
     let nodes = recognising(&door, identity.require_node(is_member.clone()));
     let anyone = recognising(&door, identity.require_any(is_member));
-    let known = |extensions: &Extensions| caller_of(extensions);
-    let raft = services.group.raft_service(Some(Arc::new(known)));
+    let raft = services.group.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
     let admission = AdmissionServer::new(services.admission).max_decoding_message_size(JOIN_LIMIT);

@@ -6,22 +6,22 @@ use crate::Group;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::vrrp::wire::Reason;
 use leasehold_model::{Eligibility, GroupId, NodeId, Role};
+use leasehold_node_core::leader::Situation;
+use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::placement;
 use leasehold_node_core::real_servers::{self, Witness};
+use leasehold_node_lease::governor;
 use leasehold_raft::group::Leadership;
 use leasehold_raft::state::{Lease, State};
 use serde_json::{Value, json};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::control::no_instance;
 use super::virtual_servers;
 use crate::daemon::director::Seen;
-use crate::daemon::governor;
 use crate::daemon::lateness::Lateness;
-use crate::daemon::lease_thread::OpenLeases;
 use crate::daemon::place;
-use crate::daemon::situation::Situation;
 use crate::daemon::vrrp_view::InstanceView;
 
 /// What this node can say of the cluster and of itself.
@@ -156,10 +156,8 @@ impl View {
         let Some(group) = state.group_named(instance) else {
             return Err(no_instance(&state, instance));
         };
-        let (answer, told) = oneshot::channel();
-        self.governor.send(governor::Request::Explain { group, answer }).await;
-        let told =
-            told.await.map_err(|_| Status::unavailable("this node does not lead any more"))?;
+        let told = self.governor.explain(group).await;
+        let told = told.ok_or_else(|| Status::unavailable("this node does not lead any more"))?;
         let disagreements = self.disagreements(&state, group);
         let encoded = serde_json::to_value(&told).and_then(|mut json| {
             json["disagreements"] = serde_json::to_value(&disagreements)?;

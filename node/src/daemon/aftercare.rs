@@ -10,9 +10,8 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::{probe, sysctl};
 use leasehold_model::Zoned;
+use leasehold_node_core::member::Desired;
 use tokio::sync::{mpsc, watch};
-
-use super::desired::Desired;
 
 /// A machine on the link answers a question at once.
 const RIVALS_ANSWER_WITHIN: Duration = Duration::from_millis(300);

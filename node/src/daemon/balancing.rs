@@ -5,12 +5,11 @@ use std::sync::Arc;
 use anyhow::Context;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Down, Eligibility};
+use leasehold_node_core::member::{Desired, OpenLeases};
 use leasehold_raft::identity::Identity;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 
-use super::desired::Desired;
-use super::lease_thread::OpenLeases;
 use super::services_thread;
 use super::sight::{self, Reasons};
 use super::start::{services_journal, thread};

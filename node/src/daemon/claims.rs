@@ -9,21 +9,9 @@ use std::net::IpAddr;
 
 use leasehold_dataplane::plan::Bound;
 use leasehold_dataplane::{Event, Kernel};
-use leasehold_model::{ForeignMaster, Instance, Zoned};
-use leasehold_raft::state::Lease;
+use leasehold_model::{Instance, Zoned};
+use leasehold_node_core::member::{Desired, yields};
 use tokio::sync::watch;
-
-use super::desired::Desired;
-
-/// Whether another program of this machine may serve the instance: nothing here unbinds its addresses
-/// then, or stops their traffic. While a director holds it, no other machine of the cluster answers.
-pub(super) fn is_left_to_others(instance: &Instance, lease: &Lease) -> bool {
-    yields(instance) && lease.holder.is_none()
-}
-
-fn yields(instance: &Instance) -> bool {
-    instance.adverts.foreign_master == ForeignMaster::Yield
-}
 
 pub(super) struct Claims {
     /// For the thread that speaks VRRP.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Down, Eligibility, Role};
+use leasehold_node_core::member::{Desired, OpenLeases};
+use leasehold_node_lease::holding::Order;
 use leasehold_raft::group::Leadership;
 use leasehold_raft::identity::Identity;
 use leasehold_raft::state::State;
@@ -14,9 +16,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::balancing;
 use super::claims::Claims;
-use super::desired::Desired;
 use super::kernel_thread::{self, KernelThread};
-use super::lease_thread::{OpenLeases, Order};
 use super::reach_thread;
 use super::start::thread;
 use super::stop::{self, Thread};

@@ -18,12 +18,12 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Announcements, Binding};
 use leasehold_dataplane::{DataplaneError, Kernel, Report, Watch};
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
+use leasehold_node_core::member::{Desired, OpenLeases, places};
+use leasehold_node_lease::holding::Order;
 use tokio::sync::{mpsc, watch};
 
 use super::aftercare::Aftercare;
 use super::claims::Claims;
-use super::desired::{Desired, places};
-use super::lease_thread::{OpenLeases, Order};
 use super::lifetime::lifetime;
 use super::neighbours::{announced, taken};
 use super::routing::Router;

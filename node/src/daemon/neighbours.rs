@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use leasehold_dataplane::plan::{Announced, Binding};
 use leasehold_model::{Epoch, GroupId, Zoned};
+use leasehold_node_core::member::{Desired, instances_of};
 use leasehold_raft::state::State;
-
-use super::desired::{Desired, instances_of};
 
 /// The addresses that neighbours may take for another's: those that were bound just now, and those
 /// whose lease is another than before, since it may have been away meanwhile.

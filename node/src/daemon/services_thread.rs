@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Eligibility, GroupId};
+use leasehold_node_core::member::Desired;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::desired::Desired;
 use super::virtual_servers::VirtualServers;
 
 /// Verdicts come one by one, and a look takes in all that came: they may not fill this thread's

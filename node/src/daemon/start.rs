@@ -9,9 +9,11 @@ use std::time::SystemTime;
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
-use leasehold_dataplane::fence::{Fence, FenceError};
+use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::links;
 use leasehold_model::{Eligibility, Role, Ways};
+use leasehold_node_core::member::{self, Desired, Fencing, OpenLeases};
+use leasehold_node_lease::{LeaseService, ToLeader, governor, holding};
 use leasehold_raft::group::GroupSettings;
 use leasehold_raft::identity::{self, Directory, Identity, Refusals};
 use leasehold_raft::lease::{Profile, Timing};
@@ -19,13 +21,11 @@ use leasehold_raft::store;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::desired::Desired;
 use super::director;
-use super::governor;
 use super::guard_line;
 use super::introduction;
 use super::lateness::Lateness;
-use super::lease_thread::{self, Fencing, Inputs, OpenLeases};
+use super::lease_thread::{self, Machine};
 use super::lifetime;
 use super::listen;
 use super::membership;
@@ -33,11 +33,10 @@ use super::place;
 use super::remainders;
 use super::room;
 use super::stop::{self, Running, Serving};
-use super::to_leader::ToLeader;
+use super::suspend::Suspends;
 use crate::api::admission::{AT_ONCE, AdmissionService};
 use crate::api::author::Authors;
 use crate::api::control::ControlService;
-use crate::api::lease::LeaseService;
 use crate::api::serve::{self, Services};
 use crate::api::standard;
 use crate::api::status::View;
@@ -84,10 +83,11 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let socket = directory.listen_for_clients()?;
     // Last of what can be refused, and before anything that could take a lease up.
     let fencing = match (role, settings.fence) {
-        (Role::Director, FenceKind::Bpf) => fence(&directory)?,
+        (Role::Director, FenceKind::Bpf) => Fencing::Program,
         (Role::Director, FenceKind::AddressLifetime) => Fencing::Lifetime,
         (Role::Witness, _) => Fencing::Nothing,
     };
+    let fence = (fencing == Fencing::Program).then(|| fence(&directory)).transpose()?;
     let group = Group::start(
         GroupSettings {
             node: directory.settings().node,
@@ -117,6 +117,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         timing,
         role,
         fencing,
+        fence,
         incarnation,
         group,
         listener,
@@ -154,6 +155,7 @@ struct Parts {
     timing: Timing,
     role: Role,
     fencing: Fencing,
+    fence: Option<(Fence, Gate)>,
     incarnation: u64,
     group: Group,
     listener: TcpListener,
@@ -164,7 +166,8 @@ struct Parts {
 fn take_part(group: &Group, settings: &identity::Settings, timing: Timing) -> governor::Handle {
     tokio::spawn(membership::follow(group.clone(), timing));
     tokio::spawn(introduction::run(group.clone(), settings.clone(), settings.incarnation));
-    governor::spawn(group.clone(), settings.node, timing)
+    tokio::spawn(group.clone().stay_reachable(timing));
+    governor::spawn(group.clone(), timing)
 }
 
 /// Starts the tasks and threads.
@@ -181,28 +184,29 @@ fn assemble(parts: Parts) -> anyhow::Result<Running> {
     let (farewells, last_words) = watch::channel(Arc::default());
     let (eligibility, reported) = watch::channel(parts.fitness);
     room::watch(&directory.store(), eligibility.clone())?;
-    let pin_dir = matches!(fencing, Fencing::Program(..)).then(|| pin_dir(&identity));
+    let pin_dir = parts.fence.is_some().then(|| pin_dir(&identity));
     let (line, child) = guard(&directory, &timing, pin_dir.clone())?;
     let (place, listeners) = place::spawn(directory, group.clone(), parts.listener)?;
-    let inputs = Inputs {
-        node,
-        name: settings.name.clone(),
-        incarnation,
-        timing,
+    let name = settings.name.clone();
+    let machine = Machine {
+        settings: member::Settings { node, name, incarnation, timing, fencing },
+        fence: parts.fence,
+        guard: line,
+        farewells: last_words,
+        desired,
+        open,
+        lateness,
+        suspends: Suspends::new(),
+    };
+    let inputs = holding::Inputs {
         state: group.state(),
         leadership: group.leadership(),
         eligibility: reported,
         orders: order_queue,
-        fencing,
-        to_leader: ToLeader::new(governor.clone(), &group, identity.clone(), timing.ttl),
-        guard: line,
-        desired,
         programmed: done,
-        open,
-        lateness,
-        farewells: last_words,
+        to_leader: ToLeader::new(governor.clone(), &group, identity.clone(), timing.ttl),
     };
-    let lease = thread("lease", move || lease_thread::run(inputs))?;
+    let lease = thread("lease", move || lease_thread::run(machine, inputs))?;
     let wired = director::Parts {
         identity: identity.clone(),
         name: settings.name.clone(),
@@ -355,7 +359,7 @@ pub(crate) fn pin_dir(identity: &Identity) -> PathBuf {
 
 /// Loads the fence, or adopts the one that an earlier start left, and closes it: nothing that
 /// start held may answer once this one says so.
-fn fence(directory: &Directory) -> anyhow::Result<Fencing> {
+fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
     let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(|error| {
         if matches!(error, FenceError::Load(_)) {
             anyhow!("{error}; or run with --fence address-lifetime, which promises less")
@@ -366,7 +370,7 @@ fn fence(directory: &Directory) -> anyhow::Result<Fencing> {
     let mut gate = fence.gate()?;
     gate.close_all()?;
     fence.attach_all()?;
-    Ok(Fencing::Program(Box::new((fence, gate))))
+    Ok((fence, gate))
 }
 
 fn open_store(directory: &mut Directory) -> anyhow::Result<store::Opened> {

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use leasehold_model::{Eligibility, NodeId};
+use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, State};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::lease_thread::Order;
 use super::place;
 use super::remainders;
 use super::start::pin_dir;

@@ -9,10 +9,10 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Health, Key, Table};
 use leasehold_dataplane::{Balancer, BalancerError, Done, Failures, Journal, Wishes, returning};
 use leasehold_model::{Config, Dataplane, GroupId, NodeId};
+use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
 
 use super::complaints::Complaints;
-use super::desired::Desired;
 use super::forwarding::Forwarding;
 use crate::api::Loads;
 

@@ -14,11 +14,12 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::vrrp::wire::{Command, Reason, Standing};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Config, Eligibility, Foreigner, GroupId, NodeId};
+use leasehold_node_core::member::OpenLeases;
+use leasehold_node_lease::holding::Order;
 use leasehold_raft::group::Leadership;
 use leasehold_raft::state::{Cause, State};
 use tokio::sync::{mpsc, watch};
 
-use super::lease_thread::{OpenLeases, Order};
 use super::vrrp_view::{InstanceView, VrrpView};
 use crate::paced::Paced;
 use crate::spoken::{Farewell, Sources, Spoken};

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use leasehold_model::NodeId;
+use leasehold_node_lease::lease_name;
 use leasehold_proto::peer::DaemonDiedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_raft::identity::Identity;
 use tokio::task::JoinSet;
 
-use crate::daemon::to_leader::name;
 use crate::guard_message::Charge;
 
 /// After this, the group has noticed by itself.
@@ -33,7 +33,7 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     for (peer, address) in charge.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: identity.node().0,
-            released: charge.leases.iter().copied().map(name).collect(),
+            released: charge.leases.iter().copied().map(lease_name).collect(),
             was_leader: charge.leading,
             stand_for_election: false,
         };

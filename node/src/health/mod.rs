@@ -18,10 +18,10 @@ use std::sync::Arc;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Config, GroupId, Overrides, RealName};
+use leasehold_node_core::member::OpenLeases;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
-use crate::daemon::lease_thread::OpenLeases;
 use crate::daemon::sight::Reasons;
 use crate::notify::Line;
 use crate::paced::Paced;

@@ -7,8 +7,8 @@ use leasehold_dataplane::checker::{
     Cause, Event, Facts, Health, Name, Reporter, Standing, Subject, served,
 };
 use leasehold_model::{Config, Epoch, GroupId, Overrides, RealName, RealServer, VirtualServer};
+use leasehold_node_core::member::OpenLeases;
 
-use crate::daemon::lease_thread::OpenLeases;
 use crate::daemon::sight::Reasons;
 use crate::notify::{Line, ServerChange};
 

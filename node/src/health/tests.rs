@@ -5,10 +5,10 @@ use std::time::Duration;
 use leasehold_model::{
     BootNanos, Epoch, Instance, Protocol, RealServer, Scope, Service, Vip, VirtualServer,
 };
+use leasehold_node_core::member::OpenLease;
 use tokio::time::timeout;
 
 use super::*;
-use crate::daemon::lease_thread::OpenLease;
 use crate::notify::line;
 use crate::paced::paced;
 

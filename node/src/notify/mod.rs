@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_model::{Config, Eligibility, Epoch, GroupId};
+use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
-use crate::daemon::lease_thread::OpenLeases;
 use crate::paced::Paced;
 use news::unix_ms;
 pub(crate) use server::{Line, ServerChange, ServerChanges, line};

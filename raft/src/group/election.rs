@@ -27,6 +27,12 @@ pub struct Leadership {
 }
 
 impl Leadership {
+    /// The term that this node leads in, if it does.
+    #[must_use]
+    pub fn own_term(&self) -> Option<u64> {
+        self.is_leader.then_some(self.term)
+    }
+
     fn is_of(&self, other: &Self) -> bool {
         (self.leader, self.term, self.is_leader) == (other.leader, other.term, other.is_leader)
     }

@@ -11,7 +11,7 @@ use leasehold_raft::state::{Command, FORMAT, Outcome, State};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::{Parts, Raft};
+use super::{Group, Parts};
 use crate::network::address_of;
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ pub(crate) struct Ledger {
     pub(crate) acknowledged: BTreeMap<u64, u64>,
 }
 
-pub(super) async fn run(parts: Parts, group: Raft, mut errands: mpsc::Receiver<Errand>) {
+pub(super) async fn run(parts: Parts, group: Group, mut errands: mpsc::Receiver<Errand>) {
     if parts.founds {
         while let Err(why) = form(&parts, &group).await {
             parts.world.lock().note(parts.host(), "forming_failed", &json!(why));
@@ -55,7 +55,7 @@ pub(super) async fn run(parts: Parts, group: Raft, mut errands: mpsc::Receiver<E
 }
 
 /// Tells the log of this start, which ends the leases of earlier ones.
-async fn introduce(parts: Parts, group: Raft) {
+async fn introduce(parts: Parts, group: Group) {
     let (node, incarnation) = (parts.node, parts.life.1);
     loop {
         let known = group.state().borrow().members.get(&node).map(|one| one.incarnation);
@@ -74,12 +74,12 @@ async fn introduce(parts: Parts, group: Raft) {
     }
 }
 
-async fn propose(group: &Raft, command: Command) -> Result<Proposed, String> {
+async fn propose(group: &Group, command: Command) -> Result<Proposed, String> {
     group.propose(command).await.map_err(|error| error.to_string())
 }
 
 /// Founds the cluster, admits every other host and makes it a voter.
-async fn form(parts: &Parts, group: &Raft) -> Result<(), String> {
+async fn form(parts: &Parts, group: &Group) -> Result<(), String> {
     if group.state().borrow().cluster.is_empty() {
         // Founded before, where an earlier attempt came so far.
         drop(group.found().await);
@@ -106,7 +106,7 @@ async fn form(parts: &Parts, group: &Raft) -> Result<(), String> {
     Ok(())
 }
 
-async fn admit(group: &Raft, name: String, address: String) -> Result<NodeId, String> {
+async fn admit(group: &Group, name: String, address: String) -> Result<NodeId, String> {
     let hash = format!("token-{name}");
     let (role, expires_unix_ms) = (Role::Director, u64::MAX);
     propose(group, Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await?;
@@ -117,7 +117,7 @@ async fn admit(group: &Raft, name: String, address: String) -> Result<NodeId, St
     Ok(node)
 }
 
-async fn carry_out(parts: Parts, group: Raft, errand: Errand) {
+async fn carry_out(parts: Parts, group: Group, errand: Errand) {
     let node = |host: usize| parts.ledger.lock().ok()?.nodes.get(&host).copied();
     let result = match errand {
         Errand::Configure => configure(&parts, &group).await,
@@ -145,7 +145,7 @@ pub(crate) fn changes(state: &State) -> u64 {
 }
 
 /// Counts up, and moves an address between groups on the way.
-async fn configure(parts: &Parts, group: &Raft) -> Result<(), String> {
+async fn configure(parts: &Parts, group: &Group) -> Result<(), String> {
     let (number, revision) = {
         let state = group.state().borrow().clone();
         (changes(&state) + 1, state.revision)

@@ -1,27 +1,22 @@
-//! A director's daemon: the product's consensus, store and lease protocol in a shell of ours.
-//!
-//! The shell stands in for `node`'s lease thread and governor, in their order of steps, and for
-//! its services; what it calls is the product.
+//! A director's daemon: the product's consensus, store, governor and lease loop on a simulated
+//! machine.
 
-mod calls;
 mod clerk;
-mod governor;
-mod holding;
-mod placing;
+mod machine;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use leasehold_model::NodeId;
+use leasehold_model::{BootNanos, NodeId};
+use leasehold_node_lease::{Group, LeaseService, ToLeader, calling_node, governor};
 use leasehold_proto::peer::lease_server::LeaseServer;
-use leasehold_raft::group::{Group, GroupSettings};
+use leasehold_raft::group::GroupSettings;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::{Channels, RaftService};
 use leasehold_raft::store::{self, StateMachine};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-pub(crate) use calls::Caller;
 pub(crate) use clerk::{Errand, Ledger};
 
 use crate::disk::{Disk, Paced};
@@ -29,16 +24,11 @@ use crate::network::{Life, Network, Wires, address_of};
 use crate::plant::Plant;
 use crate::world::Shared;
 
-pub(crate) type Raft = Group<StateMachine>;
-
-/// Requests that may wait for the governor.
-const QUEUE: usize = 1024;
-
 /// The services of one life, as the network finds them.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) raft: RaftService<StateMachine>,
-    pub(crate) lease: LeaseServer<calls::Lease>,
+    pub(crate) lease: LeaseServer<LeaseService>,
 }
 
 /// What a life is made of.
@@ -91,19 +81,37 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
         election_min: timing.election_min,
         election_max: timing.election_max,
     };
-    let wires = Wires { life: parts.life, network: parts.network.clone() };
-    let group = Raft::start(settings, opened, Arc::new(wires) as Arc<dyn Channels>);
+    let wires: Arc<dyn Channels> =
+        Arc::new(Wires { life: parts.life, network: parts.network.clone() });
+    let group = Group::start(settings, opened, wires.clone());
     let group = group.await.map_err(|error| error.to_string())?;
-    let (governor, queue) = mpsc::channel(QUEUE);
+    let governor = governor::spawn(group.clone(), timing);
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
-        raft: group.raft_service(Some(Arc::new(calls::caller))),
-        lease: LeaseServer::new(calls::Lease { group: group.clone(), governor: governor.clone() }),
+        raft: group.raft_service(Some(Arc::new(calling_node))),
+        lease: LeaseServer::new(LeaseService { group: group.clone(), governor: governor.clone() }),
     });
     if parts.plant != Some(Plant::LeaderUnreached) {
         tokio::spawn(group.clone().stay_reachable(timing));
     }
-    tokio::spawn(governor::run(parts.clone(), group.clone(), queue));
-    tokio::spawn(holding::run(parts.clone(), group.clone(), governor));
+    tokio::spawn(note_leadership(parts.clone(), group.clone(), governor.clone()));
+    let to_leader = ToLeader::new(governor, &group, wires, timing.ttl);
+    tokio::spawn(machine::run(parts.clone(), group.clone(), to_leader));
     tokio::spawn(clerk::run(parts.clone(), group.clone(), errands));
     Ok(group.fatal().await)
+}
+
+/// Writes changes of leadership into the trace.
+async fn note_leadership(parts: Parts, group: Group, governor: governor::Handle) {
+    let (mut leadership, mut noted) = (group.leadership(), None);
+    while leadership.changed().await.is_ok() {
+        let term = leadership.borrow_and_update().own_term();
+        if std::mem::replace(&mut noted, term) == term {
+            continue;
+        }
+        let what = if term.is_some() { "leads" } else { "deposed" };
+        parts.world.lock().note(parts.host(), what, &json!(term));
+        if let Some(term) = term.filter(|_| parts.plant == Some(Plant::NoWaitAfterElection)) {
+            governor.takeover_bound(term, BootNanos(0)).await;
+        }
+    }
 }

@@ -7,14 +7,13 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_dataplane::plan::{Binding, Macvlan, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{GroupId, Instance, Zoned};
+use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
+use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::Cause;
 use tokio::time::Instant;
 
 use super::lookout::{changed, unheard};
 use super::{KernelThread, VALID_LIFETIME, is_among};
-use crate::daemon::claims::is_left_to_others;
-use crate::daemon::desired::{Desired, bindings, instances_of};
-use crate::daemon::lease_thread::Order;
 use crate::daemon::obstacles::{Machine, obstacles};
 
 /// Addresses of this machine that a report names: it travels with every renewal.

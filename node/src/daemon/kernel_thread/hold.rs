@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::{GroupId, Zoned};
+use leasehold_node_core::member::Desired;
 use tokio::time::Instant;
 
 use super::KernelThread;
-use crate::daemon::desired::Desired;
 
 /// How long a new address waits for its services.
 const SERVICES_WITHIN: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use leasehold_dataplane::checker::{Finding, Verdict};
 use leasehold_model::{BootNanos, Instance, Protocol, Scope, Service, Vip};
+use leasehold_node_core::member::OpenLease;
 
 use super::*;
-use crate::daemon::lease_thread::OpenLease;
 use crate::notify::{ServerChanges, line};
 
 struct World {

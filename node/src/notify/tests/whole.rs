@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::checker;
 use leasehold_model::{BootNanos, Cause, Config, Eligibility, Epoch, GroupId, Instance, Notify};
+use leasehold_node_core::member::{OpenLease, OpenLeases};
 use leasehold_raft::state::{Lease, State};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 
 use super::bench::{LONG, lines_of, next, open_folder, shell, user};
 use super::server::change;
-use crate::daemon::lease_thread::{OpenLease, OpenLeases};
 use crate::notify::{Inputs, Line, line, run};
 use crate::paced::paced;
 

@@ -149,3 +149,20 @@ pub enum Outcome {
     /// Nothing changed, and the proposer should hear why.
     Refused(String),
 }
+
+impl Command {
+    /// One command for these changes of leases. A single one stays as it is, in format 1.
+    #[must_use]
+    pub fn batch(changes: Vec<Self>) -> Self {
+        match <[Self; 1]>::try_from(changes) {
+            Ok([only]) => only,
+            Err(changes) => Self::Leases { changes },
+        }
+    }
+
+    /// The changes of a [`batch`](Self::batch).
+    #[must_use]
+    pub fn changes(&self) -> &[Self] {
+        if let Self::Leases { changes } = self { changes } else { std::slice::from_ref(self) }
+    }
+}

@@ -1,28 +1,26 @@
 //! The lease protocol's network side.
 
-use crate::Group;
 use std::time::Duration;
 
-use leasehold_model::{Eligibility, Epoch, GroupId, NodeId};
+use leasehold_model::{Epoch, GroupId, NodeId};
+use leasehold_node_core::leader::{Leases, Renewal, Reply};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, LastAcknowledgedRequest, LastAcknowledgedResponse,
     LeaseName, ProposeRequest, ProposeResponse, RenewRequest, RenewResponse,
 };
+use leasehold_raft::identity::Caller;
 use leasehold_raft::state::{Cause, Command, Outcome};
-use tokio::sync::oneshot;
-use tonic::{Request, Response, Status};
+use tonic::{Extensions, Request, Response, Status};
 
-use super::serve::member;
-use crate::daemon::governor::{self, Refusal};
-use crate::daemon::to_leader::name;
+use crate::{Group, governor, lease_name};
 
 /// A guard's report waits so long for a leader to be elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 
-pub(crate) struct LeaseService {
-    pub(crate) group: Group,
-    pub(crate) governor: governor::Handle,
+pub struct LeaseService {
+    pub group: Group,
+    pub governor: governor::Handle,
 }
 
 #[tonic::async_trait]
@@ -31,43 +29,37 @@ impl Lease for LeaseService {
         &self,
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
-        let from = member(&request)?;
+        let from = calling_node(request.extensions())?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a node renews its own leases only"));
         }
         self.group.note_call(from, request.hears.iter().copied().map(NodeId).collect());
-        let eligibility: Eligibility = parse(&request.eligibility)?;
-        let (answer, good) = oneshot::channel();
-        self.governor
-            .send(governor::Request::Renew {
-                from,
-                leases: request.leases.iter().map(pair).collect(),
-                programmed: request.programmed_index,
-                eligibility: Box::new(eligibility),
-                answer,
-            })
-            .await;
-        let good = good.await.map_err(|_| Status::unavailable("this node does not lead"))?;
-        Ok(Response::new(RenewResponse { good: good.into_iter().map(name).collect() }))
+        let renewal = Renewal {
+            leases: request.leases.iter().map(pair).collect(),
+            programmed: request.programmed_index,
+            eligibility: parse(&request.eligibility)?,
+        };
+        let good = self.governor.renew(from, renewal).await;
+        let good = good.ok_or_else(|| Status::unavailable("this node does not lead"))?;
+        Ok(Response::new(RenewResponse { good: good.into_iter().map(lease_name).collect() }))
     }
 
     async fn propose(
         &self,
         request: Request<ProposeRequest>,
     ) -> Result<Response<ProposeResponse>, Status> {
-        let from = member(&request)?;
+        let from = calling_node(request.extensions())?;
         let command: Command = parse(&request.into_inner().command)?;
         // A release ends renewals from the moment it arrives, so it goes by way of the governor.
         let (outcome, log_index) = if let Some((leases, cause)) = released(&command) {
-            let (answer, done) = oneshot::channel();
-            let release = governor::Request::Release { from, leases, cause, answer };
-            self.governor.send(release).await;
-            match done.await {
-                Ok(Ok(index)) => (Outcome::Done, index),
-                Ok(Err(Refusal::Stale)) => (Outcome::Stale, 0),
-                Ok(Err(Refusal::Failed(why))) => return Err(Status::unavailable(why)),
-                Err(_) => return Err(Status::unavailable("this node does not lead")),
+            match self.governor.release(from, leases, cause).await {
+                Reply::Committed(index) => (Outcome::Done, index),
+                Reply::Stale => (Outcome::Stale, 0),
+                Reply::Failed(why) => return Err(Status::unavailable(why)),
+                Reply::AskAgain | Reply::Confirmed(_) => {
+                    return Err(Status::unavailable("this node does not lead"));
+                }
             }
         } else {
             let proposed = self.group.propose_local(command).await;
@@ -83,7 +75,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<LastAcknowledgedRequest>,
     ) -> Result<Response<LastAcknowledgedResponse>, Status> {
-        member(&request)?;
+        calling_node(request.extensions())?;
         let ago = self.group.last_acknowledged(&request.into_inner().vote)?;
         let ago_nanos = u64::try_from(ago.as_nanos()).unwrap_or(u64::MAX);
         Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
@@ -93,7 +85,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<DaemonDiedRequest>,
     ) -> Result<Response<DaemonDiedResponse>, Status> {
-        let from = member(&request)?;
+        let from = calling_node(request.extensions())?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a guard speaks for its own daemon only"));
@@ -117,21 +109,29 @@ impl Lease for LeaseService {
         // Every peer was told: the one that leads does what is to be done.
         let leads = settled.is_ok_and(|now| now.is_ok_and(|now| now.is_leader));
         if leads {
-            self.governor.send(governor::Request::Died { node: from, leases }).await;
+            self.governor.died(from, leases).await;
         }
         Ok(Response::new(DaemonDiedResponse {}))
     }
 }
 
-/// What a holder gives up with this command, and why, if it is such a one.
-fn released(command: &Command) -> Option<(Vec<(GroupId, Epoch)>, Cause)> {
-    let changes = if let Command::Leases { changes } = command {
-        changes.as_slice()
-    } else {
-        std::slice::from_ref(command)
-    };
+/// The member that calls.
+///
+/// # Errors
+/// Where the caller is a client.
+pub fn calling_node(extensions: &Extensions) -> Result<NodeId, Status> {
+    match extensions.get::<Caller>() {
+        Some(Caller::Node(node)) => Ok(*node),
+        Some(Caller::Client(_) | Caller::Local) | None => {
+            Err(Status::permission_denied("only nodes may call this service"))
+        }
+    }
+}
+
+/// The leases that this command releases, and why. Absent for any other command.
+fn released(command: &Command) -> Option<(Leases, Cause)> {
     let (mut leases, mut why) = (Vec::new(), None);
-    for change in changes {
+    for change in command.changes() {
         let Command::Release { group, epoch, cause, .. } = change else { return None };
         leases.push((*group, *epoch));
         why = Some(*cause);
@@ -139,7 +139,7 @@ fn released(command: &Command) -> Option<(Vec<(GroupId, Epoch)>, Cause)> {
     Some((leases, why?))
 }
 
-fn pair(name: &LeaseName) -> (GroupId, Epoch) {
+pub(crate) fn pair(name: &LeaseName) -> (GroupId, Epoch) {
     (GroupId(name.group), Epoch(name.epoch))
 }
 

@@ -5,16 +5,25 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Eligibility, NodeId};
 
+use super::Contact;
+
 #[derive(Clone, Debug)]
-pub(crate) struct Report {
-    pub(crate) eligibility: Eligibility,
+pub struct Report {
+    pub eligibility: Eligibility,
     /// The state's index that the member's fence and addresses reflect.
-    pub(crate) programmed: u64,
-    pub(crate) heard: BootNanos,
+    programmed: u64,
+    heard: BootNanos,
+    contact: Contact,
+}
+
+impl Report {
+    pub(super) fn can_lead(&self) -> bool {
+        self.contact.votes && self.contact.answers && !self.eligibility.stopping
+    }
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reports(BTreeMap<NodeId, Report>);
+pub struct Reports(BTreeMap<NodeId, Report>);
 
 impl Reports {
     /// Takes a report in; true where it says something new.
@@ -23,16 +32,17 @@ impl Reports {
         node: NodeId,
         programmed: u64,
         eligibility: Eligibility,
+        contact: Contact,
         now: BootNanos,
     ) -> bool {
         match self.0.get_mut(&node) {
-            Some(known) if known.eligibility == eligibility => {
+            Some(known) if known.eligibility == eligibility && known.contact == contact => {
                 known.programmed = known.programmed.max(programmed);
                 known.heard = now;
                 false
             }
             Some(_) | None => {
-                let report = Report { eligibility, programmed, heard: now };
+                let report = Report { eligibility, programmed, heard: now, contact };
                 self.0.insert(node, report);
                 true
             }
@@ -62,11 +72,8 @@ impl Reports {
         self.0.iter().map(|(node, report)| (*node, report.programmed)).collect()
     }
 
-    pub(crate) fn get(&self, node: NodeId) -> Option<&Report> {
+    #[must_use]
+    pub fn get(&self, node: NodeId) -> Option<&Report> {
         self.0.get(&node)
-    }
-
-    pub(super) fn is_heard(&self, node: NodeId) -> bool {
-        self.0.get(&node).is_some_and(|report| !report.eligibility.stopping)
     }
 }

@@ -1,35 +1,41 @@
 //! The facts that placement decides by, gathered from the log and from what members report.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId};
-use leasehold_node_core::placement::{self, Director, Slot};
-use leasehold_raft::state::State;
+use leasehold_raft_core::state::State;
 
-use super::governor::Reports;
+use super::Reports;
+use crate::placement::{self, Director, Slot};
 
-pub(crate) struct Situation<'a> {
+pub struct Situation<'a> {
     state: &'a State,
     reports: &'a Reports,
     /// The groups that may be granted now.
     over: Vec<(GroupId, bool)>,
+    unix_ms: u64,
 }
 
 impl<'a> Situation<'a> {
     /// `is_over` tells whether an epoch with a holder can't be used by it any more.
-    pub(crate) fn new(
+    pub fn new(
         state: &'a State,
         reports: &'a Reports,
         is_over: impl Fn(GroupId, Epoch) -> bool,
     ) -> Self {
-        let free = |(_, group, lease): (_, GroupId, &leasehold_raft::state::Lease)| {
+        let free = |(_, group, lease): (_, GroupId, &leasehold_raft_core::state::Lease)| {
             (group, lease.holder.is_none() || is_over(group, lease.epoch))
         };
         let over = state.units().map(free).collect();
-        Self { state, reports, over }
+        Self { state, reports, over, unix_ms: 0 }
     }
 
-    pub(crate) fn directors(&self) -> Vec<Director<'a>> {
+    /// With the wall clock, by which `explain` says how long ago a lease changed hands.
+    pub(super) fn dated(self, unix_ms: u64) -> Self {
+        Self { unix_ms, ..self }
+    }
+
+    pub fn directors(&self) -> Vec<Director<'a>> {
         let members = self.state.members.iter();
         members
             .map(|(node, member)| {
@@ -48,7 +54,7 @@ impl<'a> Situation<'a> {
             .collect()
     }
 
-    pub(crate) fn slots(&self) -> Vec<Slot<'a>> {
+    pub fn slots(&self) -> Vec<Slot<'a>> {
         let directors = self.directors();
         let units = self.state.units().zip(&self.over);
         units
@@ -62,20 +68,16 @@ impl<'a> Situation<'a> {
                 handover: lease.handover,
                 pin: self.state.pins.get(&group).copied(),
                 cause: lease.cause,
-                changed_ago: Duration::from_millis(unix_ms().saturating_sub(lease.since_unix_ms)),
+                changed_ago: Duration::from_millis(
+                    self.unix_ms.saturating_sub(lease.since_unix_ms),
+                ),
             })
             .collect()
     }
 
     /// The leases with a holder that may have to be waited for.
-    pub(crate) fn held(&self) -> impl Iterator<Item = (GroupId, Epoch)> {
+    pub(super) fn held(&self) -> impl Iterator<Item = (GroupId, Epoch)> {
         let held = self.state.leases.iter().filter(|(_, lease)| lease.holder.is_some());
         held.map(|(group, lease)| (*group, lease.epoch))
     }
-}
-
-/// The wall clock, in milliseconds: for people, and for tokens to expire by.
-pub(crate) fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

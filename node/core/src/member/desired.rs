@@ -3,32 +3,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use leasehold_dataplane::plan::{Binding, Macvlan, Routing};
-use leasehold_model::{Config, Epoch, GroupId, Instance, NodeId, Vip, Zoned};
-use leasehold_raft::state::State;
+use leasehold_dataplane_core::plan::{Binding, Macvlan, Routing};
+use leasehold_model::{Config, Epoch, ForeignMaster, GroupId, Instance, NodeId, Vip, Zoned};
+use leasehold_raft_core::state::{Lease, State};
 
-use super::claims::is_left_to_others;
-use super::lease_thread::OpenLeases;
+use super::OpenLeases;
 
 /// What the kernel should have, and why nothing more.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Desired {
+pub struct Desired {
     /// Counts the changes; the other thread reports the last one that it has carried out.
-    pub(crate) serial: u64,
+    pub serial: u64,
     /// The addresses of the leases that are open.
-    pub(crate) bindings: Vec<Binding>,
+    pub bindings: Vec<Binding>,
     /// The interfaces with a virtual MAC address that some of these are on.
-    pub(crate) macvlans: Vec<Macvlan>,
+    pub macvlans: Vec<Macvlan>,
     /// Their routes and rules.
-    pub(crate) routing: BTreeMap<GroupId, Routing>,
+    pub routing: BTreeMap<GroupId, Routing>,
     /// Every VIP that is ours to remove where `bindings` lacks it.
-    pub(crate) owned: BTreeSet<Zoned>,
+    pub owned: BTreeSet<Zoned>,
     /// The groups whose leases are open, and which lease of theirs.
-    pub(crate) open: BTreeMap<GroupId, Epoch>,
+    pub open: BTreeMap<GroupId, Epoch>,
     /// What these groups serve, among all else.
-    pub(crate) state: Arc<State>,
+    pub state: Arc<State>,
     /// The last serial that somebody waits for to know that an address is gone.
-    pub(crate) awaited: u64,
+    pub awaited: u64,
 }
 
 /// VIPs behind the fence that left the configuration. They stay behind it until the kernel is
@@ -90,7 +89,7 @@ impl Desired {
     }
 
     /// Whether both want the same of addresses, interfaces and routes, for the same leases.
-    pub(super) fn binds_as(&self, other: &Desired) -> bool {
+    pub fn binds_as(&self, other: &Desired) -> bool {
         self.bindings == other.bindings
             && (&self.macvlans, &self.routing) == (&other.macvlans, &other.routing)
             && self.owned == other.owned
@@ -103,12 +102,20 @@ impl Desired {
     }
 }
 
+/// Whether another program of this machine may serve the instance: nothing here unbinds its addresses
+/// then, or stops their traffic. While a director holds it, no other machine of the cluster answers.
+pub fn is_left_to_others(instance: &Instance, lease: &Lease) -> bool {
+    yields(instance) && lease.holder.is_none()
+}
+
+/// Whether the instance gives way to a router from outside the cluster.
+pub fn yields(instance: &Instance) -> bool {
+    instance.adverts.foreign_master == ForeignMaster::Yield
+}
+
 /// Where the director called `name` may bind the VIPs of an instance: with a virtual MAC address, on
 /// the interface that has it, and for a try on the one below.
-pub(super) fn places<'a>(
-    instance: &'a Instance,
-    name: &str,
-) -> impl Iterator<Item = (&'a Vip, Zoned)> {
+pub fn places<'a>(instance: &'a Instance, name: &str) -> impl Iterator<Item = (&'a Vip, Zoned)> {
     let macvlan = Macvlan::of(instance, name);
     instance.vips().flat_map(move |vip| {
         let on_it = macvlan.as_ref().map(|one| (vip, Zoned::new(vip.address, &one.name)));
@@ -117,13 +124,13 @@ pub(super) fn places<'a>(
 }
 
 /// The instance of each VIP, where the director called `name` may bind it.
-pub(super) fn instances_of<'a>(config: &'a Config, name: &str) -> BTreeMap<Zoned, &'a str> {
+pub fn instances_of<'a>(config: &'a Config, name: &str) -> BTreeMap<Zoned, &'a str> {
     let all = config.instances.iter();
     all.flat_map(|(of, one)| places(one, name).map(|(_, vip)| (vip, of.as_str()))).collect()
 }
 
 /// How these VIPs of an instance are bound by the director called `name`, where `macvlan` is there.
-pub(super) fn bindings<'a>(
+pub fn bindings<'a>(
     instance: &Instance,
     macvlan: Option<&Macvlan>,
     name: &str,

@@ -17,6 +17,7 @@ const QUICK: Duration = Duration::from_millis(1);
 pub(super) struct Look {
     due: BootNanos,
     rested: BootNanos,
+    begun: Option<BootNanos>,
 }
 
 impl Look {
@@ -33,9 +34,15 @@ impl Look {
         self.due() <= now
     }
 
-    /// It was done, from `begun` to `ended`. `again`: the next is due then, though nothing changes.
-    pub(super) fn done(&mut self, again: Option<BootNanos>, begun: BootNanos, ended: BootNanos) {
+    /// A look began at `begun`. The next is due at `again`, though nothing changes.
+    pub(super) fn made(&mut self, again: Option<BootNanos>, begun: BootNanos) {
         self.due = again.unwrap_or(BootNanos(u64::MAX));
+        self.begun = Some(begun);
+    }
+
+    /// The work of the last look is done.
+    pub(super) fn ended(&mut self, ended: BootNanos) {
+        let Some(begun) = self.begun.take() else { return };
         let took = ended.since(begun);
         self.rested = if took < QUICK { ended } else { ended.after(took * (SHARE - 1)) };
     }
@@ -53,18 +60,21 @@ mod tests {
     fn it_looks_when_something_changed_or_is_due() {
         let mut look = Look::default();
         assert!(look.is_due(at(10)));
-        look.done(Some(at(50)), at(10), at(10));
+        look.made(Some(at(50)), at(10));
+        look.ended(at(10));
         assert!(!look.is_due(at(49)) && look.is_due(at(50)));
         look.now();
         assert!(look.is_due(at(11)));
-        look.done(None, at(11), at(11));
+        look.made(None, at(11));
+        look.ended(at(11));
         assert!(!look.is_due(at(1_000_000)));
     }
 
     #[test]
     fn a_long_look_is_followed_by_a_longer_rest() {
         let mut look = Look::default();
-        look.done(None, at(10), at(15));
+        look.made(None, at(10));
+        look.ended(at(15));
         look.now();
         assert!(!look.is_due(at(29)) && look.is_due(at(30)));
     }

@@ -1,24 +1,25 @@
 //! Calls to whoever leads: over the network, or across this process where this node does.
 
-use leasehold_raft::network::{Channels, Way, tuned};
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Eligibility, Epoch, GroupId, NodeId};
+use leasehold_model::{Epoch, GroupId, NodeId};
+use leasehold_node_core::leader::{Leases, Renewal};
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{LeaseName, ProposeRequest, RenewRequest};
+use leasehold_raft::clock::boot_now;
 use leasehold_raft::group::Leadership;
+use leasehold_raft::network::{Channels, Way, tuned};
 use leasehold_raft::state::{Cause, Command};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
-use super::governor::{Handle, Request};
 use crate::Group;
+use crate::governor::Handle;
+use crate::service::pair;
 
 /// Made for one runtime: its channels live where they were first used.
 #[derive(Clone)]
-pub(crate) struct ToLeader {
+pub struct ToLeader {
     node: NodeId,
     governor: Handle,
     channels: Arc<dyn Channels>,
@@ -32,7 +33,7 @@ pub(crate) struct ToLeader {
 }
 
 impl ToLeader {
-    pub(crate) fn new(
+    pub fn new(
         governor: Handle,
         group: &Group,
         channels: Arc<dyn Channels>,
@@ -51,45 +52,25 @@ impl ToLeader {
     }
 
     /// The leases that the leader confirms, or nothing where no leader answered in time.
-    pub(crate) fn renew(
-        &self,
-        leases: Vec<(GroupId, Epoch)>,
-        programmed: u64,
-        eligibility: Eligibility,
-    ) -> impl Future<Output = Option<Vec<(GroupId, Epoch)>>> + Send + 'static {
-        let this = self.clone();
-        async move {
-            let (limit, cached) = (this.limit, this.cached.clone());
-            let renewed = this.renew_now(leases, programmed, eligibility);
-            let answer = tokio::time::timeout(limit, renewed).await;
-            if answer.is_err()
-                && let Ok(mut cached) = cached.lock()
-            {
-                // Whatever holds this connection up, a new one has not met it.
-                *cached = None;
-            }
-            answer.ok()?
+    pub(crate) async fn renew(self, renewal: Renewal) -> Option<Leases> {
+        let answer = tokio::time::timeout(self.limit, self.send_renewal(renewal)).await;
+        if answer.is_err() {
+            // The connection may be what hangs: the next renewal makes a new one.
+            *self.cached.lock().ok()? = None;
         }
+        answer.ok()?
     }
 
-    async fn renew_now(
-        self,
-        leases: Vec<(GroupId, Epoch)>,
-        programmed: u64,
-        eligibility: Eligibility,
-    ) -> Option<Vec<(GroupId, Epoch)>> {
+    async fn send_renewal(&self, renewal: Renewal) -> Option<Leases> {
         let leader = self.leadership.borrow().clone();
         if leader.is_leader {
-            let (answer, good) = oneshot::channel();
-            let (from, eligibility) = (self.node, Box::new(eligibility));
-            let request = Request::Renew { from, leases, programmed, eligibility, answer };
-            self.governor.send(request).await;
-            return good.await.ok();
+            return self.governor.renew(self.node, renewal).await;
         }
+        let Renewal { leases, programmed, eligibility } = renewal;
         let hears = self.group.asked_for_leader(boot_now().before(self.limit));
         let request = RenewRequest {
             node: self.node.0,
-            leases: leases.into_iter().map(name).collect(),
+            leases: leases.into_iter().map(lease_name).collect(),
             programmed_index: programmed,
             eligibility: serde_json::to_vec(&eligibility).ok()?,
             hears: hears.into_iter().map(|node| node.0).collect(),
@@ -97,40 +78,23 @@ impl ToLeader {
         let mut client = LeaseClient::new(self.channel(&leader)?);
         let answer = client.renew(request).await.ok()?.into_inner();
         self.group.note_answer();
-        Some(answer.good.into_iter().map(|one| (GroupId(one.group), Epoch(one.epoch))).collect())
+        Some(answer.good.iter().map(pair).collect())
     }
 
-    /// Tells the leader that this node has stopped answering for these leases. The log shows
-    /// whether it heard; the holder repeats itself until then. Several at once are said to members
-    /// that all read format 2.
-    pub(crate) fn release(
-        &self,
-        leases: Vec<(GroupId, Epoch)>,
-        cause: Cause,
-    ) -> impl Future<Output = ()> + Send + 'static {
-        let this = self.clone();
-        async move {
-            let limit = this.limit;
-            // The holder repeats a release that was not heard.
-            let _ = tokio::time::timeout(limit, this.release_now(leases, cause)).await;
-        }
+    /// Tells the leader that this node has stopped answering for these leases.
+    pub(crate) async fn release(self, leases: Leases, cause: Cause) {
+        // The holder repeats a release until the log has it.
+        let _ = tokio::time::timeout(self.limit, self.send_release(leases, cause)).await;
     }
 
-    async fn release_now(self, leases: Vec<(GroupId, Epoch)>, cause: Cause) -> Option<()> {
+    async fn send_release(&self, leases: Leases, cause: Cause) -> Option<()> {
         let leader = self.leadership.borrow().clone();
         if leader.is_leader {
-            let (answer, done) = oneshot::channel();
-            let request = Request::Release { from: self.node, leases, cause, answer };
-            self.governor.send(request).await;
-            done.await.ok()?.ok()?;
+            self.governor.release(self.node, leases, cause).await;
             return Some(());
         }
         let release = |(group, epoch)| Command::Release { group, epoch, next: None, cause };
-        let mut changes: Vec<Command> = leases.into_iter().map(release).collect();
-        let command = match changes.len() {
-            1 => changes.remove(0),
-            _ => Command::Leases { changes },
-        };
+        let command = Command::batch(leases.into_iter().map(release).collect());
         let request = ProposeRequest { command: serde_json::to_vec(&command).ok()? };
         LeaseClient::new(self.channel(&leader)?).propose(request).await.ok()?;
         Some(())
@@ -154,6 +118,8 @@ impl ToLeader {
     }
 }
 
-pub(crate) fn name((group, epoch): (GroupId, Epoch)) -> LeaseName {
+/// A lease as peers name it.
+#[must_use]
+pub fn lease_name((group, epoch): (GroupId, Epoch)) -> LeaseName {
     LeaseName { group: group.0, epoch: epoch.0 }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
-use leasehold_raft::state::{Lease, State};
+use leasehold_raft_core::state::{Lease, State};
 
 /// Since when holders owe an answer to the log.
 #[derive(Clone, Debug, Default)]

@@ -1,0 +1,116 @@
+//! The simulated machine under the product's lease loop: a fence, and a thread that binds.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Eligibility, Zoned};
+use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Settings};
+use leasehold_node_lease::holding::{self, Host, Inputs};
+use leasehold_node_lease::{Group, ToLeader};
+use leasehold_raft::clock::boot_now;
+use leasehold_raft::lease::Closed;
+use leasehold_raft::state::State;
+use tokio::sync::{mpsc, watch};
+
+use super::Parts;
+use crate::plant::Plant;
+
+const INTERFACE: &str = "eth0";
+
+struct Machine {
+    parts: Parts,
+    desired: watch::Sender<Desired>,
+}
+
+pub(super) async fn run(parts: Parts, group: Group, to_leader: ToLeader) {
+    let settings = Settings {
+        node: parts.node,
+        name: format!("host-{}", parts.host()),
+        incarnation: parts.life.1,
+        timing: parts.timing,
+        fencing: Fencing::Program,
+    };
+    let left = parts.world.lock().kernels[parts.host()].vips.clone();
+    let adopted = left.into_iter().map(|(vip, group)| (Zoned::new(vip, INTERFACE), group));
+    let member = Member::new(settings, adopted.collect(), boot_now());
+    let fit =
+        Eligibility { interfaces_up: [INTERFACE.to_owned()].into(), ..Eligibility::default() };
+    let (_reporter, eligibility) = watch::channel(fit);
+    let (_orderer, orders) = mpsc::channel(1);
+    let (desired, done) = (watch::Sender::default(), watch::Sender::default());
+    let programmed = done.subscribe();
+    tokio::spawn(bind(parts.clone(), desired.subscribe(), done));
+    let mut state = group.state();
+    if parts.plant == Some(Plant::MovedAddressEarly) {
+        state = without_retiring(state);
+    }
+    let leadership = group.leadership();
+    let inputs = Inputs { state, leadership, eligibility, orders, programmed, to_leader };
+    holding::run(member, &mut Machine { parts, desired }, inputs).await;
+}
+
+impl Host for Machine {
+    fn carry_out(&mut self, command: KernelCommand) {
+        let (host, plant) = (self.parts.host(), self.parts.plant);
+        let mut world = self.parts.world.lock();
+        match command {
+            KernelCommand::Fence(vips) => {
+                world.set_vips(host, vips.iter().map(|(vip, slot)| (vip.address, *slot)).collect());
+            }
+            KernelCommand::Open { group, mut lease } => {
+                if plant == Some(Plant::DeadlineFromReceipt) {
+                    lease.until = self.parts.timing.holder_deadline(boot_now());
+                }
+                world.open_until(host, (group, lease.epoch), lease.until);
+            }
+            KernelCommand::Close { why: Closed::Expired, .. }
+                if plant == Some(Plant::FenceSkipped) => {}
+            KernelCommand::Close { group, why } => world.close(host, group, &format!("{why:?}")),
+            KernelCommand::Show(_) => {}
+            KernelCommand::Bind(desired) => drop(self.desired.send_replace(desired)),
+        }
+    }
+
+    fn beat(&mut self, _: &Member, leading: bool) -> BootNanos {
+        self.parts.world.lock().kernels[self.parts.host()].leads = leading;
+        boot_now().after(self.parts.timing.renew_interval)
+    }
+
+    fn was_suspended(&mut self) -> bool {
+        false
+    }
+
+    fn woke_late(&mut self, _: Duration) {}
+}
+
+/// As the daemon's kernel thread: it takes its time, and binds only what is behind the fence.
+async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::Sender<u64>) {
+    let host = parts.host();
+    while desired.changed().await.is_ok() {
+        let Desired { serial, bindings, .. } = desired.borrow_and_update().clone();
+        let takes = parts.world.lock().kernels[host].binds_in;
+        tokio::time::sleep(takes).await;
+        let mut world = parts.world.lock();
+        let fenced = &world.kernels[host].vips;
+        if bindings.iter().all(|one| fenced.get(&one.address) == Some(&one.group)) {
+            let bound: BTreeSet<IpAddr> = bindings.iter().map(|one| one.address).collect();
+            world.bind(host, bound);
+            done.send_replace(serial);
+        }
+    }
+}
+
+/// The log as a member would see it that waits for no address's earlier holder.
+fn without_retiring(mut state: watch::Receiver<Arc<State>>) -> watch::Receiver<Arc<State>> {
+    let (forge, forged) = watch::channel(Arc::default());
+    state.mark_changed();
+    tokio::spawn(async move {
+        while state.changed().await.is_ok() {
+            let applied = State::clone(&state.borrow_and_update());
+            forge.send_replace(Arc::new(State { retiring: Vec::new(), ..applied }));
+        }
+    });
+    forged
+}

@@ -1,0 +1,290 @@
+//! The leader's decisions: whose lease is confirmed, and who gets what next.
+//!
+//! Every member has a [`Leader`]; it refuses all requests unless told that its node leads. After each
+//! wake-up the loop around it does this, in this order:
+//!
+//! 1. [`handle_applied`](Leader::handle_applied) with the newest state, so that the result of a
+//!    round or a proposal is never judged by an older one;
+//! 2. the `handle_*` method of the event, if there was one;
+//! 3. [`handle_timeout`](Leader::handle_timeout), which decides;
+//! 4. every [`LeaderCommand`] of [`poll_command`](Leader::poll_command);
+//! 5. [`handle_idle`](Leader::handle_idle), and a sleep until [`poll_timeout`](Leader::poll_timeout).
+
+mod command;
+mod in_flight;
+mod look;
+mod patience;
+mod propose;
+mod reports;
+mod situation;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
+use leasehold_raft_core::lease::{Grantor, GrantorCommand, Timing};
+use leasehold_raft_core::state::State;
+
+use crate::placement::{Explanation, Placer};
+use in_flight::InFlight;
+use look::Look;
+use patience::Patience;
+
+pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
+pub use reports::{Report, Reports};
+pub use situation::Situation;
+
+/// A holder that ignores what the log asks of it is confirmed for so many ttls more.
+const PATIENCE: u32 = 4;
+
+/// A leader that was stalled so often in a row transfers the leadership.
+const STALLS_MAX: u32 = 3;
+
+const UNREACHED: &str = "the leader can't reach it: does its firewall let the members in?";
+
+/// Leases by name.
+pub type Leases = Vec<(GroupId, Epoch)>;
+
+#[derive(Clone, Debug)]
+pub struct Leader {
+    node: NodeId,
+    timing: Timing,
+    state: Arc<State>,
+    /// The term that this node leads in.
+    term: Option<u64>,
+    elected: BootNanos,
+    grantor: Grantor,
+    reports: Reports,
+    placer: Placer,
+    patience: Patience,
+    in_flight: InFlight,
+    look: Look,
+    /// When the loop is to wake up. A much later wake-up is a stall.
+    wake: BootNanos,
+    last_stall: BootNanos,
+    /// Stalls without a quiet spell between them.
+    stalls: u32,
+    last_transfer: BootNanos,
+    commands: VecDeque<LeaderCommand>,
+}
+
+impl Leader {
+    #[must_use]
+    pub fn new(node: NodeId, timing: Timing, now: BootNanos) -> Self {
+        Self {
+            node,
+            timing,
+            state: Arc::default(),
+            term: None,
+            elected: now,
+            grantor: Grantor::new(timing),
+            reports: Reports::default(),
+            placer: Placer::new(),
+            patience: Patience::default(),
+            in_flight: InFlight::default(),
+            look: Look::default(),
+            wake: now,
+            last_stall: now,
+            stalls: 0,
+            last_transfer: now,
+            commands: VecDeque::new(),
+        }
+    }
+
+    /// The log is applied up to `state`.
+    pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
+        if !Arc::ptr_eq(&self.state, &state) {
+            self.state = state;
+            self.follow_state(now);
+        }
+    }
+
+    /// This node leads in `term`, or does not lead.
+    pub fn handle_leadership(&mut self, term: Option<u64>, now: BootNanos) {
+        if term == self.term {
+            return;
+        }
+        (self.term, self.elected, self.last_transfer) = (term, now, now);
+        self.reports = Reports::default();
+        self.placer = Placer::new();
+        for request in self.in_flight.abandon() {
+            self.answer(Some(request), Reply::AskAgain);
+        }
+        self.publish();
+        match term {
+            None => self.grantor.handle_deposed(now),
+            Some(term) => {
+                self.grantor.handle_elected(term, now);
+                self.follow_state(now);
+                self.commands.push_back(LeaderCommand::AskVoters { term });
+            }
+        }
+    }
+
+    /// No earlier leader was acknowledged after `latest`: the answer to [`LeaderCommand::AskVoters`].
+    pub fn handle_takeover_bound(&mut self, term: u64, latest: BootNanos) {
+        self.grantor.handle_takeover_bound(term, latest);
+        self.look.now();
+    }
+
+    /// A renewal came in. `request` names it in the answer.
+    pub fn handle_renew(
+        &mut self,
+        request: u64,
+        from: NodeId,
+        renewal: Renewal,
+        mut contact: Contact,
+        now: BootNanos,
+    ) {
+        if self.term.is_none() {
+            return self.answer(Some(request), Reply::AskAgain);
+        }
+        let Renewal { mut leases, programmed, mut eligibility } = renewal;
+        contact.answers |= !self.has_listened(now);
+        if !contact.answers {
+            let all = self.state.config.instances.keys().cloned();
+            eligibility.faults.extend(all.map(|name| (name, UNREACHED.to_owned())));
+        }
+        self.patience.retain(&mut leases, self.timing.ttl * PATIENCE, now);
+        if self.reports.heard(from, programmed, *eligibility, contact, now) {
+            self.publish();
+        } else if !self.state.retiring.is_empty() {
+            // It may have dropped an address that another director waits for.
+            self.look.now();
+        }
+        self.grantor.handle_renew(request, from, leases, now);
+    }
+
+    /// The result of [`LeaderCommand::Confirm`].
+    pub fn handle_confirmed(&mut self, round: u64, ok: bool, now: BootNanos) {
+        self.grantor.handle_confirm_result(round, ok, &self.state, now);
+    }
+
+    /// A holder has stopped answering for these leases.
+    pub fn handle_release(&mut self, request: u64, from: NodeId, leases: Leases, cause: Cause) {
+        self.release(Some(request), from, leases, cause);
+    }
+
+    /// A guard has ended its daemon and closed the fence.
+    pub fn handle_died(&mut self, node: NodeId, leases: Leases) {
+        self.reports.forget(node);
+        self.publish();
+        self.release(None, node, leases, Cause::DaemonDied);
+    }
+
+    /// Does what is due, and decides anew where an event has changed something.
+    pub fn handle_timeout(&mut self, now: BootNanos) {
+        self.notice_stall(now);
+        self.grantor.handle_timeout(now);
+        self.patience.follow(&self.state, &self.reports.programmed(), now);
+        self.wake = now.after(self.timing.renew_interval);
+        if self.term.is_none() {
+            return;
+        }
+        if self.reports.expire(self.timing.ttl, now) {
+            self.publish();
+        }
+        if self.look.is_due(now) {
+            let again = self.decide(now);
+            self.balance_leadership(now);
+            self.look.made(again, now);
+        }
+    }
+
+    pub fn poll_command(&mut self) -> Option<LeaderCommand> {
+        let of_grantor = self.grantor.poll_command().map(|command| match command {
+            GrantorCommand::Confirm { round } => LeaderCommand::Confirm { round },
+            GrantorCommand::Refuse { request } => {
+                LeaderCommand::Answer { request, reply: Reply::AskAgain }
+            }
+            GrantorCommand::Answer { request, good } => {
+                LeaderCommand::Answer { request, reply: Reply::Confirmed(good) }
+            }
+        });
+        of_grantor.or_else(|| self.commands.pop_front())
+    }
+
+    /// The loop has carried out all commands, and is about to sleep.
+    pub fn handle_idle(&mut self, now: BootNanos) {
+        self.look.ended(now);
+        let look = self.term.map(|_| self.look.due());
+        let grantor = self.grantor.poll_timeout().map(|(due, _)| due);
+        // Not `now`: a step that took very long is a stall too.
+        let begun = self.wake.before(self.timing.renew_interval);
+        self.wake = look.into_iter().chain(grantor).fold(self.wake, Ord::min).max(begun);
+    }
+
+    /// When to wake up if nothing happens before.
+    #[must_use]
+    pub fn poll_timeout(&self) -> BootNanos {
+        self.wake
+    }
+
+    /// Why a group is where it is. Absent where this node does not lead, or the group is gone.
+    #[must_use]
+    pub fn explain(&self, group: GroupId, now: BootNanos, unix_ms: u64) -> Option<Explanation> {
+        self.term?;
+        let is_over = |group, epoch| self.grantor.is_over(group, epoch, now);
+        let situation = Situation::new(&self.state, &self.reports, is_over).dated(unix_ms);
+        self.placer.explain(&situation.directors(), &situation.slots(), self.node, now, group)
+    }
+
+    fn follow_state(&mut self, now: BootNanos) {
+        self.grantor.handle_applied(&self.state, now);
+        self.look.now();
+    }
+
+    /// A leader that slept knows nothing of the renewals that came meanwhile (etcd#15247).
+    fn notice_stall(&mut self, now: BootNanos) {
+        let late = now.since(self.wake);
+        if late <= self.timing.slack {
+            return;
+        }
+        let spell = self.timing.ttl * 4;
+        self.stalls = if now.since(self.last_stall) > spell { 1 } else { self.stalls + 1 };
+        self.last_stall = now;
+        self.commands.push_back(LeaderCommand::Log(Notice::Stalled { late }));
+        self.grantor.handle_stall(now);
+        self.reports.handle_stall(now);
+        // A leader that never keeps time would never find a holder silent.
+        if self.stalls >= STALLS_MAX && self.term.is_some() {
+            self.stalls = 0;
+            self.commands.push_back(LeaderCommand::StepDown);
+        }
+    }
+
+    /// Whether this leader has been in office and awake for long enough to miss a member's answers.
+    fn has_listened(&self, now: BootNanos) -> bool {
+        let awake = now.since(self.elected.max(self.last_stall));
+        now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
+    }
+
+    /// Leadership prefers the member that holds least: one crash then seldom costs both a lease
+    /// and the leader.
+    fn balance_leadership(&mut self, now: BootNanos) {
+        let quiet = self.timing.election_max * 8;
+        if now.since(self.last_transfer) < quiet || self.in_flight.any() {
+            return;
+        }
+        let state = &self.state;
+        let load = |node| state.leases.values().filter(|one| one.holder == Some(node)).count();
+        let voters = state.members.iter().filter(|(_, one)| one.votes).map(|(node, _)| *node);
+        let fit = voters.filter(|node| self.reports.get(*node).is_some_and(Report::can_lead));
+        if let Some(to) = fit.min_by_key(|node| (load(*node), *node))
+            && load(to) < load(self.node)
+        {
+            self.last_transfer = now;
+            self.commands.push_back(LeaderCommand::Transfer { to });
+        }
+    }
+
+    /// What members say of themselves has changed.
+    fn publish(&mut self) {
+        self.look.now();
+        self.commands.push_back(LeaderCommand::Publish(Arc::new(self.reports.clone())));
+    }
+
+    fn answer(&mut self, request: Option<u64>, reply: Reply) {
+        self.commands.extend(request.map(|request| LeaderCommand::Answer { request, reply }));
+    }
+}

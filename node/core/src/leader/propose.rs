@@ -1,0 +1,153 @@
+//! From decisions to the log: what befalls many groups at once goes into it as one entry.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
+use leasehold_raft_core::state::{Cause, Command, Retiring, State};
+
+use super::in_flight::{Change, Subject};
+use super::{Leader, LeaderCommand, Leases, Reply, Settled, Situation};
+use crate::placement::{self, Decision};
+
+/// Changes of one entry. It takes some 50 kB then, which holds up no heartbeat on a slow link.
+const CHANGES_MAX: usize = 500;
+
+impl Leader {
+    /// The result of [`LeaderCommand::Propose`].
+    pub fn handle_settled(&mut self, proposal: u64, settled: Settled) {
+        let Some(proposal) = self.in_flight.settle(proposal, settled.definite) else { return };
+        for subject in proposal.subjects.into_iter().filter(|_| settled.definite) {
+            if let Subject::Ends(group) = subject {
+                self.grantor.unblock(group);
+            }
+        }
+        self.answer(proposal.request, settled.reply);
+        self.look.now();
+    }
+
+    /// Proposes whatever placement wants and nobody is proposing yet. Says when it wants to be
+    /// asked again, if nothing changes before.
+    pub(super) fn decide(&mut self, now: BootNanos) -> Option<BootNanos> {
+        let state = &self.state.clone();
+        self.retire(state, now);
+        let situation = Situation::new(state, &self.reports, |group, epoch| {
+            self.grantor.is_over(group, epoch, now)
+        });
+        let (directors, slots) = (situation.directors(), situation.slots());
+        let placement = self.placer.place(&directors, &slots, self.node, now);
+        let over = situation.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
+        let wake = over.filter(|due| *due > now).chain(placement.wake).min();
+        let new =
+            placement.decisions.into_iter().filter(|one| !self.in_flight.is_about(one.group()));
+        let changes: Vec<Change> = new.filter_map(|one| change(state, one)).collect();
+        self.propose(&changes, None);
+        wake
+    }
+
+    /// A holder, or its guard, says that it has stopped answering for these.
+    pub(super) fn release(
+        &mut self,
+        request: Option<u64>,
+        from: NodeId,
+        mut leases: Leases,
+        cause: Cause,
+    ) {
+        leases.retain(|lease| !self.in_flight.is_releasing(*lease));
+        if self.term.is_none() || leases.is_empty() {
+            return self.answer(request, Reply::AskAgain);
+        }
+        let state = self.state.clone();
+        let retiring: BTreeSet<_> =
+            state.retiring.iter().map(|one| (one.group, one.epoch, one.holder)).collect();
+        let held = |(group, epoch): &(GroupId, Epoch)| state.is_held(*group, *epoch, from);
+        let next = if cause == Cause::Yielded {
+            // Another of ours would only yield in its turn.
+            [].into()
+        } else {
+            let groups = leases.iter().filter(|one| held(one)).map(|one| one.0).collect();
+            let situation = Situation::new(&state, &self.reports, |_, _| false);
+            let (directors, slots) = (situation.directors(), situation.slots());
+            placement::successors(&directors, &slots, self.node, &groups, from)
+        };
+        let change = |lease: &(GroupId, Epoch)| {
+            let (group, epoch) = *lease;
+            let in_force = state.leases.get(&group).filter(|_| held(lease));
+            if in_force.is_none() && !retiring.contains(&(group, epoch, from)) {
+                return None;
+            }
+            // A handover said why; the holder only says that it obeyed.
+            let asked = in_force.filter(|one| one.handover.is_some());
+            let cause = asked.map_or(cause, |one| one.cause);
+            let next = in_force.and_then(|_| next.get(&group).copied());
+            let command = Command::Release { group, epoch, next, cause };
+            Some(Change { subject: Subject::Ends(group), command })
+        };
+        let changes: Vec<Change> = leases.iter().filter_map(change).collect();
+        if changes.is_empty() {
+            return self.answer(request, Reply::Stale);
+        }
+        self.propose(&changes, request);
+    }
+
+    /// Old holders that have moved on, or must be over, free the addresses they left.
+    fn retire(&mut self, state: &State, now: BootNanos) {
+        if state.retiring.is_empty() || self.in_flight.is_under_way(Subject::Retires) {
+            return;
+        }
+        let programmed = self.reports.programmed();
+        let done: BTreeSet<Retiring> =
+            self.grantor.retired(state, &programmed, now).into_iter().collect();
+        // A lease that ran out while its epoch is in force could be confirmed again: only a new
+        // epoch frees the addresses that its holder has not heard it lost.
+        let mut over = BTreeSet::new();
+        for one in state.retiring.iter().filter(|one| !done.contains(one)) {
+            let (group, epoch) = (one.group, one.epoch);
+            if self.grantor.is_over(group, epoch, now) && !self.in_flight.is_about(group) {
+                over.insert((group, epoch));
+            }
+        }
+        let ended = |(group, epoch)| {
+            let command = Command::Release { group, epoch, next: None, cause: Cause::Expired };
+            Change { subject: Subject::Ends(group), command }
+        };
+        self.propose(&over.into_iter().map(ended).collect::<Vec<_>>(), None);
+        if !done.is_empty() {
+            let command = Command::Retired { items: done.into_iter().take(CHANGES_MAX).collect() };
+            self.propose(&[Change { subject: Subject::Retires, command }], None);
+        }
+    }
+
+    /// Proposes these changes in as few entries as all members can read. `request` is answered when
+    /// the last is settled.
+    fn propose(&mut self, changes: &[Change], request: Option<u64>) {
+        let Some(term) = self.term else { return };
+        for change in changes {
+            if let Subject::Ends(group) = change.subject {
+                self.grantor.block(group);
+            }
+        }
+        let together = if self.state.format_read() > 1 { CHANGES_MAX } else { 1 };
+        let mut entries = changes.chunks(together).peekable();
+        while let Some(entry) = entries.next() {
+            let proposal =
+                self.in_flight.begin(entry, request.filter(|_| entries.peek().is_none()));
+            let command = Command::batch(entry.iter().map(|one| one.command.clone()).collect());
+            self.commands.push_back(LeaderCommand::Propose { proposal, term, command });
+        }
+    }
+}
+
+/// The change names the epoch that was judged, so it does nothing if another entry ends that first.
+fn change(state: &State, decision: Decision) -> Option<Change> {
+    let epoch = state.leases.get(&decision.group())?.epoch;
+    Some(match decision {
+        Decision::Grant { group, to, cause } => Change {
+            subject: Subject::Ends(group),
+            command: Command::Grant { group, holder: to, replaces: epoch, cause },
+        },
+        Decision::Handover { group, to, cause } => Change {
+            subject: Subject::Asks(group),
+            command: Command::Handover { group, epoch, to, cause },
+        },
+    })
+}

@@ -1,0 +1,346 @@
+//! A member's decisions: which addresses are behind its fence, what is open, and what is bound.
+//!
+//! Call the `handle_*` methods as events come. Then carry out every [`MemberCommand`] of
+//! [`poll_command`](Member::poll_command) **in order, each finished before the next begins**, and
+//! sleep until [`poll_timeout`](Member::poll_timeout). The order is what keeps an address behind the
+//! fence before it is bound, and a fence closed before its release is sent.
+
+mod desired;
+mod given_up;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Zoned};
+use leasehold_raft_core::lease::{Closed, Holder, HolderCommand, Timing};
+use leasehold_raft_core::state::State;
+
+use crate::leader::Leases;
+use desired::Lingering;
+use given_up::GivenUp;
+
+pub use desired::{Desired, bindings, instances_of, is_left_to_others, places, yields};
+
+/// The slot that never opens: for addresses that this node must not answer for yet.
+pub const CLOSED: GroupId = GroupId(0);
+
+/// In a burst of writes, what follows the configuration is woken at most once in this time.
+pub const REST: Duration = Duration::from_millis(10);
+
+/// Addresses behind the fence, each with the group whose deadline opens it.
+pub type Fenced = BTreeMap<Zoned, GroupId>;
+
+pub type OpenLeases = BTreeMap<GroupId, OpenLease>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenLease {
+    pub epoch: Epoch,
+    pub until: BootNanos,
+}
+
+/// What stops this node's answers when a lease ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fencing {
+    /// The BPF program's deadlines.
+    Program,
+    /// The addresses' own lifetimes. A bound address answers, so it is unbound before its release.
+    Lifetime,
+    /// A witness answers for nothing.
+    Nothing,
+}
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub node: NodeId,
+    /// As the configuration calls this director.
+    pub name: String,
+    pub incarnation: u64,
+    pub timing: Timing,
+    pub fencing: Fencing,
+}
+
+/// What the loop is to do.
+#[derive(Clone, Debug)]
+pub enum MemberCommand {
+    Kernel(KernelCommand),
+    /// Ask the leader to confirm these leases; give `sent` back with its answer.
+    Renew {
+        sent: BootNanos,
+        leases: Leases,
+        programmed: u64,
+    },
+    /// Tell the leader that this node has stopped answering for these leases.
+    Release {
+        leases: Leases,
+        cause: Cause,
+    },
+}
+
+/// What is to change on this machine.
+#[derive(Clone, Debug)]
+pub enum KernelCommand {
+    /// Put these addresses, and no others, behind the fence.
+    Fence(Fenced),
+    /// Let the group's traffic pass until the lease's deadline.
+    Open {
+        group: GroupId,
+        lease: OpenLease,
+    },
+    Close {
+        group: GroupId,
+        why: Closed,
+    },
+    /// Show the open leases to the other threads.
+    Show(OpenLeases),
+    /// Begin to bind and unbind; report the serial with [`Member::handle_programmed`] when done.
+    Bind(Desired),
+}
+
+#[derive(Debug)]
+pub struct Member {
+    settings: Settings,
+    holder: Holder,
+    state: Arc<State>,
+    fenced: Fenced,
+    /// Those of `fenced` that left the configuration.
+    lingering: Lingering,
+    open: OpenLeases,
+    /// Why a surrendered group is given up.
+    causes: BTreeMap<GroupId, Cause>,
+    given_up: GivenUp,
+    /// What the kernel was last asked for, and when.
+    desired: Desired,
+    desired_at: BootNanos,
+    /// When to pass on a change of virtual servers that waits for [`REST`].
+    postponed: Option<BootNanos>,
+    /// The last serial that the kernel has carried out.
+    done: u64,
+    /// For each serial that is not in effect yet, the log index that it follows.
+    followed: BTreeMap<u64, u64>,
+    /// The log index that this node's answers reflect.
+    reflected: u64,
+    commands: VecDeque<MemberCommand>,
+}
+
+impl Member {
+    /// `adopted`: what an earlier start left behind the fence. It may be bound still.
+    #[must_use]
+    pub fn new(settings: Settings, adopted: Fenced, now: BootNanos) -> Self {
+        Self {
+            holder: Holder::new(settings.timing, now),
+            settings,
+            state: Arc::default(),
+            fenced: adopted,
+            lingering: Lingering::default(),
+            open: OpenLeases::new(),
+            causes: BTreeMap::new(),
+            given_up: GivenUp::default(),
+            desired: Desired::default(),
+            desired_at: BootNanos::default(),
+            postponed: None,
+            done: 0,
+            followed: BTreeMap::new(),
+            reflected: 0,
+            commands: VecDeque::new(),
+        }
+    }
+
+    /// The log went on: leases came or went, addresses moved.
+    pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
+        self.state = state;
+        self.fence_addresses();
+        // Until the log knows of this start, leases recorded for this node are an earlier start's.
+        let held = if self.is_started() { self.state.held_by(self.settings.node) } else { vec![] };
+        let leases: Leases = held.iter().map(|one| (one.group, one.epoch)).collect();
+        self.holder.handle_applied(&leases, now);
+        for one in held.iter().filter(|one| one.handover.is_some()) {
+            self.holder.handle_surrender(one.group, now);
+        }
+        self.advance(true, now);
+    }
+
+    /// The kernel has carried out the [`Desired`] of this serial.
+    pub fn handle_programmed(&mut self, serial: u64, now: BootNanos) {
+        self.done = serial;
+        // An address that leaves the fence is not ours to unbind any more.
+        let changed = self.fence_addresses();
+        self.advance(changed, now);
+    }
+
+    /// The leases that the leader confirmed of the renewal sent at `sent`, if it answered.
+    pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
+        match good {
+            Some(good) => self.holder.handle_confirmed(sent, &good, now),
+            None => self.holder.handle_failed(sent, now),
+        }
+        self.advance(false, now);
+    }
+
+    /// There is another leader, or this node has something new to report: it renews at once.
+    pub fn handle_news(&mut self, now: BootNanos) {
+        self.holder.handle_leader_changed(now);
+        self.advance(false, now);
+    }
+
+    /// This node is to give these groups up.
+    pub fn handle_surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
+        for (group, cause) in groups {
+            self.causes.insert(*group, *cause);
+            self.holder.handle_surrender(*group, now);
+        }
+        self.advance(false, now);
+    }
+
+    /// The daemon ends. Returns the serial by which every address is unbound.
+    pub fn handle_stop(&mut self, now: BootNanos) -> u64 {
+        let all: Vec<_> = self.open.keys().map(|group| (*group, Cause::Stopped)).collect();
+        self.handle_surrender(&all, now);
+        self.desired.serial
+    }
+
+    /// The machine was suspended: everything closes until it is confirmed again.
+    pub fn handle_clock_jump(&mut self, now: BootNanos) {
+        self.holder.handle_clock_jump(now);
+        self.advance(false, now);
+    }
+
+    pub fn handle_timeout(&mut self, now: BootNanos) {
+        self.holder.handle_timeout(now);
+        self.advance(false, now);
+    }
+
+    pub fn poll_command(&mut self) -> Option<MemberCommand> {
+        self.commands.pop_front()
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout).
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<BootNanos> {
+        self.holder.poll_timeout().map(|(due, _)| due).into_iter().chain(self.postponed).min()
+    }
+
+    #[must_use]
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    #[must_use]
+    pub fn fenced(&self) -> &Fenced {
+        &self.fenced
+    }
+
+    fn is_started(&self) -> bool {
+        let own = self.state.members.get(&self.settings.node);
+        own.is_some_and(|own| own.incarnation == self.settings.incarnation)
+    }
+
+    /// Puts every address of the configuration behind its group's deadline, and addresses that
+    /// another director may still answer for behind [`CLOSED`]. An address that left the
+    /// configuration stays fenced until the kernel has unbound it. True where something changed.
+    fn fence_addresses(&mut self) -> bool {
+        if self.settings.fencing == Fencing::Nothing {
+            return false;
+        }
+        let mut vips = Fenced::new();
+        let elsewhere = self.state.retiring_elsewhere(self.settings.node);
+        for (_, group, instance, lease) in self.state.instances() {
+            if is_left_to_others(instance, lease) {
+                continue;
+            }
+            for (vip, place) in places(instance, &self.settings.name) {
+                vips.insert(place, if elsewhere.has(instance.zoned(vip)) { CLOSED } else { group });
+            }
+        }
+        self.lingering.follow(self.fenced.keys(), &vips, self.desired.serial + 1, self.done);
+        vips.extend(self.lingering.vips().map(|vip| (*vip, CLOSED)));
+        let differs = vips != self.fenced;
+        if differs {
+            self.fenced.clone_from(&vips);
+            self.kernel(KernelCommand::Fence(vips));
+        }
+        differs
+    }
+
+    /// Turns what the holder wants into commands: the fence first, then addresses, then messages.
+    /// `rebind`: the addresses may have changed though no lease opens or closes.
+    fn advance(&mut self, mut rebind: bool, now: BootNanos) {
+        let (mut renewals, mut released) = (Vec::new(), Vec::new());
+        let queued = self.commands.len();
+        while let Some(command) = self.holder.poll_command() {
+            match command {
+                HolderCommand::OpenUntil { group, epoch, deadline, first } => {
+                    rebind |= first;
+                    let lease = OpenLease { epoch, until: deadline };
+                    self.open.insert(group, lease);
+                    self.kernel(KernelCommand::Open { group, lease });
+                }
+                HolderCommand::Close { group, why, .. } => {
+                    rebind = true;
+                    self.open.remove(&group);
+                    self.kernel(KernelCommand::Close { group, why });
+                }
+                HolderCommand::Renew { sent, leases } => renewals.push((sent, leases)),
+                HolderCommand::Release { group, epoch } => released.push((group, epoch)),
+            }
+        }
+        // Before `Bind`: the thread that binds takes the addresses' lifetimes from the deadlines.
+        if self.commands.len() > queued {
+            self.kernel(KernelCommand::Show(self.open.clone()));
+        }
+        if rebind || self.postponed.is_some_and(|due| due <= now) {
+            self.bind(now);
+        }
+        for (group, epoch) in released {
+            self.given_up.add(group, epoch, self.desired.serial);
+        }
+        self.follow_kernel();
+        let programmed = self.reflected;
+        let renew = |(sent, leases)| MemberCommand::Renew { sent, leases, programmed };
+        self.commands.extend(renewals.into_iter().map(renew));
+    }
+
+    /// Asks for what belongs in the kernel: at once where addresses come or go, and after a rest
+    /// where only virtual servers changed.
+    fn bind(&mut self, now: BootNanos) {
+        let director = (self.settings.node, self.settings.name.as_str());
+        let next = Desired::of(&self.state, director, &self.open, &self.lingering);
+        let same_addresses = self.desired.binds_as(&next) && self.desired.serial >= next.awaited;
+        let same_servers = self.desired.serves_as(&self.state);
+        let rested = self.desired_at.after(REST);
+        self.postponed = (same_addresses && !same_servers && now < rested).then_some(rested);
+        if !(same_addresses && same_servers) && self.postponed.is_none() {
+            self.desired = Desired { serial: self.desired.serial + 1, ..next };
+            self.desired_at = now;
+            self.kernel(KernelCommand::Bind(self.desired.clone()));
+        }
+        // Also where nothing changed, the last serial follows this state.
+        self.followed.insert(self.desired.serial, self.state.applied);
+    }
+
+    /// Notes how far this node's answers follow the log, and releases what it has stopped answering.
+    fn follow_kernel(&mut self) {
+        let in_effect = match self.settings.fencing {
+            Fencing::Program | Fencing::Nothing => u64::MAX,
+            Fencing::Lifetime => self.done,
+        };
+        while let Some(oldest) = self.followed.first_entry().filter(|one| *one.key() <= in_effect) {
+            self.reflected = oldest.remove();
+            self.holder.handle_programmed(self.reflected);
+        }
+        let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
+        for lease in self.given_up.take(in_effect) {
+            let cause = self.causes.get(&lease.0).copied().unwrap_or(Cause::Stopped);
+            by_cause.entry(cause).or_default().push(lease);
+        }
+        let together = if self.state.format_read() > 1 { usize::MAX } else { 1 };
+        for (cause, leases) in by_cause {
+            let release = |leases: &[_]| MemberCommand::Release { leases: leases.to_vec(), cause };
+            self.commands.extend(leases.chunks(together).map(release));
+        }
+    }
+
+    fn kernel(&mut self, command: KernelCommand) {
+        self.commands.push_back(MemberCommand::Kernel(command));
+    }
+}

@@ -1,0 +1,100 @@
+//! Commits one of the leader's entries, and finds out for certain what became of it.
+
+use std::time::Duration;
+
+use leasehold_node_core::leader::{Reply, Settled};
+use leasehold_raft::group::{ProposeError, Proposed};
+use leasehold_raft::state::{Command, Outcome};
+use tokio::time::Instant;
+
+use crate::Group;
+
+/// Up to so many changes are logged one by one; of more, their number.
+const LOGGED_EACH: usize = 8;
+
+/// Between attempts to settle what became of a proposal, while there is no quorum.
+const SETTLE_PAUSE: Duration = Duration::from_millis(50);
+
+/// Between the first attempts of a leader that waits for its first acknowledgement, as a rule for
+/// some milliseconds.
+const RETRY_PAUSE: Duration = Duration::from_millis(2);
+/// Between the later ones: there may be no quorum, and other groups wait as this one does.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(50);
+
+pub(crate) async fn commit(
+    group: Group,
+    term: u64,
+    command: Command,
+    patience: Duration,
+) -> Settled {
+    match command.changes() {
+        many if many.len() > LOGGED_EACH => tracing::info!(changes = many.len(), "proposing"),
+        [Command::Retired { .. }] => {}
+        few => few.iter().for_each(|command| tracing::info!(?command, "proposing")),
+    }
+    let result = propose_in(&group, term, command, patience).await;
+    let mut definite = result.as_ref().err().is_none_or(ProposeError::is_definite);
+    // A later term starts with no group blocked.
+    while !definite && leads(&group, term) {
+        // An entry behind it in this leader's log settles it, whatever it was.
+        definite = group.propose_in(term, Command::Retired { items: vec![] }).await.is_ok();
+        if !definite {
+            tokio::time::sleep(SETTLE_PAUSE).await;
+        }
+    }
+    Settled { definite, reply: reply(result) }
+}
+
+fn leads(group: &Group, term: u64) -> bool {
+    group.leadership().borrow().own_term() == Some(term)
+}
+
+/// A leader that no quorum has acknowledged yet, as just after its election, takes nothing and
+/// calls itself no leader. What was judged in this term stays true while its group is blocked, so
+/// it is tried again instead of being forgotten, or judged anew at the speed of the processor.
+async fn propose_in(
+    group: &Group,
+    term: u64,
+    command: Command,
+    patience: Duration,
+) -> Result<Proposed, ProposeError> {
+    let until = Instant::now() + patience;
+    let mut leadership = group.leadership();
+    let mut pause = RETRY_PAUSE;
+    loop {
+        let result = group.propose_in(term, command.clone()).await;
+        let leads = leadership.borrow_and_update().own_term() == Some(term);
+        let refused = matches!(result, Err(ProposeError::NotLeader { .. }));
+        if !refused || !leads || Instant::now() >= until {
+            return result;
+        }
+        // Sooner where it loses the office for good.
+        let _ = tokio::time::timeout(pause, leadership.changed()).await;
+        pause = longer(pause);
+    }
+}
+
+fn longer(pause: Duration) -> Duration {
+    (pause * 2).min(RETRY_PAUSE_MAX)
+}
+
+fn reply(result: Result<Proposed, ProposeError>) -> Reply {
+    match result {
+        Ok(Proposed { outcome: Outcome::Stale, .. }) => Reply::Stale,
+        Ok(Proposed { outcome: Outcome::Refused(why), .. }) => Reply::Failed(why),
+        Ok(Proposed { index, .. }) => Reply::Committed(index),
+        Err(error) => Reply::Failed(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_without_a_quorum_asks_less_and_less_often() {
+        let pauses = std::iter::successors(Some(RETRY_PAUSE), |pause| Some(longer(*pause)));
+        let millis: Vec<_> = pauses.take(7).map(|pause| pause.as_millis()).collect();
+        assert_eq!(millis, [2, 4, 8, 16, 32, 50, 50]);
+    }
+}

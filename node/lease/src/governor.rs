@@ -1,0 +1,193 @@
+//! The task that feeds events to the [`Leader`] and carries out its commands.
+
+mod handle;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
+use leasehold_node_core::leader::{
+    Contact, Leader, LeaderCommand, Leases, Notice, Renewal, Reply, Reports, Settled,
+};
+use leasehold_node_core::placement::Explanation;
+use leasehold_raft::clock::{boot_now, unix_ms};
+use leasehold_raft::lease::{LastAcknowledged, Timing, takeover};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+use crate::Group;
+use crate::commit::commit;
+
+pub use handle::Handle;
+
+/// Requests that may wait. Each member has a few renewals under way at most.
+const QUEUE: usize = 1024;
+
+enum Event {
+    Leadership(Option<u64>),
+    Renew(NodeId, Renewal, oneshot::Sender<Reply>),
+    Release(NodeId, Leases, Cause, oneshot::Sender<Reply>),
+    Died(NodeId, Leases),
+    Explain(GroupId, oneshot::Sender<Option<Explanation>>),
+    Confirmed(u64, bool),
+    Settled(u64, Settled),
+    TakeoverBound(Option<(u64, BootNanos)>),
+    /// The timer ran out, or the state changed.
+    Wake,
+}
+
+/// Starts the governor. It idles while this node does not lead.
+#[must_use]
+pub fn spawn(group: Group, timing: Timing) -> Handle {
+    let (events, queue) = mpsc::channel(QUEUE);
+    let (published, reports) = watch::channel(Arc::default());
+    let leader = Leader::new(group.node(), timing, boot_now());
+    let (waiting, tasks) = (BTreeMap::new(), JoinSet::new());
+    let governor = Governor { leader, group, timing, published, waiting, last_request: 0, tasks };
+    tokio::spawn(governor.run(queue));
+    Handle { events, reports }
+}
+
+struct Governor {
+    leader: Leader,
+    group: Group,
+    timing: Timing,
+    published: watch::Sender<Arc<Reports>>,
+    /// Who waits for the answer to which request.
+    waiting: BTreeMap<u64, oneshot::Sender<Reply>>,
+    last_request: u64,
+    tasks: JoinSet<Event>,
+}
+
+impl Governor {
+    /// Ends when consensus does.
+    async fn run(mut self, mut queue: mpsc::Receiver<Event>) -> Option<()> {
+        let (mut leadership, mut state) = (self.group.leadership(), self.group.state());
+        leadership.mark_changed();
+        loop {
+            let pause = self.leader.poll_timeout().since(boot_now());
+            let event = tokio::select! {
+                biased;
+                changed = leadership.changed() => {
+                    changed.ok()?;
+                    Event::Leadership(leadership.borrow_and_update().own_term())
+                }
+                Some(done) = self.tasks.join_next() => done.unwrap_or(Event::Wake),
+                event = queue.recv() => event?,
+                changed = state.changed() => changed.ok().map(|()| Event::Wake)?,
+                () = tokio::time::sleep(pause) => Event::Wake,
+            };
+            let newest = state.borrow_and_update().clone();
+            self.leader.handle_applied(newest, boot_now());
+            self.handle(event, boot_now());
+            // Answers and rounds do not wait for placement, which takes long with many groups.
+            self.drain();
+            self.leader.handle_timeout(boot_now());
+            self.drain();
+            self.leader.handle_idle(boot_now());
+        }
+    }
+
+    fn handle(&mut self, event: Event, now: BootNanos) {
+        match event {
+            Event::Leadership(term) => self.leader.handle_leadership(term, now),
+            Event::Renew(from, renewal, answer) => {
+                let contact = Contact {
+                    answers: self.group.reaches(from, self.timing.ttl),
+                    votes: self.group.members().voters.contains_key(&from),
+                };
+                let request = self.enlist(answer);
+                self.leader.handle_renew(request, from, renewal, contact, now);
+            }
+            Event::Release(from, leases, cause, answer) => {
+                let request = self.enlist(answer);
+                self.leader.handle_release(request, from, leases, cause);
+            }
+            Event::Died(node, leases) => self.leader.handle_died(node, leases),
+            Event::Explain(group, answer) => {
+                drop(answer.send(self.leader.explain(group, now, unix_ms())))
+            }
+            Event::Confirmed(round, ok) => self.leader.handle_confirmed(round, ok, now),
+            Event::Settled(proposal, settled) => self.leader.handle_settled(proposal, settled),
+            Event::TakeoverBound(Some((term, at))) => self.leader.handle_takeover_bound(term, at),
+            Event::TakeoverBound(None) | Event::Wake => {}
+        }
+    }
+
+    fn enlist(&mut self, answer: oneshot::Sender<Reply>) -> u64 {
+        self.last_request += 1;
+        self.waiting.insert(self.last_request, answer);
+        self.last_request
+    }
+
+    fn drain(&mut self) {
+        while let Some(command) = self.leader.poll_command() {
+            self.carry_out(command);
+        }
+    }
+
+    fn carry_out(&mut self, command: LeaderCommand) {
+        let (group, timing) = (self.group.clone(), self.timing);
+        match command {
+            LeaderCommand::Confirm { round } => {
+                self.tasks
+                    .spawn(async move { Event::Confirmed(round, group.confirm().await.is_ok()) });
+            }
+            LeaderCommand::Answer { request, reply } => {
+                if let Some(answer) = self.waiting.remove(&request) {
+                    // A member that gave up waiting asks again.
+                    let _ = answer.send(reply);
+                }
+            }
+            LeaderCommand::Propose { proposal, term, command } => {
+                let settled = commit(group, term, command, timing.ttl);
+                self.tasks.spawn(async move { Event::Settled(proposal, settled.await) });
+            }
+            LeaderCommand::AskVoters { term } => {
+                tracing::info!(term, "this node leads");
+                let bound = takeover_bound(group, timing);
+                self.tasks.spawn(async move { Event::TakeoverBound(bound.await) });
+            }
+            // A change of members is half done, and its leader has to finish it.
+            LeaderCommand::Transfer { .. } if group.members().voter_sets.len() > 1 => {}
+            LeaderCommand::Transfer { to } => transfer(group, to, "it holds least"),
+            LeaderCommand::StepDown => {
+                if let Some(to) = group.successor() {
+                    transfer(group, to, "this node keeps being stalled");
+                }
+            }
+            LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),
+            LeaderCommand::Log(Notice::Stalled { late }) => {
+                tracing::warn!(?late, "this node was stalled: lease clocks restart");
+            }
+        }
+    }
+}
+
+fn transfer(group: Group, to: NodeId, why: &'static str) {
+    tracing::info!(%to, why, "handing leadership over");
+    tokio::spawn(async move {
+        if let Err(error) = group.transfer_leadership(to).await {
+            tracing::info!(%error, "leadership stays here");
+        }
+    });
+}
+
+/// The latest instant at which a leader before this one can have been confirmed.
+async fn takeover_bound(group: Group, timing: Timing) -> Option<(u64, BootNanos)> {
+    let begun = boot_now();
+    loop {
+        let asked = group.ask_last_acknowledged().await.ok()?;
+        let answers = asked
+            .answers
+            .iter()
+            .map(|one| (one.node, LastAcknowledged { ago: one.ago, received_at: one.received_at }));
+        if let Some(bound) = takeover(&timing, &asked.voter_sets, &answers.collect()) {
+            return Some((asked.term, bound));
+        }
+        // Later than this it would tell nothing new.
+        if boot_now().since(begun) > timing.ttl {
+            return None;
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! How other tasks speak to the governor.
+
+use std::sync::Arc;
+
+use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
+use leasehold_node_core::leader::{Leases, Renewal, Reply, Reports};
+use leasehold_node_core::placement::Explanation;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::Event;
+
+#[derive(Clone)]
+pub struct Handle {
+    pub(super) events: mpsc::Sender<Event>,
+    pub(super) reports: watch::Receiver<Arc<Reports>>,
+}
+
+impl Handle {
+    /// What members last said of themselves. Empty on a node that does not lead.
+    #[must_use]
+    pub fn reports(&self) -> Arc<Reports> {
+        self.reports.borrow().clone()
+    }
+
+    /// Why a group is where it is. Absent where this node does not lead.
+    pub async fn explain(&self, group: GroupId) -> Option<Explanation> {
+        self.ask(|answer| Event::Explain(group, answer)).await?
+    }
+
+    /// No leader before `term` was acknowledged after `latest`. A wrong instant breaks exclusivity.
+    pub async fn takeover_bound(&self, term: u64, latest: BootNanos) {
+        self.tell(Event::TakeoverBound(Some((term, latest)))).await;
+    }
+
+    /// The leases that are still good. Absent where this node can't tell.
+    pub(crate) async fn renew(&self, from: NodeId, renewal: Renewal) -> Option<Leases> {
+        let reply = self.ask(|answer| Event::Renew(from, renewal, answer)).await?;
+        if let Reply::Confirmed(good) = reply { Some(good) } else { None }
+    }
+
+    pub(crate) async fn release(&self, from: NodeId, leases: Leases, cause: Cause) -> Reply {
+        let reply = self.ask(|answer| Event::Release(from, leases, cause, answer)).await;
+        reply.unwrap_or(Reply::AskAgain)
+    }
+
+    /// A guard has ended its daemon and closed the fence.
+    pub(crate) async fn died(&self, node: NodeId, leases: Leases) {
+        self.tell(Event::Died(node, leases)).await;
+    }
+
+    async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.tell(event(answer)).await;
+        answered.await.ok()
+    }
+
+    async fn tell(&self, event: Event) {
+        // A closed queue means that the daemon is ending.
+        let _ = self.events.send(event).await;
+    }
+}

@@ -1,0 +1,151 @@
+//! The loop that feeds events to the [`Member`] and carries out its commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Cause, Eligibility, GroupId};
+use leasehold_node_core::leader::{Leases, Renewal};
+use leasehold_node_core::member::{KernelCommand, Member, MemberCommand};
+use leasehold_raft::clock::boot_now;
+use leasehold_raft::group::Leadership;
+use leasehold_raft::state::State;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::ToLeader;
+
+/// The machine under a member. No method may wait for anything.
+pub trait Host {
+    fn carry_out(&mut self, command: KernelCommand);
+
+    /// Tells the guard that the daemon lives, and what to finish if it dies. Returns when that is
+    /// due again.
+    fn beat(&mut self, member: &Member, leading: bool) -> BootNanos;
+
+    /// Whether the machine was suspended since the last call.
+    fn was_suspended(&mut self) -> bool;
+
+    /// The timer ran out so much too late.
+    fn woke_late(&mut self, late: Duration);
+}
+
+/// What other threads ask of the loop.
+#[derive(Clone, Copy, Debug)]
+pub enum Order {
+    /// Give the group up, for this reason.
+    Surrender(GroupId, Cause),
+    /// Close everything and end.
+    Stop,
+}
+
+pub struct Inputs {
+    pub state: watch::Receiver<Arc<State>>,
+    pub leadership: watch::Receiver<Leadership>,
+    pub eligibility: watch::Receiver<Eligibility>,
+    pub orders: mpsc::Receiver<Order>,
+    /// The serial of the last [`KernelCommand::Bind`] that was carried out. Closed on a witness.
+    pub programmed: watch::Receiver<u64>,
+    pub to_leader: ToLeader,
+}
+
+/// Runs until it is ordered to stop, and returns the serial by which every address is unbound.
+/// Returns nothing where consensus ended first.
+pub async fn run(member: Member, host: &mut impl Host, mut inputs: Inputs) -> Option<u64> {
+    inputs.state.mark_changed();
+    let (renewals, releases) = (JoinSet::new(), JoinSet::new());
+    Holding { member, host, inputs, renewals, releases }.run().await
+}
+
+struct Holding<'a, H> {
+    member: Member,
+    host: &'a mut H,
+    inputs: Inputs,
+    /// When each was sent, and what was confirmed.
+    renewals: JoinSet<(BootNanos, Option<Leases>)>,
+    releases: JoinSet<()>,
+}
+
+impl<H: Host> Holding<'_, H> {
+    async fn run(mut self) -> Option<u64> {
+        let mut orders = Vec::new();
+        loop {
+            let due = self.drain();
+            tokio::select! {
+                biased;
+                Some(Ok((sent, good))) = self.renewals.join_next() => {
+                    self.check_clock();
+                    self.member.handle_answer(sent, good, boot_now());
+                }
+                changed = self.inputs.state.changed() => {
+                    changed.ok()?;
+                    let state = self.inputs.state.borrow_and_update().clone();
+                    self.member.handle_applied(state, boot_now());
+                }
+                changed = self.inputs.leadership.changed() => {
+                    changed.ok()?;
+                    self.member.handle_news(boot_now());
+                }
+                changed = self.inputs.eligibility.changed() => {
+                    changed.ok()?;
+                    self.member.handle_news(boot_now());
+                }
+                // All that wait: a link that goes down takes thousands of groups along.
+                count = self.inputs.orders.recv_many(&mut orders, usize::MAX) => {
+                    let groups: Vec<_> = orders.drain(..).filter_map(surrendered).collect();
+                    self.member.handle_surrender(&groups, boot_now());
+                    if count == 0 || groups.len() < count {
+                        let serial = self.member.handle_stop(boot_now());
+                        self.drain();
+                        self.releases.detach_all();
+                        return Some(serial);
+                    }
+                }
+                Some(_) = self.releases.join_next() => {}
+                Ok(()) = self.inputs.programmed.changed() => {
+                    let serial = *self.inputs.programmed.borrow_and_update();
+                    self.member.handle_programmed(serial, boot_now());
+                }
+                () = tokio::time::sleep(due.since(boot_now())) => {
+                    self.host.woke_late(boot_now().since(due));
+                    self.check_clock();
+                    self.member.handle_timeout(boot_now());
+                }
+            }
+        }
+    }
+
+    fn check_clock(&mut self) {
+        if self.host.was_suspended() {
+            self.member.handle_clock_jump(boot_now());
+        }
+    }
+
+    /// Carries out the member's commands. Returns when to wake up.
+    fn drain(&mut self) -> BootNanos {
+        // First, so that the guard knows of a VIP before it can be bound.
+        let leading = self.inputs.leadership.borrow().is_leader;
+        let beat = self.host.beat(&self.member, leading);
+        while let Some(command) = self.member.poll_command() {
+            match command {
+                MemberCommand::Kernel(command) => self.host.carry_out(command),
+                MemberCommand::Renew { sent, leases, programmed } => {
+                    let eligibility = Box::new(self.inputs.eligibility.borrow_and_update().clone());
+                    let renewal = Renewal { leases, programmed, eligibility };
+                    let answer = self.inputs.to_leader.clone().renew(renewal);
+                    self.renewals.spawn(async move { (sent, answer.await) });
+                }
+                MemberCommand::Release { leases, cause } => {
+                    self.releases.spawn(self.inputs.to_leader.clone().release(leases, cause));
+                }
+            }
+        }
+        self.member.poll_timeout().map_or(beat, |due| due.min(beat))
+    }
+}
+
+fn surrendered(order: Order) -> Option<(GroupId, Cause)> {
+    match order {
+        Order::Surrender(group, cause) => Some((group, cause)),
+        Order::Stop => None,
+    }
+}

@@ -1,0 +1,17 @@
+//! The loops around `node/core`'s two machines, and the calls between them.
+//!
+//! A renewal goes from [`holding`] through [`ToLeader`] and the leader's [`LeaseService`] to its
+//! [`governor`]. The daemon and the simulation both run this crate. They differ in the
+//! [`Host`](holding::Host), the network and the disk that they give it.
+
+mod commit;
+pub mod governor;
+pub mod holding;
+mod service;
+mod to_leader;
+
+pub use service::{LeaseService, calling_node};
+pub use to_leader::{ToLeader, lease_name};
+
+/// Consensus on the product's store.
+pub type Group = leasehold_raft::group::Group<leasehold_raft::store::StateMachine>;

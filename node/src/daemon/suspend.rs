@@ -1,0 +1,54 @@
+//! Notices that the machine was suspended: only then does `CLOCK_BOOTTIME` gain on `CLOCK_MONOTONIC`.
+//!
+//! The two can't be read at the same instant, and a thread that is preempted in between would take
+//! the pause for a suspend. So the boot clock is read between two readings of the monotonic one,
+//! which gives a lower and an upper bound of their difference.
+
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
+
+/// No suspend is shorter.
+const SHORTEST: Duration = Duration::from_millis(10);
+
+pub(super) struct Suspends {
+    /// The upper bound of the time suspended since boot, at the last check.
+    at_most: Duration,
+}
+
+impl Suspends {
+    pub(super) fn new() -> Self {
+        let mut suspends = Self { at_most: Duration::MAX };
+        suspends.check();
+        suspends
+    }
+
+    /// For how long the machine was suspended since the last check, if it was.
+    pub(super) fn check(&mut self) -> Option<Duration> {
+        let clocks = [ClockId::CLOCK_MONOTONIC, ClockId::CLOCK_BOOTTIME, ClockId::CLOCK_MONOTONIC];
+        self.judge(clocks.map(|clock| clock_gettime(clock).map_or(Duration::ZERO, Duration::from)))
+    }
+
+    fn judge(&mut self, [before, boot, after]: [Duration; 3]) -> Option<Duration> {
+        let slept = boot.saturating_sub(after).saturating_sub(self.at_most);
+        self.at_most = boot.saturating_sub(before);
+        (slept > SHORTEST).then_some(slept)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspend_is_noticed_once_and_a_preempted_thread_is_none() {
+        let mut suspends = Suspends { at_most: Duration::MAX };
+        let mut slept = |ms: [u64; 3]| suspends.judge(ms.map(Duration::from_millis));
+        assert_eq!(slept([1000, 1500, 1000]), None, "suspended before the daemon started");
+        assert_eq!(slept([2000, 2580, 2080]), None, "preempted before the boot clock");
+        assert_eq!(slept([3000, 3500, 3080]), None, "preempted after it");
+        assert_eq!(slept([4000, 4500, 4000]), None);
+        assert_eq!(slept([5000, 7500, 5000]), Some(Duration::from_secs(2)));
+        assert_eq!(slept([6000, 8500, 6000]), None);
+    }
+}
