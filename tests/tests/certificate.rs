@@ -58,9 +58,7 @@ fn a_certificate_is_made_anew_long_before_it_ends() -> Result<()> {
 /// Gives the command on every member in turn, as the manual says.
 fn on_all(cluster: &mut Cluster, words: &[&str]) -> Result<()> {
     for index in 0..cluster.nodes().len() {
-        cluster.daemon(index)?.kill(Signal::SIGTERM)?;
-        cluster.daemon(index)?.wait(SOON)?;
-        cluster.mark_down(index);
+        cluster.stop(index)?;
         cluster.cli(index, words)?;
         cluster.run(index)?;
         cluster.wait_for_voters()?;

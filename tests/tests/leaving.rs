@@ -40,21 +40,13 @@ fn reaches(cluster: &Cluster) -> bool {
     cluster.client.run("ping", &["-c", "1", "-W", "1", VIP]).is_ok()
 }
 
-fn stopped(cluster: &mut Cluster, index: usize) -> Result<()> {
-    cluster.daemon(index)?.kill(Signal::SIGTERM)?;
-    let status = cluster.daemon(index)?.wait(SOON)?;
-    assert!(status.success(), "{:?}", cluster.daemon(index)?.output());
-    cluster.mark_down(index);
-    Ok(())
-}
-
 #[test]
 fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
     let mut cluster = serving(1)?;
     let pins = cluster.pin_dir(0)?;
     assert!(pins.exists());
     // Nobody else can take it: the lease ends without a successor.
-    stopped(&mut cluster, 0)?;
+    cluster.stop(0)?;
     assert!(!pins.exists(), "the fence is left");
     let successor = keepalived(&cluster, 0)?;
     assert!(reaches(&cluster), "a clean stop does not free the address");

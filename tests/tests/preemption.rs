@@ -135,3 +135,15 @@ fn with_preempt_delay_it_comes_back_when_that_is_over() -> Result<()> {
     assert_eq!(seen.duplicates(world.vip, Returns::ANY), []);
     Ok(())
 }
+
+#[test]
+fn a_move_outranks_priorities_until_it_is_undone() -> Result<()> {
+    let cluster = Cluster::start(&Plan::new(find_binary()?))?;
+    let config = leasehold_lab::cluster::instance("web", 88, &[[192, 168, 1, 100].into()]);
+    cluster.apply("toml", &(config + "director.ds1.priority = 150\n"))?;
+    cluster.cli(0, &["move", "web", "--to", "ds2"])?;
+    let told = cluster.cli(0, &["explain", "web"])?;
+    assert!(told.contains("an operator moved it to ds2"), "{told}");
+    cluster.cli(0, &["move", "web", "--unpin"])?;
+    cluster.wait_for("ds1 to hold", |this| this.holder("web").filter(|one| *one == 0)).map(drop)
+}

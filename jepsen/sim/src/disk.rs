@@ -29,6 +29,7 @@ struct Inner {
     /// How long one batch takes, in milliseconds.
     takes: (u64, u64),
     fails: bool,
+    hangs: bool,
     random: Random,
 }
 
@@ -48,6 +49,7 @@ impl Disk {
             unsynced: 0,
             takes: QUICK,
             fails: false,
+            hangs: false,
             random,
         })))
     }
@@ -68,6 +70,11 @@ impl Disk {
         self.lock().takes = takes;
     }
 
+    /// No batch ends until the disk is healed.
+    pub(crate) fn hang(&self) {
+        self.lock().hangs = true;
+    }
+
     /// The next batch fails, and nobody knows how much of it is there.
     pub(crate) fn fail(&self) {
         self.lock().fails = true;
@@ -76,6 +83,7 @@ impl Disk {
     pub(crate) fn heal(&self) {
         let mut inner = self.lock();
         inner.takes = QUICK;
+        inner.hangs = false;
         inner.fails = false;
     }
 
@@ -171,6 +179,11 @@ impl<F: Future<Output = ()>> Future for Paced<F> {
         if let Some(busy) = &mut self.busy
             && busy.as_mut().poll(context).is_pending()
         {
+            return Poll::Pending;
+        }
+        if self.disk.lock().hangs {
+            self.busy = Some(Box::pin(tokio::time::sleep(Duration::from_millis(20))));
+            context.waker().wake_by_ref();
             return Poll::Pending;
         }
         self.busy = None;

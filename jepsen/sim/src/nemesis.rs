@@ -66,6 +66,11 @@ pub(crate) enum Fault {
         host: usize,
         takes: u64,
     },
+    /// Binding and unbinding take so long.
+    SlowKernel {
+        host: usize,
+        takes: u64,
+    },
     FailDisk {
         host: usize,
     },
@@ -102,7 +107,7 @@ impl Bounds {
         let any = |random: &mut Random| usize::try_from(random.between(0, hosts)).unwrap_or(0);
         let host = any(random);
         let down = random.between(200, 4_000);
-        match random.between(0, 30) {
+        match random.between(0, 31) {
             0 | 1 => Fault::KillDaemon { host, down },
             2 => Fault::KillAll { host, down },
             3 => Fault::CutPower { host, down: down + 1_000 },
@@ -141,6 +146,7 @@ impl Bounds {
             25 => Fault::Transfer,
             26 | 27 => Fault::Configure { host },
             28 => Fault::Drain { host, drained: random.one_in(2) },
+            29 => Fault::SlowKernel { host, takes: random.between(5, self.ttl_ms * 2) },
             _ => {
                 let number = u32::try_from(random.between(1, 4)).unwrap_or(1);
                 Fault::Pin { group: GroupId(number), host }

@@ -1,7 +1,10 @@
 //! One run: hosts take their turns by the millisecond, faults come, and all of it is judged.
 
+mod healing;
+
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_proto::peer::{DaemonDiedRequest, LeaseName};
@@ -19,12 +22,12 @@ use crate::plant::Plant;
 use crate::random::Random;
 use crate::sys;
 use crate::world::{Shared, Violation};
+use healing::Handicap;
 
 const TICK: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
-/// Long enough for a cluster to form, and to be whole again after any fault.
+/// Long enough for a cluster to form.
 const FORMS_WITHIN: u64 = 60 * SECOND;
-const HEALS_WITHIN: u64 = 20 * SECOND;
 /// Batches that the planted disk loses at most.
 const PRETENDED: u64 = 40;
 
@@ -87,7 +90,6 @@ enum Later {
 
 struct Simulation {
     settings: Settings,
-    timing: Timing,
     bounds: Bounds,
     site: Site,
     hosts: Vec<Host>,
@@ -95,9 +97,7 @@ struct Simulation {
     now: u64,
     phase: Phase,
     later: Vec<(u64, Later)>,
-    /// While all else is healed, this host's firewall may let nobody in. It is drained, and the
-    /// others have to serve all the same.
-    shut: Option<usize>,
+    handicap: Option<Handicap>,
     addresses: Vec<IpAddr>,
     faults: u64,
     longest_heal: u64,
@@ -146,7 +146,6 @@ impl Simulation {
         let addresses = [1, 2, 3, 9].map(|last| IpAddr::from([192, 0, 2, last])).to_vec();
         Self {
             settings,
-            timing,
             bounds,
             site,
             hosts,
@@ -154,7 +153,7 @@ impl Simulation {
             now: 0,
             phase: Phase::Forming,
             later: Vec::new(),
-            shut: None,
+            handicap: None,
             addresses,
             faults: 0,
             longest_heal: 0,
@@ -307,7 +306,7 @@ impl Simulation {
             Phase::Chaos { until, next } => {
                 if self.now >= until {
                     self.heal();
-                    self.shut_one();
+                    self.draw_handicap();
                     self.phase = Phase::Healing { since: self.now, asked: 0 };
                 } else if self.now >= next {
                     let fault = self.bounds.draw(&mut self.random);
@@ -320,73 +319,6 @@ impl Simulation {
         }
     }
 
-    fn follow_healing(&mut self, since: u64, asked: u64) {
-        let took = self.now - since;
-        let served = {
-            let world = self.site.world.lock();
-            self.addresses.iter().all(|address| world.answerers(*address).len() == 1)
-        };
-        // What was renewed before the firewall closed lasts for a ttl.
-        let settled = self.shut.is_none() || took > self.bounds.ttl_ms * 3 * TICK;
-        if served && settled {
-            if self.shut.is_none() {
-                self.longest_heal = self.longest_heal.max(took);
-            }
-            self.heals += 1;
-            let until = self.now + self.random.between(5, 40) * SECOND;
-            self.phase = Phase::Chaos { until, next: self.now + SECOND };
-            return;
-        }
-        if took > HEALS_WITHIN {
-            let missing: Vec<_> = {
-                let world = self.site.world.lock();
-                let missing = |one: &&IpAddr| world.answerers(**one).is_empty();
-                self.addresses.iter().filter(missing).copied().collect()
-            };
-            let why =
-                format!("{missing:?} not answered for {HEALS_WITHIN} ns after all was healed");
-            self.site.world.lock().accuse(why);
-        }
-        if self.now >= asked + SECOND {
-            for host in 0..self.hosts.len() {
-                let next = (host + 1) % self.hosts.len();
-                self.hosts[host].ask(Errand::Drain(next, self.shut == Some(next)));
-            }
-            if let Some(host) = self.shut {
-                // It may lead, and then hears nobody else's wish.
-                self.hosts[host].ask(Errand::Drain(host, true));
-            }
-            self.phase = Phase::Healing { since, asked: self.now };
-        }
-    }
-
-    fn heal(&mut self) {
-        self.site.world.lock().note(0, "heal", &json!(null));
-        self.site.network.heal();
-        for host in &mut self.hosts {
-            host.disk.heal();
-            host.frozen_until = None;
-            if let Some(at) = &mut host.starts_at {
-                *at = (*at).min(self.now + SECOND);
-            }
-        }
-    }
-
-    fn shut_one(&mut self) {
-        let any = usize::try_from(self.random.between(0, self.hosts.len() as u64)).unwrap_or(0);
-        self.shut = match self.random.between(0, 4) {
-            0 => Some(any),
-            1 => self.hosts.iter().position(Host::site_leads),
-            _ => None,
-        };
-        if let Some(host) = self.shut {
-            self.site.world.lock().note(0, "shut", &json!(host));
-            for other in (0..self.hosts.len()).filter(|other| *other != host) {
-                self.site.network.change(other, host, |link| link.shut = true);
-            }
-        }
-    }
-
     fn strike(&mut self, fault: Fault) {
         self.faults += 1;
         self.site.world.lock().note(0, "fault", &json!(format!("{fault:?}")));
@@ -394,16 +326,7 @@ impl Simulation {
         match fault {
             Fault::KillDaemon { host, down } => self.kill(host, down, true),
             Fault::KillAll { host, down } => self.kill(host, down, false),
-            Fault::CutPower { host, down } => {
-                self.kill(host, down, false);
-                self.hosts[host].dark = true;
-                self.hosts[host].starts_at = Some(self.now + down * TICK);
-                self.hosts[host].disk.cut_power();
-                self.later.retain(
-                    |(_, what)| !matches!(what, Later::Guard { host: of, .. } if *of == host),
-                );
-                self.site.world.lock().power_off(host);
-            }
+            Fault::CutPower { host, down } => self.cut_power(host, down),
             Fault::Stop { host, span, guard_too } => self.stop(host, span, guard_too),
             Fault::Cut { from, to, both } => {
                 self.site.network.change(from, to, |link| link.cut = true);
@@ -443,6 +366,9 @@ impl Simulation {
                 world.kernels[host].clock.set_rate(now, faster);
             }
             Fault::SlowDisk { host, takes } => self.hosts[host].disk.slow((takes / 2, takes)),
+            Fault::SlowKernel { host, takes } => {
+                self.site.world.lock().kernels[host].binds_in = Duration::from_millis(takes);
+            }
             Fault::FailDisk { host } => self.hosts[host].disk.fail(),
             Fault::HealDisk { host } => self.hosts[host].disk.heal(),
             Fault::Transfer => self.hosts.iter().for_each(|host| {
@@ -458,6 +384,16 @@ impl Simulation {
                 self.hosts[(host + 1) % hosts].ask(Errand::Pin(group, host));
             }
         }
+    }
+
+    fn cut_power(&mut self, host: usize, down: u64) {
+        self.kill(host, down, false);
+        self.hosts[host].dark = true;
+        self.hosts[host].starts_at = Some(self.now + down * TICK);
+        self.hosts[host].disk.cut_power();
+        self.later
+            .retain(|(_, what)| !matches!(what, Later::Guard { host: of, .. } if *of == host));
+        self.site.world.lock().power_off(host);
     }
 
     fn stop(&mut self, host: usize, span: u64, guard_too: bool) {
@@ -476,22 +412,18 @@ impl Simulation {
 
     fn finish(self) -> Outcome {
         let acknowledged = self.site.ledger.lock().map_or(0, |ledger| ledger.acknowledged.len());
-        let outcome = {
-            let world = self.site.world.lock();
-            Outcome {
-                simulated: self.now,
-                violation: world.violation.clone(),
-                hash: world.trace.hash(),
-                messages: world.trace.messages(),
-                judged: world.events,
-                faults: self.faults,
-                longest_heal: self.longest_heal,
-                heals: self.heals,
-                acknowledged: acknowledged as u64,
-                world: self.site.world.clone(),
-            }
-        };
-        let _ = self.timing;
-        outcome
+        let world = self.site.world.lock();
+        Outcome {
+            simulated: self.now,
+            violation: world.violation.clone(),
+            hash: world.trace.hash(),
+            messages: world.trace.messages(),
+            judged: world.events,
+            faults: self.faults,
+            longest_heal: self.longest_heal,
+            heals: self.heals,
+            acknowledged: acknowledged as u64,
+            world: self.site.world.clone(),
+        }
     }
 }

@@ -157,6 +157,7 @@ impl Governor {
                 }
             }
             LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),
+            LeaderCommand::Log(Notice::Lags { name, lag }) => tracing::warn!("{name}: {lag}"),
             LeaderCommand::Log(Notice::Stalled { late }) => {
                 tracing::warn!(?late, "this node was stalled: lease clocks restart");
             }

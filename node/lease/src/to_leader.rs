@@ -66,7 +66,8 @@ impl ToLeader {
         if leader.is_leader {
             return self.governor.renew(self.node, renewal).await;
         }
-        let Renewal { leases, programmed, eligibility } = renewal;
+        let Renewal { leases, programmed, mut eligibility } = renewal;
+        eligibility.avoids_leading = self.group.avoids_leading();
         let hears = self.group.asked_for_leader(boot_now().before(self.limit));
         let request = RenewRequest {
             node: self.node.0,

@@ -131,10 +131,13 @@ impl Control for ControlService {
     }
 
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Done>, Status> {
+        if request.get_ref().unpin {
+            return self.unpin(request.into_inner()).await;
+        }
         if let Some(mut leader) = self.leader().await? {
             return forwarded::change(leader.r#move(request.into_inner()).await, "status");
         }
-        let MoveRequest { instance, to } = request.into_inner();
+        let MoveRequest { instance, to, .. } = request.into_inner();
         let state = self.state();
         let Some(group) = state.group_named(&instance) else {
             return Err(no_instance(&state, &instance));
@@ -149,7 +152,7 @@ impl Control for ControlService {
         let pending = || {
             format!(
                 "{instance} has not reached {to} yet, and will go there as soon as {to} can hold \
-                 it: `leasehold drain {to}` and `undrain {to}` call that off"
+                 it: `leasehold move {instance} --unpin` calls that off"
             )
         };
         self.wait(there, pending).await?;
@@ -313,6 +316,21 @@ impl ControlService {
         Ok(ControlClient::new(channel)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT))
+    }
+
+    async fn unpin(&self, request: MoveRequest) -> Result<Response<Done>, Status> {
+        let MoveRequest { instance, to, .. } = request;
+        if !to.is_empty() {
+            return Err(Status::invalid_argument("set either `to` or `unpin`, not both"));
+        }
+        let state = self.state();
+        let group = state.group_named(&instance).ok_or_else(|| no_instance(&state, &instance))?;
+        let command = Command::Unpin { group };
+        if let Some(why) = state.not_understood(&command) {
+            return Err(Status::failed_precondition(why));
+        }
+        heard(self.group.propose(command).await)?;
+        Ok(done(format!("priorities decide where {instance} is")))
     }
 
     /// This node, which leads, hands leadership over before it loses its vote.

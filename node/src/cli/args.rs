@@ -90,8 +90,11 @@ pub(super) enum Command {
     /// Move an instance to a node. It stays there until that node can't hold it.
     Move {
         instance: String,
-        #[arg(long, value_name = "NODE")]
-        to: String,
+        #[arg(long, value_name = "NODE", required_unless_present = "unpin")]
+        to: Option<String>,
+        /// Undo an earlier move: priorities decide again.
+        #[arg(long, conflicts_with = "to")]
+        unpin: bool,
     },
     /// Move everything off a node and give it nothing more.
     Drain { node: String },

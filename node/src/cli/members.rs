@@ -41,8 +41,13 @@ pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
     out::data(&answer.into_inner().message)
 }
 
-pub(super) fn r#move(target: &Target, instance: String, to: String) -> anyhow::Result<()> {
-    let request = MoveRequest { instance, to };
+pub(super) fn r#move(
+    target: &Target,
+    instance: String,
+    to: Option<String>,
+    unpin: bool,
+) -> anyhow::Result<()> {
+    let request = MoveRequest { instance, to: to.unwrap_or_default(), unpin };
     let answer = target.call(async |mut client| client.r#move(request).await)?;
     out::data(&answer.into_inner().message)
 }

@@ -67,7 +67,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Status(args) => show::status(&target, &args),
         Command::Ipvs(args) => ipvs::ipvs(&target, &args),
         Command::Explain(args) => show::explain(&target, &args),
-        Command::Move { instance, to } => members::r#move(&target, instance, to),
+        Command::Move { instance, to, unpin } => members::r#move(&target, instance, to, unpin),
         Command::Drain { node } => members::drain(&target, node, true),
         Command::Undrain { node } => members::drain(&target, node, false),
     }

@@ -108,6 +108,9 @@ pub struct Eligibility {
     /// Its disk has no room for another configuration, and what to do about it. Absent: it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full: Option<String>,
+    /// Some members did not reach it when it last led.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub avoids_leading: bool,
     /// True from the moment the daemon was told to stop.
     #[serde(default)]
     pub stopping: bool,

@@ -6,8 +6,9 @@
 //! leader sees the sign itself, members that answer it and never call, and gives the office to
 //! one that the others reach.
 //!
-//! Where only some are not heard, the office goes to a member that hears more of them. That one may
-//! miss others in its turn: each further attempt of a node waits twice as long as the one before.
+//! Where only some members are not heard, as when one pair of machines is cut apart, they turn to the
+//! others. The leadership then goes to the voter that hears most of them. That voter may miss other
+//! members, so each further attempt of a node waits twice as long as the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,6 +38,8 @@ pub struct Hearing {
     looked: BootNanos,
     /// Since when each member has answered without a gap, as far as this leader was awake.
     answers: BTreeMap<NodeId, BootNanos>,
+    /// Since when another member hears each of those that this leader does not.
+    missed: BTreeMap<NodeId, BootNanos>,
     /// When it last let go, and to whom.
     let_go: Option<(BootNanos, NodeId)>,
     /// How often in a row it did for members that only some hear.
@@ -51,6 +54,7 @@ impl Hearing {
             term: None,
             looked: BootNanos::default(),
             answers: BTreeMap::new(),
+            missed: BTreeMap::new(),
             let_go: None,
             doublings: 0,
         }
@@ -69,6 +73,7 @@ impl Hearing {
         if self.term != Some(term) || now.since(self.looked) > self.ttl / 2 {
             self.term = Some(term);
             self.answers.clear();
+            self.missed.clear();
         }
         self.looked = now;
         // Soon enough that a member that died is no longer counted when its silence is long enough.
@@ -86,22 +91,30 @@ impl Hearing {
             let up = set.iter().filter(|node| self.answers.contains_key(node)).count();
             up > set.len() / 2
         };
-        if voters.is_empty() || !voter_sets.iter().all(quorum) {
-            return None;
-        }
-        let silent = self.silent(contacts, self.ttl, now);
+        let calls = |node: &NodeId| {
+            let heard = contacts.get(node).and_then(|one| one.heard);
+            heard.is_some_and(|at| now.since(at) < recent)
+        };
+        let callers = || contacts.iter().filter(|(node, _)| voters.contains(node) && calls(node));
+        self.missed = callers()
+            .flat_map(|(_, contact)| &contact.hears)
+            .filter(|node| contacts.contains_key(node) && !calls(node))
+            .map(|node| (*node, self.missed.get(node).copied().unwrap_or(now)))
+            .collect();
+        let silent = self.silent(contacts, now);
         let to = if voters.iter().all(|voter| silent.contains(voter)) {
+            if !voter_sets.iter().all(quorum) {
+                return None;
+            }
             let last = self.let_go.map(|(_, to)| to);
             voters.into_iter().min_by_key(|voter| (Some(*voter) == last, *voter))?
         } else {
             let patience = self.patience(now);
-            let silent = self.silent(contacts, patience, now);
-            let gains = |voter: &NodeId| {
-                let hears = contacts.get(voter).map(|one| &one.hears);
-                hears.map_or(0, |hears| hears.intersection(&silent).count())
-            };
-            let heard = voters.into_iter().filter(|voter| !silent.contains(voter));
-            let to = heard.filter(|voter| gains(voter) > 0).max_by_key(gains)?;
+            let is_missed =
+                |node: &&NodeId| self.missed.get(node).is_some_and(|at| now.since(*at) >= patience);
+            let gains =
+                callers().map(|(node, one)| (one.hears.iter().filter(is_missed).count(), *node));
+            let (_, to) = gains.filter(|(gain, _)| *gain > 0).max()?;
             self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
             to
         };
@@ -118,17 +131,12 @@ impl Hearing {
         self.ttl
     }
 
-    /// Members that answered all the while, and did not call for so long.
-    fn silent(
-        &self,
-        contacts: &BTreeMap<NodeId, Contact>,
-        span: Duration,
-        now: BootNanos,
-    ) -> BTreeSet<NodeId> {
+    /// Members that answered all the while, and did not call for a ttl.
+    fn silent(&self, contacts: &BTreeMap<NodeId, Contact>, now: BootNanos) -> BTreeSet<NodeId> {
         let heard = |node: &NodeId| contacts.get(node).and_then(|one| one.heard);
         let silent = self.answers.iter().filter(|(node, since)| {
             let last = heard(node).map_or(**since, |at| at.max(**since));
-            now.since(last) >= span
+            now.since(last) >= self.ttl
         });
         silent.map(|(node, _)| *node).collect()
     }
@@ -240,6 +248,17 @@ mod tests {
         assert_eq!(office.run(60_000), None, "nobody is known to hear node 2");
         office.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
         assert_eq!(office.run(60_000).map(|(to, _)| to), Some(NodeId(3)));
+    }
+
+    #[test]
+    fn a_cut_between_the_leader_and_one_member_makes_the_third_lead() {
+        let mut office = Office::of(3);
+        office.run(5000);
+        (office.calling, office.answering) = ([3].into(), [3].into());
+        assert_eq!(office.run(5000), None, "node 2 may be dead");
+        office.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
+        assert_eq!(office.run(900), None, "it may have just returned, and found node 3 first");
+        assert_eq!(office.run(600).map(|(to, _)| to), Some(NodeId(3)));
     }
 
     #[test]

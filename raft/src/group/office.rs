@@ -5,9 +5,10 @@
 //! carries facts to it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, NodeId};
+use leasehold_model::NodeId;
 use leasehold_raft_core::hearing::{Contact, Hearing};
 use leasehold_raft_core::lease::Timing;
 use openraft::storage::RaftStateMachine;
@@ -15,6 +16,9 @@ use openraft::storage::RaftStateMachine;
 use super::Group;
 use crate::TypeConfig;
 use crate::clock::boot_now;
+
+/// For so long a leader that members did not reach is not offered the leadership to spread the load.
+const AVOIDS_LEADING: Duration = Duration::from_secs(3600);
 
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Runs as long as the node does.
@@ -37,9 +41,11 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             if let Some(to) = hearing.look(leader.term, &sets, &contacts, now) {
                 tracing::error!(
                     %to,
-                    "members answer this leader and do not reach it: does this machine's firewall \
+                    "members are up and do not reach this leader: does this machine's firewall \
                      let them in? Another leads from now on"
                 );
+                let until = now.after(AVOIDS_LEADING);
+                self.inner.reach.avoids_leading_until.store(until.0, Ordering::Relaxed);
                 self.hand_over(to, timing.heartbeat).await;
             }
         }
@@ -61,11 +67,20 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
 
     fn contacts(&self) -> BTreeMap<NodeId, Contact> {
         let calls = self.inner.reach.calls();
-        let contact = |(node, answered): (NodeId, BootNanos)| {
-            let (heard, hears) = calls.get(&node).cloned().unzip();
-            (node, Contact { answered: Some(answered), heard, hears: hears.unwrap_or_default() })
+        let answered = self.answered();
+        let contact = |node: &NodeId| {
+            let (heard, hears) = calls.get(node).cloned().unzip();
+            let answered = answered.get(node).copied();
+            (*node, Contact { answered, heard, hears: hears.unwrap_or_default() })
         };
-        self.answered().into_iter().map(contact).collect()
+        let state = self.inner.state.borrow();
+        state.members.keys().filter(|node| **node != self.node()).map(contact).collect()
+    }
+
+    /// Whether this node lately gave the leadership up because members did not reach it.
+    #[must_use]
+    pub fn avoids_leading(&self) -> bool {
+        boot_now().0 < self.inner.reach.avoids_leading_until.load(Ordering::Relaxed)
     }
 
     /// A renewal of `from` has arrived. `hears`: the members that lately asked it for a leader.

@@ -272,6 +272,17 @@ impl Cluster {
         node.daemon.as_ref().ok_or_else(down)
     }
 
+    /// Stops a daemon by SIGTERM. It must end with success.
+    pub fn stop(&mut self, index: usize) -> Result<()> {
+        self.daemon(index)?.kill(crate::Signal::SIGTERM)?;
+        let status = self.daemon(index)?.wait(SOON)?;
+        if !status.success() {
+            return Err(self.told("stopping", LabError::Argument(status.to_string())));
+        }
+        self.mark_down(index);
+        Ok(())
+    }
+
     /// Forgets a daemon that has ended, so that another can be started.
     pub fn mark_down(&mut self, index: usize) {
         self.nodes[index].daemon = None;

@@ -23,6 +23,8 @@ const COUNTER: &str = "changes";
 pub(crate) enum Errand {
     /// One more change of the configuration, on top of the one in force.
     Configure,
+    /// The same, if the configuration in force lacks the address that wanders.
+    RestoreAddress,
     Drain(usize, bool),
     /// Put the group on a host.
     Pin(GroupId, usize),
@@ -120,8 +122,19 @@ async fn admit(group: &Group, name: String, address: String) -> Result<NodeId, S
 async fn carry_out(parts: Parts, group: Group, errand: Errand) {
     let node = |host: usize| parts.ledger.lock().ok()?.nodes.get(&host).copied();
     let result = match errand {
-        Errand::Configure => configure(&parts, &group).await,
+        Errand::RestoreAddress if !changes(&group.state().borrow()).is_multiple_of(4) => return,
+        Errand::Configure | Errand::RestoreAddress => configure(&parts, &group).await,
         Errand::Drain(host, drained) => match node(host) {
+            Some(node)
+                if group
+                    .state()
+                    .borrow()
+                    .members
+                    .get(&node)
+                    .is_some_and(|one| one.drained == drained) =>
+            {
+                return;
+            }
             Some(node) => propose(&group, Command::Drain { node, drained }).await.map(drop),
             None => Ok(()),
         },
@@ -178,12 +191,13 @@ fn highest(parts: &Parts) -> u64 {
     ledger.ok().and_then(|ledger| ledger.acknowledged.keys().next_back().copied()).unwrap_or(0)
 }
 
-/// Three groups with an address each, and a fourth address that goes from one to the next.
+/// Three groups with an address each, and a fourth address that goes from one to the next, and
+/// then to none. The first group prefers the first host.
 fn document(number: u64) -> Result<Config, String> {
     let mut instances = serde_json::Map::new();
     for vrid in 1..=3_u64 {
         let mut vips = vec![vip(vrid)];
-        if number % 3 + 1 == vrid {
+        if number % 4 == vrid {
             vips.push(vip(9));
         }
         instances.insert(
@@ -191,6 +205,7 @@ fn document(number: u64) -> Result<Config, String> {
             json!({"virtual_router_id": vrid, "interface": "eth0", "virtual_ipaddress": vips}),
         );
     }
+    instances["VI_1"]["director"] = json!({"host-0": {"priority": 150}});
     let text = json!({
         "global": {"router_id": {COUNTER: number.to_string()}},
         "instance": instances,

@@ -7,6 +7,7 @@ use leasehold_model::{Eligibility, NodeId};
 use leasehold_raft_core::state::Command;
 
 use super::{Leases, Reports};
+use crate::placement::Lag;
 
 /// What a member sends several times in a ttl.
 #[derive(Clone, Debug)]
@@ -87,4 +88,6 @@ pub enum LeaderCommand {
 pub enum Notice {
     /// The loop woke up late.
     Stalled { late: Duration },
+    /// A member does not keep up with the log.
+    Lags { name: String, lag: Lag },
 }

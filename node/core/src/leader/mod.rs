@@ -14,9 +14,12 @@ mod command;
 mod in_flight;
 mod look;
 mod patience;
+mod progress;
 mod propose;
 mod reports;
 mod situation;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,10 +28,11 @@ use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
 use leasehold_raft_core::lease::{Grantor, GrantorCommand, Timing};
 use leasehold_raft_core::state::State;
 
-use crate::placement::{Explanation, Placer};
+use crate::placement::{Explanation, Lag, Placer};
 use in_flight::InFlight;
 use look::Look;
 use patience::Patience;
+use progress::Progress;
 
 pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
 pub use reports::{Report, Reports};
@@ -39,8 +43,6 @@ const PATIENCE: u32 = 4;
 
 /// A leader that was stalled so often in a row transfers the leadership.
 const STALLS_MAX: u32 = 3;
-
-const UNREACHED: &str = "the leader can't reach it: does its firewall let the members in?";
 
 /// Leases by name.
 pub type Leases = Vec<(GroupId, Epoch)>;
@@ -57,6 +59,7 @@ pub struct Leader {
     reports: Reports,
     placer: Placer,
     patience: Patience,
+    progress: Progress,
     in_flight: InFlight,
     look: Look,
     /// When the loop is to wake up. A much later wake-up is a stall.
@@ -81,6 +84,7 @@ impl Leader {
             reports: Reports::default(),
             placer: Placer::new(),
             patience: Patience::default(),
+            progress: Progress::new(timing.ttl),
             in_flight: InFlight::default(),
             look: Look::default(),
             wake: now,
@@ -94,6 +98,7 @@ impl Leader {
     /// The log is applied up to `state`.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
         if !Arc::ptr_eq(&self.state, &state) {
+            self.progress.handle_applied(&state, now);
             self.state = state;
             self.follow_state(now);
         }
@@ -139,13 +144,12 @@ impl Leader {
         if self.term.is_none() {
             return self.answer(Some(request), Reply::AskAgain);
         }
-        let Renewal { mut leases, programmed, mut eligibility } = renewal;
+        let Renewal { mut leases, programmed, eligibility } = renewal;
         contact.answers |= !self.has_listened(now);
-        if !contact.answers {
-            let all = self.state.config.instances.keys().cloned();
-            eligibility.faults.extend(all.map(|name| (name, UNREACHED.to_owned())));
+        if self.reports.get(from).is_none() {
+            self.progress.handle_return(from);
         }
-        self.patience.retain(&mut leases, self.timing.ttl * PATIENCE, now);
+        leases.retain(|lease| self.patience.lasts(*lease, self.timing.ttl * PATIENCE, now));
         if self.reports.heard(from, programmed, *eligibility, contact, now) {
             self.publish();
         } else if !self.state.retiring.is_empty() {
@@ -176,6 +180,7 @@ impl Leader {
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.notice_stall(now);
         self.grantor.handle_timeout(now);
+        self.progress.handle_timeout(now);
         self.patience.follow(&self.state, &self.reports.programmed(), now);
         self.wake = now.after(self.timing.renew_interval);
         if self.term.is_none() {
@@ -184,6 +189,7 @@ impl Leader {
         if self.reports.expire(self.timing.ttl, now) {
             self.publish();
         }
+        self.judge_lags(now);
         if self.look.is_due(now) {
             let again = self.decide(now);
             self.balance_leadership(now);
@@ -234,6 +240,28 @@ impl Leader {
         self.look.now();
     }
 
+    fn judge_lags(&mut self, now: BootNanos) {
+        let mut changed = false;
+        for (node, report) in self.reports.iter_mut() {
+            let by_log = self.progress.judge(*node, report.programmed, &self.state, now);
+            let lag = if report.contact.answers { by_log } else { Lag::Unreached };
+            if std::mem::replace(&mut report.lag, lag) == lag {
+                continue;
+            }
+            changed = true;
+            // Every member is behind for a moment when it starts or returns.
+            if let Some(member) = self.state.members.get(node)
+                && !matches!(lag, Lag::None | Lag::Behind)
+            {
+                let name = member.name.clone();
+                self.commands.push_back(LeaderCommand::Log(Notice::Lags { name, lag }));
+            }
+        }
+        if changed {
+            self.publish();
+        }
+    }
+
     /// A leader that slept knows nothing of the renewals that came meanwhile (etcd#15247).
     fn notice_stall(&mut self, now: BootNanos) {
         let late = now.since(self.wake);
@@ -246,6 +274,7 @@ impl Leader {
         self.commands.push_back(LeaderCommand::Log(Notice::Stalled { late }));
         self.grantor.handle_stall(now);
         self.reports.handle_stall(now);
+        self.progress.handle_stall(now);
         // A leader that never keeps time would never find a holder silent.
         if self.stalls >= STALLS_MAX && self.term.is_some() {
             self.stalls = 0;

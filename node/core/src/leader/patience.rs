@@ -39,14 +39,9 @@ impl Patience {
         self.0 = owed;
     }
 
-    /// Keeps the leases whose holders do not owe an answer for longer than `limit`.
-    pub(super) fn retain(
-        &self,
-        leases: &mut Vec<(GroupId, Epoch)>,
-        limit: Duration,
-        now: BootNanos,
-    ) {
-        leases.retain(|name| self.0.get(name).is_none_or(|since| now.since(*since) <= limit));
+    /// False where the lease's holder has owed the log an answer for longer than `limit`.
+    pub(super) fn lasts(&self, lease: (GroupId, Epoch), limit: Duration, now: BootNanos) -> bool {
+        self.0.get(&lease).is_none_or(|since| now.since(*since) <= limit)
     }
 }
 
@@ -68,9 +63,7 @@ mod tests {
     }
 
     fn kept(patience: &Patience, now: BootNanos) -> bool {
-        let mut leases = vec![NAME];
-        patience.retain(&mut leases, LIMIT, now);
-        !leases.is_empty()
+        patience.lasts(NAME, LIMIT, now)
     }
 
     #[test]

@@ -6,7 +6,7 @@ use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_raft_core::state::{Cause, Command, Retiring, State};
 
 use super::in_flight::{Change, Subject};
-use super::{Leader, LeaderCommand, Leases, Reply, Settled, Situation};
+use super::{Leader, LeaderCommand, Leases, PATIENCE, Reply, Settled, Situation};
 use crate::placement::{self, Decision};
 
 /// Changes of one entry. It takes some 50 kB then, which holds up no heartbeat on a slow link.
@@ -36,12 +36,26 @@ impl Leader {
         let (directors, slots) = (situation.directors(), situation.slots());
         let placement = self.placer.place(&directors, &slots, self.node, now);
         let over = situation.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
-        let wake = over.filter(|due| *due > now).chain(placement.wake).min();
         let new =
             placement.decisions.into_iter().filter(|one| !self.in_flight.is_about(one.group()));
-        let changes: Vec<Change> = new.filter_map(|one| change(state, one)).collect();
+        let (spared, needed): (Vec<_>, Vec<_>) = new.partition(|one| self.can_be_renewed(one, now));
+        let recheck = spared.first().map(|_| now.after(self.timing.renew_interval));
+        let wake = over.filter(|due| *due > now).chain(placement.wake).chain(recheck).min();
+        let changes: Vec<Change> =
+            needed.into_iter().filter_map(|one| change(state, one)).collect();
         self.propose(&changes, None);
         wake
+    }
+
+    /// Whether this grants a lease that has just run out to the director that has it. Its next renewal
+    /// opens that lease again. A new epoch would only make a slow director start over, for ever.
+    fn can_be_renewed(&self, decision: &Decision, now: BootNanos) -> bool {
+        let Decision::Grant { group, to, .. } = *decision else { return false };
+        let Some(lease) = self.state.leases.get(&group) else { return false };
+        let limit = self.timing.ttl * PATIENCE;
+        (lease.holder, lease.handover) == (Some(to), None)
+            && self.patience.lasts((group, lease.epoch), limit, now)
+            && self.grantor.over_at(group, lease.epoch).is_some_and(|over| now.since(over) < limit)
     }
 
     /// A holder, or its guard, says that it has stopped answering for these.

@@ -6,19 +6,22 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Eligibility, NodeId};
 
 use super::Contact;
+use crate::placement::Lag;
 
 #[derive(Clone, Debug)]
 pub struct Report {
     pub eligibility: Eligibility,
     /// The state's index that the member's fence and addresses reflect.
-    programmed: u64,
+    pub(super) programmed: u64,
     heard: BootNanos,
-    contact: Contact,
+    pub(super) contact: Contact,
+    pub(super) lag: Lag,
 }
 
 impl Report {
     pub(super) fn can_lead(&self) -> bool {
-        self.contact.votes && self.contact.answers && !self.eligibility.stopping
+        let Eligibility { stopping, avoids_leading, .. } = self.eligibility;
+        self.contact.votes && self.lag == Lag::None && !stopping && !avoids_leading
     }
 }
 
@@ -35,18 +38,18 @@ impl Reports {
         contact: Contact,
         now: BootNanos,
     ) -> bool {
-        match self.0.get_mut(&node) {
-            Some(known) if known.eligibility == eligibility && known.contact == contact => {
-                known.programmed = known.programmed.max(programmed);
-                known.heard = now;
-                false
-            }
-            Some(_) | None => {
-                let report = Report { eligibility, programmed, heard: now, contact };
-                self.0.insert(node, report);
-                true
-            }
-        }
+        let known = self.0.get(&node);
+        let is_news =
+            known.is_none_or(|one| one.eligibility != eligibility || one.contact != contact);
+        // Renewals may overtake each other. Only a new start goes back, and it begins at 0.
+        let earlier = known.filter(|_| !is_news && programmed > 0).map_or(0, |one| one.programmed);
+        let (programmed, lag) = (programmed.max(earlier), known.map_or(Lag::None, |one| one.lag));
+        self.0.insert(node, Report { eligibility, programmed, heard: now, contact, lag });
+        is_news
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut Report)> {
+        self.0.iter_mut()
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {

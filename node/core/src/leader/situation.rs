@@ -6,7 +6,7 @@ use leasehold_model::{Epoch, GroupId};
 use leasehold_raft_core::state::State;
 
 use super::Reports;
-use crate::placement::{self, Director, Slot};
+use crate::placement::{self, Director, Lag, Slot};
 
 pub struct Situation<'a> {
     state: &'a State,
@@ -46,6 +46,7 @@ impl<'a> Situation<'a> {
                     role: member.role,
                     drained: member.drained,
                     report: report.map(|one| &one.eligibility),
+                    lag: report.map_or(Lag::None, |one| one.lag),
                     undecided: report
                         .and_then(|one| one.eligibility.tracked)
                         .is_some_and(|tracked| tracked < self.state.revision),

@@ -148,6 +148,7 @@ impl Member {
 
     /// The log went on: leases came or went, addresses moved.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
+        let was_started = self.is_started();
         self.state = state;
         self.fence_addresses();
         // Until the log knows of this start, leases recorded for this node are an earlier start's.
@@ -156,6 +157,10 @@ impl Member {
         self.holder.handle_applied(&leases, now);
         for one in held.iter().filter(|one| one.handover.is_some()) {
             self.holder.handle_surrender(one.group, now);
+        }
+        if self.is_started() && !was_started {
+            // From now on it can take leases up, which the leader is to hear at once.
+            self.holder.handle_leader_changed(now);
         }
         self.advance(true, now);
     }
@@ -295,7 +300,7 @@ impl Member {
             self.given_up.add(group, epoch, self.desired.serial);
         }
         self.follow_kernel();
-        let programmed = self.reflected;
+        let programmed = if self.is_started() { self.reflected } else { 0 };
         let renew = |(sent, leases)| MemberCommand::Renew { sent, leases, programmed };
         self.commands.extend(renewals.into_iter().map(renew));
     }

@@ -7,7 +7,7 @@ use leasehold_model::{
 };
 
 use super::Kind;
-use crate::placement::{Bar, Director, Slot, standing};
+use crate::placement::{Bar, Director, Lag, Slot, standing};
 
 /// Everything that is to be told of, at one instant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,6 +104,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
                 drained: false,
                 report: Some(report),
                 undecided: false,
+                lag: Lag::None,
             },
             &Slot {
                 group: GroupId(0),
@@ -132,6 +133,11 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
 fn is_fault(bar: &Bar) -> bool {
     match bar {
         Bar::InterfaceDown(_) | Bar::Fault(_) | Bar::Unable(_) | Bar::NoWay(_) => true,
-        Bar::Witness | Bar::Unheard | Bar::Drained | Bar::Stopping | Bar::Yields(_) => false,
+        Bar::Witness
+        | Bar::Unheard
+        | Bar::Lags(_)
+        | Bar::Drained
+        | Bar::Stopping
+        | Bar::Yields(_) => false,
     }
 }

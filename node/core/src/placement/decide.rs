@@ -30,6 +30,9 @@ pub struct Placer {
     yielded: BTreeMap<GroupId, BootNanos>,
     /// Groups without preemption that nobody has held yet, and when that was first seen.
     fresh: BTreeMap<GroupId, BootNanos>,
+    /// Pins whose director was seen to serve all of the group. If it is impaired later, that is a
+    /// fault and the group moves. A pin to a director that was impaired already is the operator's will.
+    sound_pins: BTreeSet<(GroupId, NodeId)>,
 }
 
 /// Since when a director has been eligible with at least its present fitness.
@@ -78,6 +81,10 @@ impl Placer {
                 tenure.insert(key, Tenure { fitness, since });
             }
         }
+        let pins = board.slots.iter().filter_map(|slot| Some((slot.group, slot.pin?)));
+        let is_whole = |pin: &_| tenure.get(pin).is_some_and(|one| one.fitness.0);
+        self.sound_pins =
+            pins.filter(|pin| self.sound_pins.contains(pin) || is_whole(pin)).collect();
         self.tenure = tenure;
         let free = |slot: &Slot<'_>, cause| slot.holder.is_none() && slot.cause == cause;
         let yielded = |slot: &Slot<'_>| free(slot, Cause::Yielded);
@@ -271,15 +278,16 @@ impl Round<'_> {
         holder: NodeId,
         own: &Standing,
     ) -> Option<(NodeId, Cause)> {
-        if let Some(pin) = slot.pin
-            && self.board.eligible(index, pin)
-        {
-            return (pin != holder).then_some((pin, Cause::Moved));
-        }
+        let pin = slot.pin.filter(|pin| self.board.eligible(index, *pin));
+        let was_sound = |pin| pin == holder && self.placer.sound_pins.contains(&(slot.group, pin));
         if own.impaired.is_some()
+            && pin.is_none_or(was_sound)
             && let Some(whole) = self.board.best(index, |_, one| one.impaired.is_none())
         {
             return Some((whole, Cause::Unserviceable));
+        }
+        if let Some(pin) = pin {
+            return (pin != holder).then_some((pin, Cause::Moved));
         }
         if !slot.preempt() {
             return None;
@@ -358,9 +366,12 @@ pub(super) fn why_not(holder: &Standing) -> Option<Unfit> {
         Bar::Drained => Unfit::Because(Cause::Drained),
         Bar::Stopping => Unfit::Because(Cause::Stopped),
         Bar::Yields(_) => Unfit::Because(Cause::Yielded),
-        Bar::Witness | Bar::InterfaceDown(_) | Bar::Fault(_) | Bar::Unable(_) | Bar::NoWay(_) => {
-            Unfit::Because(Cause::Unserviceable)
-        }
+        Bar::Witness
+        | Bar::InterfaceDown(_)
+        | Bar::Fault(_)
+        | Bar::Unable(_)
+        | Bar::NoWay(_)
+        | Bar::Lags(_) => Unfit::Because(Cause::Unserviceable),
     };
     let silent = holder.bars.iter().find(|bar| **bar == Bar::Unheard);
     silent.or(holder.bars.first()).map(cause)

@@ -6,7 +6,8 @@
 //!
 //! An eligible director is a heard one, neither drained nor stopping, that has every interface
 //! of the instance up, has not complained that it can't serve it, and is not cut off from clients
-//! that another reaches ([`Reach`]). Among these: the pinned one; else one that serves all of it;
+//! that another reaches ([`Reach`]) or behind the log ([`Lag`]).
+//! Among these: the pinned one; else one that serves all of it;
 //! else the highest priority; else the holder; else the one that holds least, is not the leader,
 //! and has the lowest number.
 //!
@@ -32,7 +33,7 @@ use serde::{Deserialize, Serialize};
 pub use decide::{BALANCE_AFTER, Placer, successors};
 pub use explain::{Explanation, Holding, Part};
 pub use reach::{Reach, complaints, networks};
-pub use standing::{Bar, Standing, effective, interfaces, standing};
+pub use standing::{Bar, Lag, Standing, effective, interfaces, standing};
 
 /// A member, and what it last said of itself.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +46,7 @@ pub struct Director<'a> {
     pub report: Option<&'a Eligibility>,
     /// Something it tracks has no result yet since the configuration changed.
     pub undecided: bool,
+    pub lag: Lag,
 }
 
 /// What one lease covers, and where that is.

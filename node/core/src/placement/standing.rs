@@ -25,6 +25,22 @@ pub enum Bar {
     Unable(String),
     /// It is cut off from clients, and another is not.
     NoWay(String),
+    /// It would not learn of a grant in time.
+    Lags(String),
+}
+
+/// How a member keeps up with the log, as the leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lag {
+    None,
+    /// It has caught up after it missed a grant. It is given what nobody serves better.
+    Probation,
+    /// More than a ttl behind. It keeps what it serves, and is given nothing.
+    Behind,
+    /// Behind, and without progress for several ttls. What it holds moves, if another can take it.
+    Stuck,
+    /// It renews, and does not answer the leader. Treated like `Stuck`.
+    Unreached,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +116,15 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
                 .into_iter()
                 .next()
                 .or_else(|| untried.then(|| "it has not tried its addresses yet".to_owned()));
+            let serves = slot.holder == Some(director.node) && !slot.over;
+            match director.lag {
+                Lag::None => {}
+                Lag::Probation | Lag::Behind if serves => {}
+                Lag::Probation => drop(impaired.get_or_insert(director.lag.to_string())),
+                Lag::Behind | Lag::Stuck | Lag::Unreached => {
+                    bars.push(Bar::Lags(director.lag.to_string()))
+                }
+            }
             remark = of(&report.remarks).into_iter().next();
             foreign = slot.members.iter().find_map(|(name, _)| {
                 let (address, priority) = report.foreigners.get(*name)?.master?;
@@ -160,7 +185,22 @@ impl fmt::Display for Bar {
             Self::Fault(why) => write!(f, "fault: {why}"),
             Self::Yields(why) => write!(f, "it yields to a router from outside: {why}"),
             Self::Unable(why) => write!(f, "it could not serve it: {why}"),
+            Self::Lags(why) => f.write_str(why),
             Self::NoWay(why) => write!(f, "clients do not reach it: {why}"),
         }
+    }
+}
+
+impl fmt::Display for Lag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::None => "it follows the log",
+            Self::Probation => "it was lately too slow to take up a lease: check its load and disk",
+            Self::Behind => "it is behind the log: it has just started, or is too slow",
+            Self::Stuck => {
+                "it does not follow the log: check its disk, and the MTU on the way to it"
+            }
+            Self::Unreached => "the leader can't reach it: does its firewall let the members in?",
+        })
     }
 }

@@ -7,7 +7,7 @@ use leasehold_model::{Cause, Config, Eligibility, GroupId, NodeId, Role};
 use leasehold_node_config::document;
 
 use super::*;
-use crate::placement::{Director, Slot};
+use crate::placement::{Director, Lag, Slot};
 
 fn read(text: &str) -> Config {
     let (config, diagnostics) = document::parse_toml("a.toml", text);
@@ -117,6 +117,7 @@ impl Site {
             drained,
             report: Some(&self.up),
             undecided: false,
+            lag: Lag::None,
         };
         vec![director(1, "ds1", false), director(2, "ds2", self.drained)]
     }

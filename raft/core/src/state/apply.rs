@@ -38,6 +38,10 @@ impl State {
                 Outcome::Each(changes.iter().map(|one| self.change(index, at, one)).collect())
             }
             Command::Pin { group, node } => self.pin(*group, *node),
+            Command::Unpin { group } => {
+                self.pins.remove(group);
+                Outcome::Done
+            }
             Command::Retired { items } => self.retired(items),
             Command::Started { node, incarnation, format } => {
                 self.started(index, at, *node, *incarnation, *format)

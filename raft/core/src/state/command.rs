@@ -68,6 +68,10 @@ pub enum Command {
         group: GroupId,
         node: NodeId,
     },
+    /// Priorities decide again where the group is.
+    Unpin {
+        group: GroupId,
+    },
     /// The old holders of these addresses no longer answer for them. Exactly these: an address
     /// that came back meanwhile and left again has another item, and waits for its own.
     Retired {

@@ -14,8 +14,8 @@ use super::{Command, Member, State};
 /// the earliest one that can hold them:
 ///
 /// 1. the first release;
-/// 2. [`Command::Leases`], [`Command::Address`], and one address on several links and
-///    `track_gateway`.
+/// 2. [`Command::Leases`], [`Command::Address`], [`Command::Unpin`], one address on several links,
+///    and `track_gateway`.
 pub const FORMAT: u8 = 2;
 
 /// What members read that never said so.
@@ -36,7 +36,7 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
-            Self::Leases { .. } | Self::Address { .. } => 2,
+            Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
             Self::Apply { config, .. } => format_of(config),
             Self::Found { .. }
             | Self::Grant { .. }

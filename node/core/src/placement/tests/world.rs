@@ -130,6 +130,7 @@ impl World {
                 drained: *drained,
                 report: report.as_ref(),
                 undecided: self.undecided.contains(node),
+                lag: Lag::None,
             })
             .collect();
         let slots: Vec<Slot<'_>> = self

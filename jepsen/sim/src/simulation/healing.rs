@@ -1,0 +1,111 @@
+//! After a spell of faults all is healed but for one handicap, and every address must be served.
+
+use std::net::IpAddr;
+
+use serde_json::json;
+
+use super::{Phase, SECOND, Simulation, TICK};
+use crate::daemon::Errand;
+use crate::host::Host;
+use crate::world::QUICK;
+
+/// In ttls, or in seconds where that is longer.
+const HEALS_WITHIN: u64 = 20;
+
+/// A lasting fault that leaves a majority, and a director that can serve.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Handicap {
+    /// The host is drained, and its firewall lets nobody in.
+    Firewall(usize),
+    /// The host's disk finishes no write. Renewals need none.
+    HungDisk(usize),
+    /// Every host but `director` is drained, and nothing passes between it and `leader`.
+    Cut { leader: usize, director: usize },
+}
+
+impl Handicap {
+    fn drains(self, host: usize) -> bool {
+        match self {
+            Self::Firewall(shut) => host == shut,
+            Self::HungDisk(_) => false,
+            Self::Cut { director, .. } => host != director,
+        }
+    }
+}
+
+impl Simulation {
+    pub(super) fn heal(&mut self) {
+        let mut world = self.site.world.lock();
+        world.note(0, "heal", &json!(null));
+        world.kernels.iter_mut().for_each(|kernel| kernel.binds_in = QUICK);
+        drop(world);
+        self.site.network.heal();
+        for host in &mut self.hosts {
+            host.disk.heal();
+            host.frozen_until = None;
+            if let Some(at) = &mut host.starts_at {
+                *at = (*at).min(self.now + SECOND);
+            }
+        }
+    }
+
+    pub(super) fn draw_handicap(&mut self) {
+        let hosts = self.hosts.len();
+        let any = usize::try_from(self.random.between(0, hosts as u64)).unwrap_or(0);
+        let leader = self.hosts.iter().position(Host::site_leads).unwrap_or(any);
+        self.handicap = match self.random.between(0, 7) {
+            0 => Some(Handicap::Firewall(any)),
+            1 => Some(Handicap::Firewall(leader)),
+            2 | 3 => Some(Handicap::HungDisk(any)),
+            4 => Some(Handicap::Cut { leader, director: (leader + 1) % hosts }),
+            _ => None,
+        };
+        let Some(handicap) = self.handicap else { return };
+        self.site.world.lock().note(0, "handicap", &json!(format!("{handicap:?}")));
+        match handicap {
+            Handicap::Firewall(host) => {
+                for other in (0..hosts).filter(|other| *other != host) {
+                    self.site.network.change(other, host, |link| link.shut = true);
+                }
+            }
+            Handicap::HungDisk(host) => self.hosts[host].disk.hang(),
+            Handicap::Cut { leader, director } => {
+                self.site.network.change(leader, director, |link| link.cut = true);
+                self.site.network.change(director, leader, |link| link.cut = true);
+            }
+        }
+    }
+
+    pub(super) fn follow_healing(&mut self, since: u64, asked: u64) {
+        let (took, ttl) = (self.now - since, self.bounds.ttl_ms * TICK);
+        let is_silent = |address: &&IpAddr| self.site.world.lock().answerers(**address).is_empty();
+        let silent: Vec<IpAddr> = self.addresses.iter().filter(is_silent).copied().collect();
+        // What was renewed before the handicap began lasts for a ttl.
+        if silent.is_empty() && (self.handicap.is_none() || took > 3 * ttl) {
+            if self.handicap.is_none() {
+                self.longest_heal = self.longest_heal.max(took);
+            }
+            self.heals += 1;
+            self.hosts.iter().for_each(|host| host.disk.heal());
+            let until = self.now + self.random.between(5, 40) * SECOND;
+            self.phase = Phase::Chaos { until, next: self.now + SECOND };
+        } else if took > HEALS_WITHIN * ttl.max(SECOND) {
+            let (seconds, handicap) = (took / SECOND, self.handicap);
+            let why = format!("{silent:?} silent {seconds} s after a heal; handicap: {handicap:?}");
+            self.site.world.lock().accuse(why);
+        } else if self.now >= asked + SECOND {
+            self.operate();
+            self.phase = Phase::Healing { since, asked: self.now };
+        }
+    }
+
+    /// Undoes what operators did during the faults. Each host is asked, as some reach no leader.
+    fn operate(&self) {
+        for asked in &self.hosts {
+            asked.ask(Errand::RestoreAddress);
+            for host in 0..self.hosts.len() {
+                asked.ask(Errand::Drain(host, self.handicap.is_some_and(|one| one.drains(host))));
+            }
+        }
+    }
+}

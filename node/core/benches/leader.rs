@@ -1,0 +1,49 @@
+//! How long the leader takes for one event among many instances on three directors, without
+//! network, disk or kernel.
+//!
+//! `cargo bench -p leasehold-node-core --bench leader [-- INSTANCES]`
+
+#![expect(clippy::print_stdout, reason = "the figures are the output")]
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "it takes the time")]
+
+#[path = "../src/leader/tests/site.rs"]
+mod site;
+
+use std::time::Instant;
+
+use leasehold_model::GroupId;
+use leasehold_node_core::leader::{
+    Contact, Leader, LeaderCommand, Leases, Renewal, Reply, Settled,
+};
+use leasehold_raft_core::state::Command;
+use site::{DS1, DS2, Site};
+
+const ROUNDS: usize = 20;
+
+fn main() {
+    // Cargo passes `--bench`.
+    let count = std::env::args().skip(1).find_map(|word| word.parse().ok()).unwrap_or(3000);
+    let site = Site::new(count);
+    println!("{count} instances on three directors; µs, median and longest of {ROUNDS}");
+    report(&site, "every director renews", |site| site.run(1));
+    report(&site, "one instance is to move", |site| {
+        site.commit(Command::Pin { group: GroupId(1), node: DS2 });
+        site.settle();
+        assert_eq!(site.state.leases[&GroupId(1)].handover, Some(DS2));
+    });
+    report(&site, "a guard releases a third of them", |site| {
+        site.kill(DS1);
+        assert!(site.state.leases.values().all(|lease| lease.holder != Some(DS1)));
+    });
+}
+
+fn report(site: &Site, name: &str, event: impl Fn(&mut Site)) {
+    let mut took = [(); ROUNDS].map(|()| {
+        let mut site = site.clone();
+        let begun = Instant::now();
+        event(&mut site);
+        begun.elapsed().as_micros()
+    });
+    took.sort_unstable();
+    println!("{:7} {:7}  {name}", took[ROUNDS / 2], took[ROUNDS - 1]);
+}

@@ -1,0 +1,97 @@
+//! Whether members keep up with the log.
+//!
+//! Renewals need neither a disk nor large packets. So a director whose disk hangs, whose link drops
+//! full-sized frames or whose machine is overloaded goes on reporting that it is fit, and never
+//! learns of the leases that it is granted. If it has the highest priority, each grant runs out and
+//! is made to it again, and the VIP stays silent. The log index in its renewals gives it away.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, NodeId};
+use leasehold_raft_core::state::State;
+
+use super::PATIENCE;
+use crate::placement::Lag;
+
+/// The first and the longest probation of a director that missed a grant, in ttls.
+const PROBATION_MIN: u32 = 8;
+const PROBATION_MAX: u32 = 512;
+
+/// Kept by followers too, so that a new leader knows at once who is behind.
+#[derive(Clone, Debug)]
+pub(super) struct Progress {
+    ttl: Duration,
+    /// The indices that this node applied within the last ttl, and when.
+    recent: VecDeque<(u64, BootNanos)>,
+    /// What this node had applied a ttl ago. A grant to a member that lags more would run out.
+    due: u64,
+    members: BTreeMap<NodeId, Trail>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Trail {
+    /// While it is behind: its index, and since when it has been there.
+    behind: Option<(u64, BootNanos)>,
+    /// It has missed a grant since it fell behind.
+    missed: bool,
+    /// The length and the end of its last probation.
+    probation: (Duration, BootNanos),
+}
+
+impl Progress {
+    pub(super) fn new(ttl: Duration) -> Self {
+        // A member reports 0 until it has applied its own start.
+        Self { ttl, recent: VecDeque::new(), due: 1, members: BTreeMap::new() }
+    }
+
+    pub(super) fn handle_applied(&mut self, state: &State, now: BootNanos) {
+        self.recent.push_back((state.applied, now));
+        self.members.retain(|node, _| state.members.contains_key(node));
+    }
+
+    /// This node slept, so the others may not have been sent the latest entries.
+    pub(super) fn handle_stall(&mut self, now: BootNanos) {
+        self.recent.iter_mut().for_each(|(_, applied)| *applied = now);
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: BootNanos) {
+        while let Some((index, _)) = self.recent.pop_front_if(|(_, at)| now.since(*at) >= self.ttl)
+        {
+            self.due = self.due.max(index);
+        }
+    }
+
+    /// Time in which a member was not heard does not count as time in which it made no progress.
+    pub(super) fn handle_return(&mut self, node: NodeId) {
+        self.members.entry(node).or_default().behind = None;
+    }
+
+    /// How `node` keeps up, which last reported the index `programmed`.
+    pub(super) fn judge(
+        &mut self,
+        node: NodeId,
+        programmed: u64,
+        state: &State,
+        now: BootNanos,
+    ) -> Lag {
+        let trail = self.members.entry(node).or_default();
+        if programmed >= self.due {
+            trail.behind = None;
+            if std::mem::take(&mut trail.missed) {
+                let (last, ended) = trail.probation;
+                let (shortest, longest) = (self.ttl * PROBATION_MIN, self.ttl * PROBATION_MAX);
+                let doubled = if now.since(ended) < longest { last * 2 } else { Duration::ZERO };
+                let length = doubled.clamp(shortest, longest);
+                trail.probation = (length, now.after(length));
+            }
+            return if now < trail.probation.1 { Lag::Probation } else { Lag::None };
+        }
+        let mut held = state.leases.values().filter(|lease| lease.holder == Some(node));
+        // What a member holds before its start is applied was an earlier start's.
+        trail.missed |= programmed > 0 && held.any(|lease| lease.epoch.0 > programmed);
+        let unmoved = trail.behind.filter(|(index, _)| *index == programmed);
+        let (_, since) = *trail.behind.insert(unmoved.unwrap_or((programmed, now)));
+        if now.since(since) > self.ttl * PATIENCE { Lag::Stuck } else { Lag::Behind }
+    }
+}

@@ -1,0 +1,127 @@
+//! What the leader does about directors that renew and can't serve.
+
+mod site;
+
+use std::time::Duration;
+
+use leasehold_raft_core::state::Command;
+
+use super::*;
+use site::{DS1, DS2, DS3, Director, Site, TICK};
+
+const GROUP: GroupId = GroupId(1);
+const TTL: u32 = 10;
+
+impl Site {
+    fn director(&mut self, node: NodeId) -> &mut Director {
+        self.directors.get_mut(&node).unwrap()
+    }
+
+    fn server(&self) -> Option<NodeId> {
+        self.directors.iter().find(|(_, one)| !one.confirmed.is_empty()).map(|(node, _)| *node)
+    }
+
+    /// Runs on, and counts the ticks in which nobody was confirmed.
+    fn silence_in(&mut self, ticks: u32) -> u32 {
+        let tick = |_| {
+            self.run(1);
+            u32::from(self.server().is_none())
+        };
+        (0..ticks).map(tick).sum()
+    }
+
+    fn impair(&mut self, node: NodeId) {
+        self.director(node).eligibility.impaired.insert("V0".to_owned(), "no route".to_owned());
+        self.run(TTL);
+    }
+}
+
+#[test]
+fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
+    let mut site = Site::new(1);
+    site.director(DS2).delay = Duration::MAX;
+    site.kill(DS1);
+    assert!(site.silence_in(60 * TTL) <= TTL + 2);
+    assert_eq!(site.server(), Some(DS3));
+    assert_eq!(site.transfers, [], "nor is it offered the leadership");
+    let told = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
+    assert!(told.contains("not eligible: it does not follow the log"), "{told}");
+    site.director(DS2).delay = Duration::ZERO;
+    site.run(10 * TTL);
+    assert_eq!(site.server(), Some(DS2));
+}
+
+#[test]
+fn a_slow_director_is_tried_ever_more_seldom() {
+    let mut site = Site::new(1);
+    site.director(DS2).delay = TICK * TTL * 2;
+    site.kill(DS1);
+    site.run(600 * TTL);
+    assert!(site.silence_in(500 * TTL) <= 2 * TTL);
+}
+
+#[test]
+fn a_slow_director_serves_where_no_other_can() {
+    let mut site = Site::new(1);
+    site.commit(Command::Drain { node: DS3, drained: true });
+    site.run(TTL);
+    site.director(DS2).delay = TICK * TTL * 2;
+    site.kill(DS1);
+    assert!(site.silence_in(60 * TTL) <= 2 * TTL + 2);
+}
+
+#[test]
+fn a_holder_that_is_behind_keeps_its_lease_until_it_is_stuck() {
+    let mut site = Site::new(1);
+    let before = site.state.leases.clone();
+    site.director(DS1).delay = TICK * TTL * 3;
+    for _ in 0..20 {
+        site.commit(Command::Unpin { group: GROUP });
+        site.run(TTL);
+    }
+    assert_eq!(site.state.leases, before);
+    site.director(DS1).delay = Duration::MAX;
+    site.run(12 * TTL);
+    assert_eq!(site.server(), Some(DS2));
+}
+
+#[test]
+fn a_pin_ends_when_its_director_fails_to_serve() {
+    let mut site = Site::new(1);
+    site.commit(Command::Pin { group: GROUP, node: DS2 });
+    site.run(TTL);
+    assert_eq!(site.server(), Some(DS2));
+    site.impair(DS2);
+    assert_eq!(site.server(), Some(DS1));
+}
+
+#[test]
+fn a_pin_to_an_impaired_director_holds_until_it_is_undone() {
+    let mut site = Site::new(1);
+    site.impair(DS2);
+    site.commit(Command::Pin { group: GROUP, node: DS2 });
+    site.run(5 * TTL);
+    assert_eq!(site.server(), Some(DS2));
+    site.commit(Command::Unpin { group: GROUP });
+    site.run(TTL);
+    assert_eq!(site.server(), Some(DS1));
+}
+
+#[test]
+fn the_leadership_is_not_offered_to_a_member_that_others_did_not_reach() {
+    let mut site = Site::new(1);
+    site.director(DS1).eligibility.avoids_leading = true;
+    site.commit(Command::Pin { group: GROUP, node: DS3 });
+    site.run(TTL);
+    assert_eq!(site.transfers, [DS2]);
+}
+
+#[test]
+fn a_thousand_leases_move_in_two_entries() {
+    let mut site = Site::new(3000);
+    let before = site.state.applied;
+    site.kill(DS1);
+    site.run(2);
+    assert_eq!(site.directors.values().map(|one| one.confirmed.len()).sum::<usize>(), 3000);
+    assert_eq!(site.state.applied - before, 2);
+}

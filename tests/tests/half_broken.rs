@@ -1,0 +1,102 @@
+//! Faults that leave every member running and most of its messages passing. Nothing heals them, and
+//! the VIP must be served all the same.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
+use leasehold_lab::disk::Make;
+use leasehold_lab::{Result, Returns, find_binary, now_ns};
+
+const INSTANCE: &str = "VI_1";
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
+const THREE_TTLS: Duration = Duration::from_secs(3);
+
+/// ds1 holds. Its successor by priority is the follower.
+struct Site {
+    cluster: Cluster,
+    leader: usize,
+    follower: usize,
+    config: String,
+}
+
+impl Site {
+    fn new(disk: Option<(Make, u64)>) -> Result<Site> {
+        let cluster = Cluster::start(&Plan { disk, ..Plan::new(find_binary()?) })?;
+        let mut config = instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n";
+        cluster.apply("toml", &config)?;
+        let leader = cluster.wait_for("ds1 to hold, and another to lead", |this| {
+            this.leader().filter(|leader| *leader != 0 && this.holder(INSTANCE) == Some(0))
+        })?;
+        let follower = 3 - leader;
+        config += &format!("director.ds{}.priority = 120\n", follower + 1);
+        cluster.apply("toml", &config)?;
+        Ok(Site { cluster, leader, follower, config })
+    }
+
+    /// A client watches the fault, and what follows it, until `server` answers for good.
+    fn is_served_by(&self, server: usize, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+        let observer = self.cluster.lan.observe(&self.cluster.client, &[VIP])?;
+        observer.wait_for(VIP, None, SOON)?;
+        let begun = now_ns();
+        fault()?;
+        // Sleeps through the end of the lease, and through several attempts to place it.
+        std::thread::sleep(THREE_TTLS * 3);
+        observer.wait_for(VIP, Some(self.cluster.nodes()[server].port.mac), THREE_TTLS)?;
+        let seen = observer.stop()?;
+        let silent = Duration::from_nanos(seen.worst_outage(begun).map_or(0, |one| one.length_ns));
+        assert!(silent < THREE_TTLS, "silent for {silent:?}");
+        assert_eq!(seen.duplicates(VIP, Returns::AtMost(0)), []);
+        Ok(())
+    }
+
+    fn drain(&self, member: usize) -> Result<()> {
+        self.cluster.cli(0, &["drain", &self.cluster.nodes()[member].name]).map(drop)
+    }
+
+    /// The follower is named as the cause, and gets the VIP once `heal` has let it catch up.
+    fn follower_returns(&self, heal: impl FnOnce() -> Result<()>) -> Result<()> {
+        let told = self.cluster.cli(0, &["explain", INSTANCE])?;
+        assert!(told.contains("priority 120, not eligible: "), "{told}");
+        heal()?;
+        let holds = |this: &Cluster| this.holder(INSTANCE).filter(|one| *one == self.follower);
+        self.cluster.wait_for("the follower to hold", holds).map(drop)
+    }
+}
+
+#[test]
+fn a_successor_whose_disk_hangs_is_passed_over() -> Result<()> {
+    let site = Site::new(Some((Make::Layer, 64)))?;
+    let disk = site.cluster.nodes()[site.follower].disk().expect("the plan gave it one");
+    let served = site.is_served_by(site.leader, || {
+        disk.stall()?;
+        site.drain(0)
+    });
+    let returned = served.and_then(|()| site.follower_returns(|| disk.thaw()));
+    disk.thaw().and(returned)
+}
+
+#[test]
+fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
+    let site = Site::new(None)?;
+    let host = &site.cluster.nodes()[site.follower].host;
+    let rules = "add table ip mtu; add chain ip mtu in { type filter hook input priority 0; }; \
+                 add rule ip mtu in meta length > 1400 drop";
+    let config = site.config.clone() + "preempt_delay_ms = 1\n";
+    site.is_served_by(site.leader, || {
+        host.run("nft", &[rules])?;
+        // Heartbeats and renewals fit. This entry does not, and all later ones wait behind it.
+        site.cluster.apply_with("toml", &config, &["-m", &"x".repeat(1024)])?;
+        site.drain(0)
+    })?;
+    site.follower_returns(|| host.run("nft", &["delete table ip mtu"]).map(drop))
+}
+
+#[test]
+fn the_only_fit_director_serves_though_it_is_cut_off_from_the_leader() -> Result<()> {
+    let site = Site::new(None)?;
+    site.drain(site.leader)?;
+    site.drain(site.follower)?;
+    let [holder, leader] = [0, site.leader].map(|index| &site.cluster.nodes()[index].host);
+    site.is_served_by(0, || site.cluster.lan.partition(&[holder], &[leader]))
+}
