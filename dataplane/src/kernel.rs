@@ -1,4 +1,4 @@
-//! The whole data plane of a director, in the order that [`plan`](crate::plan) gives.
+//! A director's fence, addresses and announcements together.
 //!
 //! It binds and unbinds, and does not open: deadlines are written by the thread that owns the
 //! leases, through a [`Gate`] of its own.
@@ -8,16 +8,18 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_dataplane_core::plan::{AddressOp, Binding, Bound, ahead_of_own, diff, lent};
+use leasehold_dataplane_core::plan::{
+    AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, lent,
+};
 use leasehold_model::{GroupId, Zoned};
 
-use crate::DataplaneError;
 use crate::address::Addresses;
 use crate::announce::Announcer;
 use crate::fence::{Fence, Gate};
 use crate::macvlan::Macvlans;
 use crate::route::Routes;
 use crate::sysctl;
+use crate::{DataplaneError, Sources};
 
 /// A director's kernel.
 #[derive(Debug)]
@@ -26,6 +28,8 @@ pub struct Kernel {
     pub fence: Option<Fence>,
     pub addresses: Addresses,
     pub announcer: Announcer,
+    /// Learns of each VIP before it is bound.
+    pub sources: Sources,
     own: BTreeSet<IpAddr>,
     /// VIPs that are served by an address of the machine's own.
     lent: BTreeSet<Zoned>,
@@ -66,6 +70,7 @@ impl Kernel {
             fence,
             announcer: Announcer::new(addresses.handle().clone()),
             addresses,
+            sources: Sources::default(),
             own: BTreeSet::new(),
             lent: BTreeSet::new(),
             stubborn: BTreeSet::new(),
@@ -200,6 +205,10 @@ impl Kernel {
         let mut report = Report::default();
         for _ in 0..ROUNDS {
             let actual = self.read().await?;
+            let there = actual.iter().filter(|one| owned.contains(&one.vip()));
+            let there = there.map(|one| (one.address, &one.interface));
+            let coming = desired.iter().map(|one| (one.address, &one.interface));
+            self.sources.set(SourceTable::new(there.chain(coming), &actual));
             let mut ops = diff(desired, &actual, owned);
             self.lent = lent(desired, &actual);
             for op in &ops {

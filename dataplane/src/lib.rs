@@ -1,8 +1,8 @@
 //! The data plane: executes what was decided, on the kernel of this network namespace.
 //!
 //! It knows VIPs, groups and deadlines, and no lease: who may hold what is decided elsewhere. Each
-//! module has one subject of the kernel; [`Kernel`] puts them in the order that
-//! [`plan`] names. Everything runs on a current-thread runtime.
+//! module has one subject of the kernel; [`Kernel`] puts fence, addresses and announcements
+//! together. Everything runs on a current-thread runtime.
 
 pub mod address;
 pub mod announce;
@@ -24,6 +24,7 @@ pub mod realserver;
 pub mod returning;
 pub mod route;
 mod run;
+mod sources;
 pub mod sysctl;
 pub mod vrrp;
 mod watch;
@@ -34,4 +35,5 @@ pub use error::DataplaneError;
 pub use journal::Journal;
 pub use kernel::{Kernel, Report, strip};
 pub use leasehold_dataplane_core::{frame, health as checker, plan, realserver as real, service};
+pub use sources::Sources;
 pub use watch::{Event, Watch};

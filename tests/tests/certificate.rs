@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
-use leasehold_lab::{Result, Returns, Signal, find_binary, now_ns};
+use leasehold_lab::{Result, Returns, find_binary, now_ns};
 use serde_json::Value;
 
 /// Signs the node's certificate again, with the key that directors have, for thirty days.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::keepalived::Keepalived;
-use leasehold_lab::{Result, Signal, find_binary};
+use leasehold_lab::{Result, find_binary};
 
 const VIP: &str = "192.168.1.100";
 

@@ -1,11 +1,12 @@
 //! The machine under a director is changed by others: by managers of networks, by operators, by a
 //! mistake in the configuration.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, TcpListener};
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
-use leasehold_lab::{Result, find_binary};
+use leasehold_lab::{Result, Signal, find_binary};
 
 const INSTANCE: &str = "VI_1";
 
@@ -126,4 +127,43 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     cluster.wait_for("the machine to answer again", answers)?;
     assert!(has());
     Ok(())
+}
+
+/// The VIP's /25 is more specific than the machine's /24, so the kernel would speak from the VIP.
+#[test]
+fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
+    let mut cluster = Cluster::start(&plan()?)?;
+    let config = preferred("").replace("/24", "/25");
+    cluster.apply("toml", &config)?;
+    let real = cluster.lan.port(&cluster.client)?.v4.expect("an IPv4 address");
+    cluster.wait_for("the kernel to prefer the VIP", |this| {
+        let route = this.nodes()[0].host.ip(&format!("route get {real}")).ok()?;
+        route.contains("src 192.168.1.100").then_some(())
+    })?;
+    let server = cluster.client.enter(|| TcpListener::bind((real, 80)))?.expect("a free port");
+    server.set_nonblocking(true).expect("a socket");
+    let service = format!(
+        "[[virtual_server]]\naddress = \"192.168.1.100:80\"\nlb_algo = \"rr\"\n\
+         [[virtual_server.real_server]]\naddress = \"{real}:80\"\n\
+         check = [{{ type = \"tcp\", delay_loop_ms = 200 }}]\n"
+    );
+    cluster.apply("toml", &(config + &service))?;
+    let mut askers = BTreeSet::new();
+    for _ in 0..10 {
+        askers.insert(cluster.wait_for("a check", |_| server.accept().ok())?.1.ip().to_string());
+    }
+    assert_eq!(Vec::from_iter(askers), ["192.168.1.1", "192.168.1.2"]);
+
+    // The holder has to connect to each of its peers anew.
+    for peer in [1, 2] {
+        cluster.stop(peer)?;
+        cluster.run(peer)?;
+        cluster.wait_for_voters()?;
+    }
+    let connections = cluster.nodes()[0].host.run("ss", &["-Htn", "dport", "=", ":7400"])?;
+    assert!(connections.contains("192.168.1.1:"), "{connections}");
+    assert!(!connections.contains("192.168.1.100:"), "{connections}");
+    // So has its guard.
+    cluster.daemon(0)?.kill(Signal::SIGKILL)?;
+    cluster.daemon(1)?.wait_for_line("a guard ended its daemon", AT_ONCE).map(drop)
 }

@@ -9,7 +9,7 @@ use socket2::{Protocol, SockRef, Type};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use super::{CheckError, Target, source};
+use super::{CheckError, Target};
 
 /// A socket of one question. Only what the asked address sends comes back on it.
 ///
@@ -24,7 +24,7 @@ impl Datagrams {
         protocol: Option<Protocol>,
     ) -> Result<Self, CheckError> {
         let unknown = |error| target.unknown(error);
-        let socket = source::open(&target.source, target.address, kind, protocol);
+        let socket = target.sources.open(&target.source, target.address, kind, protocol);
         let socket = socket.map_err(unknown)?;
         // All of them: without, only a refused port is told of, and a host or a network that
         // can't be reached is silence.

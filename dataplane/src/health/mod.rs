@@ -9,7 +9,6 @@ mod dns;
 mod http;
 mod ping;
 mod smtp;
-mod source;
 mod tcp;
 mod tls;
 mod udp;
@@ -19,6 +18,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use leasehold_model::{Check, CheckKind, FileCheck, MiscCheck, Source};
+
+use crate::Sources;
 
 pub use dns::DnsError;
 pub use http::{HttpError, HttpFault};
@@ -104,9 +105,17 @@ impl Prober {
         let target = Target {
             address,
             source: check.source.clone(),
+            sources: Sources::default(),
             limit: Duration::from_millis(u64::from(check.connect_timeout_ms)),
         };
         Ok(Self { target, question })
+    }
+
+    /// Keeps its questions off the VIPs that `sources` knows.
+    #[must_use]
+    pub fn with_sources(mut self, sources: &Sources) -> Self {
+        self.target.sources = sources.clone();
+        self
     }
 
     /// Asks once. Each connection, and each answer, has the check's `connect_timeout`, as
@@ -132,6 +141,7 @@ impl Prober {
 struct Target {
     address: SocketAddr,
     source: Source,
+    sources: Sources,
     limit: Duration,
 }
 

@@ -89,7 +89,7 @@ impl Hosts {
             return self.converse(target).await;
         }
         for SmtpHost { connect, source } in &self.hosts {
-            let host = Target { address: *connect, source: source.clone(), limit: target.limit };
+            let host = Target { address: *connect, source: source.clone(), ..target.clone() };
             self.converse(&host).await?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::{CheckError, Target, source};
+use super::{CheckError, Target};
 
 /// How long a real server may take to end its side of the connection. The verdict waits for it.
 const PARTING: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ async fn part(mut stream: TcpStream) -> io::Result<()> {
 /// It ends with RST when it is dropped: nothing of it waits in this machine (`TIME_WAIT`) or in the
 /// other (`FIN_WAIT2`), however many checks there are.
 pub(super) async fn connect(target: &Target) -> Result<TcpStream, CheckError> {
-    let socket = source::open(&target.source, target.address, Type::STREAM, None);
+    let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
     let socket = socket.map_err(|error| target.unknown(error))?;
     let socket = TcpSocket::from_std_stream(socket.into());
     socket.set_zero_linger().map_err(|error| target.unknown(error))?;

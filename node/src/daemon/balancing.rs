@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
+use leasehold_dataplane::Sources;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Down, Eligibility};
 use leasehold_node_core::member::{Desired, OpenLeases};
@@ -29,6 +30,7 @@ pub(super) struct Parts<'a> {
     pub(super) numbers: watch::Receiver<Numbers>,
     pub(super) desired: watch::Receiver<Desired>,
     pub(super) programmed: watch::Receiver<u64>,
+    pub(super) sources: Sources,
     pub(super) put: watch::Sender<u64>,
 }
 
@@ -43,7 +45,7 @@ pub(super) struct Balancing {
 }
 
 pub(super) fn start(parts: Parts<'_>) -> anyhow::Result<Balancing> {
-    let Parts { identity, state, eligibility, open, numbers, desired, programmed, put } = parts;
+    let Parts { identity, state, eligibility, open, numbers, desired, programmed, put, .. } = parts;
     let (found, health) = watch::channel(Health::default());
     let (loading, loads) = watch::channel(Loads::default());
     let (why, reasons) = watch::channel(Reasons::default());
@@ -63,6 +65,7 @@ pub(super) fn start(parts: Parts<'_>) -> anyhow::Result<Balancing> {
         numbers,
         health: found,
         reasons: why,
+        sources: parts.sources,
         sockets: sockets()?,
         line,
     };

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use leasehold_dataplane::Sources;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Down, Eligibility, Role};
 use leasehold_node_core::member::{Desired, OpenLeases};
@@ -44,6 +45,7 @@ pub(super) struct Parts {
     pub(super) farewells: watch::Sender<Arc<Vec<Farewell>>>,
     /// Where this node's fence is pinned, if it has one.
     pub(super) pin_dir: Option<PathBuf>,
+    pub(super) sources: Sources,
     /// Of this start of the daemon.
     pub(super) incarnation: u64,
 }
@@ -107,6 +109,7 @@ fn start(parts: Parts) -> anyhow::Result<Director> {
         desired: desired.clone(),
         programmed: programmed.subscribe(),
         put,
+        sources: parts.sources.clone(),
     })?;
     let kernel = kernel_thread(kernel_thread::Inputs {
         name: name.clone(),
@@ -118,6 +121,7 @@ fn start(parts: Parts) -> anyhow::Result<Director> {
         pin_dir,
         put: services_put,
         doubted,
+        sources: parts.sources,
         bound,
         claims: Claims::new(claims),
     })?;
@@ -145,22 +149,12 @@ fn start(parts: Parts) -> anyhow::Result<Director> {
         view: vrrp_view,
         farewells,
     };
-    Ok(Director {
-        threads: vec![
-            ("kernel", kernel),
-            ("vrrp", thread("vrrp", move || vrrp_thread::run(inputs))?),
-            ("services", balancing.services),
-            // The leases are closed: now STOP can be told.
-            ("notify", notify),
-        ],
-        seen: Seen {
-            health: balancing.health,
-            down: balancing.down,
-            loads: balancing.loads,
-            vrrp,
-            eligibility: reported,
-        },
-    })
+    let adverts = thread("vrrp", move || vrrp_thread::run(inputs))?;
+    let balancing::Balancing { health, down, loads, services, .. } = balancing;
+    // Notify is the last: it tells STOP when the leases are closed.
+    let threads =
+        vec![("kernel", kernel), ("vrrp", adverts), ("services", services), ("notify", notify)];
+    Ok(Director { threads, seen: Seen { health, down, loads, vrrp, eligibility: reported } })
 }
 
 /// Starts what looks at this machine and its links, and reports how fit it is. Gives the numbers in

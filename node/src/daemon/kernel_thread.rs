@@ -16,7 +16,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Announcements, Binding};
-use leasehold_dataplane::{DataplaneError, Kernel, Report, Watch};
+use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_lease::holding::Order;
@@ -59,6 +59,7 @@ pub(crate) struct Inputs {
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
     pub(super) claims: Claims,
+    pub(super) sources: Sources,
 }
 
 pub(crate) struct KernelThread {
@@ -101,7 +102,8 @@ impl KernelThread {
     pub(crate) fn open(inputs: Inputs) -> Result<Self, DataplaneError> {
         let Inputs { desired, programmed, eligibility, orders, .. } = inputs;
         let Inputs { name, pin_dir, leases, put, doubted, bound, claims, .. } = inputs;
-        let kernel = Kernel::open(pin_dir.as_deref())?;
+        let mut kernel = Kernel::open(pin_dir.as_deref())?;
+        kernel.sources = inputs.sources;
         let router = Router::open(&kernel.addresses)?;
         Ok(Self {
             name,

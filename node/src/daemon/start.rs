@@ -2,7 +2,6 @@
 
 use crate::Group;
 use crate::paced::paced;
-use leasehold_raft::network::Channels;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -10,7 +9,7 @@ use std::time::SystemTime;
 use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
-use leasehold_dataplane::links;
+use leasehold_dataplane::{Sources, links};
 use leasehold_model::{Eligibility, Role, Ways};
 use leasehold_node_core::member::{self, Desired, Fencing, OpenLeases};
 use leasehold_node_lease::{LeaseService, ToLeader, governor, holding};
@@ -41,6 +40,7 @@ use crate::api::serve::{self, Services};
 use crate::api::standard;
 use crate::api::status::View;
 use crate::api::watch::{WATCHERS, Watching};
+use crate::dial::Dialer;
 use crate::guard;
 
 pub(crate) struct Settings {
@@ -88,6 +88,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         (Role::Witness, _) => Fencing::Nothing,
     };
     let fence = (fencing == Fencing::Program).then(|| fence(&directory)).transpose()?;
+    let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
     let group = Group::start(
         GroupSettings {
             node: directory.settings().node,
@@ -98,20 +99,12 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
             election_max: timing.election_max,
         },
         store,
-        directory.identity() as Arc<dyn Channels>,
+        dialer.clone(),
     )
     .await?;
-    let fitness = match role {
-        Role::Director => Eligibility {
-            // Heard before it is known, it would be a director without interfaces.
-            interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
-            ways: Some(Ways { looking: true, ..Ways::default() }),
-            ..Eligibility::default()
-        },
-        Role::Witness => Eligibility::default(),
-    };
     let parts = Parts {
-        fitness,
+        fitness: first_report(role).await?,
+        dialer,
         settings: directory.settings().clone(),
         directory,
         timing,
@@ -126,6 +119,18 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let running = assemble(parts)?;
     // As a task: the thread that is here now would be woken at each change of openraft's metrics.
     tokio::spawn(stop::until_told(running)).await.context("what waits for the daemon's end")?
+}
+
+async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
+    Ok(match role {
+        Role::Director => Eligibility {
+            // Heard before it is known, it would be a director without interfaces.
+            interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
+            ways: Some(Ways { looking: true, ..Ways::default() }),
+            ..Eligibility::default()
+        },
+        Role::Witness => Eligibility::default(),
+    })
 }
 
 /// Before the log hears of this start, which ends every lease of earlier ones.
@@ -150,6 +155,7 @@ async fn clear_remainders(
 struct Parts {
     /// What this node says of itself at first.
     fitness: Eligibility,
+    dialer: Arc<Dialer>,
     directory: Directory,
     settings: identity::Settings,
     timing: Timing,
@@ -204,11 +210,11 @@ fn assemble(parts: Parts) -> anyhow::Result<Running> {
         eligibility: reported,
         orders: order_queue,
         programmed: done,
-        to_leader: ToLeader::new(governor.clone(), &group, identity.clone(), timing.ttl),
+        to_leader: ToLeader::new(governor.clone(), &group, parts.dialer.clone(), timing.ttl),
     };
     let lease = thread("lease", move || lease_thread::run(machine, inputs))?;
     let wired = director::Parts {
-        identity: identity.clone(),
+        identity,
         name: settings.name.clone(),
         state: paced(group.state()),
         leadership: group.leadership(),
@@ -219,6 +225,7 @@ fn assemble(parts: Parts) -> anyhow::Result<Running> {
         orders: orders.clone(),
         farewells,
         pin_dir,
+        sources: parts.dialer.sources.clone(),
         incarnation,
     };
     let director = director::start_as(role, wired)?;
@@ -231,29 +238,21 @@ fn assemble(parts: Parts) -> anyhow::Result<Running> {
         seen: director.seen,
         place: place.clone(),
     };
-    let serving = serve(&settings, identity, view, timing, listeners, parts.socket);
-    Ok(Running {
-        place,
-        node,
-        group,
-        eligibility,
-        orders,
-        guard: child,
-        lease,
-        threads: director.threads,
-        serving,
-    })
+    let serving = serve(&settings, parts.dialer, view, timing, listeners, parts.socket);
+    let threads = director.threads;
+    Ok(Running { place, node, group, eligibility, orders, guard: child, lease, threads, serving })
 }
 
 fn serve(
     settings: &identity::Settings,
-    identity: Arc<Identity>,
+    dialer: Arc<Dialer>,
     view: View,
     timing: Timing,
     listeners: mpsc::Receiver<TcpListener>,
     socket: UnixListener,
 ) -> Serving {
     let (group, governor) = (view.group.clone(), view.governor.clone());
+    let identity = dialer.identity.clone();
     let (ending, ends) = watch::channel(false);
     let seats = Arc::new(Semaphore::new(WATCHERS));
     let control = ControlService {
@@ -261,7 +260,7 @@ fn serve(
         group: group.clone(),
         view,
         ca: identity.ca_fingerprint(),
-        channels: identity.clone(),
+        channels: dialer,
         authors: Authors::default(),
         timing,
     };

@@ -5,13 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use leasehold_dataplane::Sources;
+use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::plan::SourceTable;
 use leasehold_model::NodeId;
 use leasehold_node_lease::lease_name;
 use leasehold_proto::peer::DaemonDiedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_raft::identity::Identity;
 use tokio::task::JoinSet;
+use tower::service_fn;
 
+use crate::dial::{Dialer, dial};
 use crate::guard_message::Charge;
 
 /// After this, the group has noticed by itself.
@@ -26,18 +31,22 @@ pub(super) type Told = Vec<(NodeId, anyhow::Result<()>)>;
 /// Tells every peer at once. Where the daemon led, the first that can be reached is asked to stand
 /// for election; the rest would wait until they notice by themselves.
 pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
-    let identity = Arc::new(identity);
+    let sources = Sources::default();
+    if let Ok(Some(table)) = tokio::time::timeout(HANDSHAKE, source_table(charge)).await {
+        sources.set(table);
+    }
+    let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
     let mut calls = JoinSet::new();
     // Whether somebody was asked already, or nobody has to be.
     let asked = Arc::new(AtomicBool::new(!charge.leading));
     for (peer, address) in charge.peers.iter().cloned() {
         let request = DaemonDiedRequest {
-            node: identity.node().0,
+            node: dialer.identity.node().0,
             released: charge.leases.iter().copied().map(lease_name).collect(),
             was_leader: charge.leading,
             stand_for_election: false,
         };
-        calls.spawn(tell(identity.clone(), peer, address, request, asked.clone()));
+        calls.spawn(tell(dialer.clone(), peer, address, request, asked.clone()));
     }
     let mut told = Told::new();
     let all = async {
@@ -56,16 +65,25 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     told
 }
 
+/// The VIPs are still bound, behind a closed fence: a connection from one would get nowhere.
+async fn source_table(charge: &Charge) -> Option<SourceTable> {
+    let actual = Addresses::open().ok()?.read().await.ok()?;
+    let vips = actual.iter().filter(|one| charge.vips.contains(&one.address));
+    Some(SourceTable::new(vips.map(|one| (one.address, &one.interface)), &actual))
+}
+
 async fn tell(
-    identity: Arc<Identity>,
+    dialer: Arc<Dialer>,
     peer: NodeId,
     address: String,
     mut request: DaemonDiedRequest,
     asked: Arc<AtomicBool>,
 ) -> (NodeId, anyhow::Result<()>) {
-    let told = async {
-        let endpoint = identity.endpoint(peer, &address)?.tcp_nodelay(true);
-        let channel = tokio::time::timeout(HANDSHAKE, endpoint.connect()).await??;
+    let told = async move {
+        let endpoint = dialer.identity.endpoint(peer, &address)?;
+        let connector = service_fn(move |uri| dial(dialer.sources.clone(), uri, HANDSHAKE));
+        let channel =
+            tokio::time::timeout(HANDSHAKE, endpoint.connect_with_connector(connector)).await??;
         // The first to get here.
         request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
         LeaseClient::new(channel).daemon_died(request).await?;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{
     Checker, Effect, Finding, Findings, Name, Said, Verdict, is_alpha,
 };
@@ -70,6 +71,7 @@ pub(super) struct Checks {
 struct Shared {
     tell: mpsc::Sender<Heard>,
     numbers: watch::Receiver<Numbers>,
+    sources: Sources,
     sockets: Arc<Semaphore>,
 }
 
@@ -77,13 +79,14 @@ impl Checks {
     pub(super) fn new(
         tell: mpsc::Sender<Heard>,
         numbers: watch::Receiver<Numbers>,
+        sources: Sources,
         sockets: usize,
     ) -> Self {
         Self {
             running: BTreeMap::new(),
             started: 0,
             suspended: watch::Sender::default(),
-            shared: Shared { tell, numbers, sockets: Arc::new(Semaphore::new(sockets)) },
+            shared: Shared { tell, numbers, sources, sockets: Arc::new(Semaphore::new(sockets)) },
         }
     }
 
@@ -125,7 +128,7 @@ impl Checks {
         self.started += 1;
         let number = self.started;
         let one = One {
-            question: Question::new(&wanted, place.1),
+            question: Question::new(&wanted, place.1, &self.shared.sources),
             log_all: check.log_all_failures,
             place: place.clone(),
             number,

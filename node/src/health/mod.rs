@@ -15,6 +15,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Config, GroupId, Overrides, RealName};
@@ -44,6 +45,7 @@ pub(crate) struct Inputs {
     pub(crate) numbers: watch::Receiver<Numbers>,
     pub(crate) health: watch::Sender<Health>,
     pub(crate) reasons: watch::Sender<Reasons>,
+    pub(crate) sources: Sources,
     /// How many may be open.
     pub(crate) sockets: usize,
     /// Where what changes is told.
@@ -53,9 +55,9 @@ pub(crate) struct Inputs {
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(inputs: Inputs) {
     let (tell, mut told) = mpsc::channel(ANSWERS);
-    let Inputs { mut state, mut open, numbers, health, reasons, sockets, line } = inputs;
+    let Inputs { mut state, mut open, numbers, health, reasons, sources, sockets, line } = inputs;
     let mut thread = Thread {
-        checks: Checks::new(tell, numbers, sockets),
+        checks: Checks::new(tell, numbers, sources, sockets),
         config: Arc::default(),
         overrides: Arc::default(),
         groups: BTreeMap::new(),

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{Answer, Effect};
 use leasehold_dataplane::health::{Elsewhere, Prober};
 use leasehold_model::{Check, FileCheck, TrackFile};
@@ -38,10 +39,10 @@ pub(super) enum Question {
 }
 
 impl Question {
-    pub(super) fn new(wanted: &Wanted, real: SocketAddr) -> Self {
+    pub(super) fn new(wanted: &Wanted, real: SocketAddr, sources: &Sources) -> Self {
         let Wanted { check, virtualhost, alerts, file, .. } = wanted;
         match Prober::new(check, real, virtualhost.as_deref()) {
-            Ok(prober) => Self::Network(Box::new(prober)),
+            Ok(prober) => Self::Network(Box::new(prober.with_sources(sources))),
             Err(Elsewhere::Program(one)) => {
                 let alerts = alerts.clone().unwrap_or_default();
                 Self::Program(Box::new(misc::Program::new(one, check.delay_loop_ms, &alerts)))

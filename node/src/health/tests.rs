@@ -40,6 +40,7 @@ async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
         let (_numbers, numbers) = watch::channel(Numbers::default());
         let (line, changes) = line();
         let inputs = Inputs {
+            sources: leasehold_dataplane::Sources::default(),
             state: paced(states),
             open: opens,
             numbers,

@@ -173,13 +173,14 @@ pub fn ahead_of_own(
             wanted.get(&bound.vip()),
             (&bound.interface, Network::of(bound.address, bound.prefix)),
         );
-        if bound.own || (binding.is_none() && !owned.contains(&bound.vip())) {
+        // A VIP that somebody added by hand is no better a source than ours.
+        if binding.is_none() && !owned.contains(&bound.vip()) {
             // One that is secondary stands behind all that are first, whatever their subnet.
             if !bound.secondary {
                 behind.insert(&bound.interface);
             }
             beside.insert(place);
-        } else if let Some(binding) = binding.filter(|one| one.is(bound)) {
+        } else if let Some(binding) = binding.filter(|one| !bound.own && one.is(bound)) {
             let is_first = !bound.secondary && beside.contains(&place);
             if is_first || behind.contains(&bound.interface) {
                 ahead.insert(place);

@@ -7,8 +7,8 @@ mod address;
 mod announce;
 mod home;
 mod macvlan;
-mod order;
 mod route;
+mod source;
 #[cfg(test)]
 mod tests;
 mod way;
@@ -17,6 +17,6 @@ pub use address::{AddressOp, Binding, Bound, ahead_of_own, diff, lent, missing, 
 pub use announce::{Announced, Announcements};
 pub use home::{Home, homes};
 pub use macvlan::Macvlan;
-pub use order::{RELEASE, Step, TAKEOVER};
 pub use route::{KernelRoute, KernelRule, Routing, RoutingOps, routing_diff};
+pub use source::{SourceChoice, SourceTable};
 pub use way::{Shortfall, Way, Ways, beside, elsewhere};

@@ -123,11 +123,27 @@ fn vips_that_came_before_the_hosts_address_step_behind_it() {
     assert_eq!(names(vec![host.clone(), other.clone(), own("10.0.0.12")]), nobody);
     let alone = vec![first.clone(), other, second.clone()];
     assert_eq!(names(alone), nobody, "nobody's is behind them");
-    // One that is a VIP as well counts as the host's.
-    assert_eq!(names(vec![second, own("10.0.0.100")]), [vips[1].address]);
+    let by_hand = Bound { prefix: 32, ..own("10.0.0.100") };
+    assert_eq!(names(vec![first, second, by_hand]), nobody, "a VIP is not the host's address");
     let v6 = binding("fd00::1", "eth0");
     let after = [bound(&v6), own("fd00::11")];
     assert_eq!(ahead_of_own(&[v6], &after, &BTreeSet::new()), []);
+}
+
+#[test]
+fn a_connection_starts_from_the_hosts_address_that_fits_best() {
+    let vip = binding("10.0.0.100", "eth0");
+    let choose = |picked: IpAddr, own: &[&Bound]| {
+        let actual: Vec<_> = own.iter().copied().cloned().chain([bound(&vip)]).collect();
+        let table = SourceTable::new([(vip.address, &vip.interface)].into_iter(), &actual);
+        table.choose(picked, [10, 0, 0, 21].into())
+    };
+    let (near, far) = (own("10.0.0.11"), own("10.9.0.11"));
+    let lone = Bound { prefix: 32, ..own("10.7.0.11") };
+    assert_eq!(choose(far.address, &[&far, &near]), SourceChoice::Kernel);
+    assert_eq!(choose(vip.address, &[&far, &lone, &near]), SourceChoice::Own(near.address));
+    assert_eq!(choose(vip.address, &[&far, &lone]), SourceChoice::Own(lone.address));
+    assert_eq!(choose(vip.address, &[&far]), SourceChoice::OnlyVip);
 }
 
 #[test]
@@ -184,14 +200,6 @@ fn the_order_of_the_configuration_is_kept() {
     let vips = [binding("10.0.0.3", "eth0"), binding("10.0.0.1", "eth0")];
     let expected = vips.clone().map(AddressOp::Bind);
     assert_eq!(diff(&vips, &[], &BTreeSet::new()), expected);
-}
-
-#[test]
-fn a_takeover_fences_before_it_binds_and_opens_before_it_announces() {
-    let at = |step| TAKEOVER.iter().position(|one| *one == step).unwrap();
-    assert!(at(Step::Fence) < at(Step::Bind));
-    assert!(at(Step::Open) < at(Step::Announce));
-    assert_eq!(RELEASE[0], Step::Close);
 }
 
 fn any_binding() -> impl Strategy<Value = Binding> {

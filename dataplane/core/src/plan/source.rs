@@ -1,0 +1,67 @@
+//! Which address a director's own connections start from.
+//!
+//! The kernel picks a VIP where the VIP's prefix is longer than that of the machine's address, or
+//! where a route names it as `src`. A check from there fails at every real server that has the VIP
+//! itself (DR, TUN), and a connection to a peer breaks when the lease ends. IPv6 VIPs are bound as
+//! deprecated addresses, which the kernel avoids by itself.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use leasehold_model::Network;
+
+use super::Bound;
+
+/// The IPv4 VIPs that may be bound, and the machine's other addresses.
+#[derive(Clone, Debug, Default)]
+pub struct SourceTable {
+    /// With their interfaces.
+    vips: BTreeMap<IpAddr, String>,
+    own: Vec<Bound>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceChoice {
+    /// What the kernel picks is no VIP.
+    Kernel,
+    /// Bind to this address.
+    Own(IpAddr),
+    /// The machine has nothing but a VIP on that network.
+    OnlyVip,
+}
+
+impl SourceTable {
+    #[must_use]
+    pub fn new<'a>(vips: impl Iterator<Item = (IpAddr, &'a String)>, actual: &[Bound]) -> Self {
+        let vips = vips.filter(|(vip, _)| vip.is_ipv4());
+        let vips: BTreeMap<_, _> = vips.map(|(vip, interface)| (vip, interface.clone())).collect();
+        let is_own = |one: &&Bound| {
+            one.address.is_ipv4() && one.scope == 0 && !vips.contains_key(&one.address)
+        };
+        Self { own: actual.iter().filter(is_own).cloned().collect(), vips }
+    }
+
+    #[must_use]
+    pub fn has_vips(&self) -> bool {
+        !self.vips.is_empty()
+    }
+
+    /// The kernel would reach `to` from `picked`. In place of a VIP, an address in the network of `to`
+    /// is best, then one in the network of the VIP, then a /32 on the VIP's interface, as clouds give.
+    /// `to` may have no route back to any other.
+    #[must_use]
+    pub fn choose(&self, picked: IpAddr, to: IpAddr) -> SourceChoice {
+        let Some(interface) = self.vips.get(&picked).filter(|_| picked != to) else {
+            return SourceChoice::Kernel;
+        };
+        let rank = |one: &&Bound| {
+            let (network, here) =
+                (Network::of(one.address, one.prefix), one.interface == *interface);
+            [network.contains(to), network.contains(picked), here && one.prefix == 32, here]
+        };
+        // Of equals, the first.
+        let best =
+            self.own.iter().rev().filter(|one| rank(one)[..3].contains(&true)).max_by_key(rank);
+        best.map_or(SourceChoice::OnlyVip, |one| SourceChoice::Own(one.address))
+    }
+}

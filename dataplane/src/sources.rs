@@ -1,0 +1,106 @@
+//! Keeps a director's own connections off its VIPs; [`SourceTable`] decides.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use leasehold_dataplane_core::plan::{SourceChoice, SourceTable};
+use leasehold_model::Source;
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::IpBindAddressNoPort;
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::watch;
+
+/// The thread that binds VIPs writes it, and whoever connects reads it. Clones share one table.
+#[derive(Clone, Debug, Default)]
+pub struct Sources(watch::Sender<Arc<SourceTable>>);
+
+impl Sources {
+    pub fn set(&self, table: SourceTable) {
+        self.0.send_replace(Arc::new(table));
+    }
+
+    /// Connects to a peer, never from a VIP.
+    ///
+    /// # Errors
+    /// As `connect`, and where this machine has nothing but a VIP on the way there.
+    pub async fn connect(&self, to: SocketAddr) -> io::Result<TcpStream> {
+        let source = Source::default();
+        let socket = routed(&source, to, Type::STREAM, None)?;
+        match self.choose(&source, to) {
+            SourceChoice::Kernel => {}
+            SourceChoice::Own(own) => bind(&socket, (own, 0).into())?,
+            SourceChoice::OnlyVip => {
+                let why = format!("this machine has no address but a VIP to reach {to} from");
+                return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, why));
+            }
+        }
+        TcpSocket::from_std_stream(socket.into()).connect(to).await
+    }
+
+    /// A socket for a check of `to`, bound as `source` says. It starts from a VIP only where `bindto`
+    /// names one, or the machine has no other address on that network.
+    pub(crate) fn open(
+        &self,
+        source: &Source,
+        to: SocketAddr,
+        kind: Type,
+        protocol: Option<Protocol>,
+    ) -> io::Result<Socket> {
+        let socket = routed(source, to, kind, protocol)?;
+        let from = source.bindto.or_else(|| match self.choose(source, to) {
+            SourceChoice::Own(own) => Some(own),
+            SourceChoice::Kernel | SourceChoice::OnlyVip => None,
+        });
+        if from.is_some() || source.bind_port.is_some() {
+            let any = if to.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+            bind(&socket, (from.unwrap_or(any), source.bind_port.unwrap_or(0)).into())?;
+        }
+        Ok(socket)
+    }
+
+    fn choose(&self, source: &Source, to: SocketAddr) -> SourceChoice {
+        let table = self.0.borrow().clone();
+        if to.is_ipv6() || !table.has_vips() {
+            return SourceChoice::Kernel;
+        }
+        // Without a route, the connection itself reports that.
+        picked(source, to).map_or(SourceChoice::Kernel, |picked| table.choose(picked, to.ip()))
+    }
+}
+
+/// The source that the kernel picks. Connecting a datagram socket sends nothing.
+fn picked(source: &Source, to: SocketAddr) -> Option<IpAddr> {
+    let probe = routed(source, to, Type::DGRAM, None).ok()?;
+    probe.connect(&to.into()).ok()?;
+    Some(probe.local_addr().ok()?.as_socket()?.ip())
+}
+
+/// A socket that does not block, with the mark and the interface that `source` names.
+fn routed(
+    source: &Source,
+    to: SocketAddr,
+    kind: Type,
+    protocol: Option<Protocol>,
+) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(to), kind.nonblocking(), protocol)?;
+    if let Some(mark) = source.fwmark {
+        socket.set_mark(mark)?;
+    }
+    if let Some(interface) = &source.bind_if {
+        socket.bind_device(Some(interface.as_bytes()))?;
+    }
+    Ok(socket)
+}
+
+fn bind(socket: &Socket, from: SocketAddr) -> io::Result<()> {
+    if from.port() != 0 {
+        // A fixed port would otherwise wait out the connection before.
+        socket.set_reuse_address(true)?;
+    } else if socket.r#type()? == Type::STREAM {
+        // `connect` picks the port then, and can share it among destinations.
+        setsockopt(socket, IpBindAddressNoPort, &true)?;
+    }
+    socket.bind(&from.into())
+}
