@@ -45,7 +45,7 @@ pub fn spawn(group: Group, timing: Timing) -> Handle {
     let (waiting, tasks) = (BTreeMap::new(), JoinSet::new());
     let governor = Governor { leader, group, timing, published, waiting, last_request: 0, tasks };
     tokio::spawn(governor.run(queue));
-    Handle { events, reports }
+    Handle { events, reports, explaining: Arc::default() }
 }
 
 struct Governor {

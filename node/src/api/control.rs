@@ -1,7 +1,5 @@
 //! What operators ask for.
 
-use crate::Group;
-use leasehold_raft::network::{Channels, tuned};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,15 +17,16 @@ use leasehold_proto::control::{
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Fingerprint, Token};
 use leasehold_raft::lease::Timing;
+use leasehold_raft::network::Way;
 use leasehold_raft::state::{Command, State};
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::author::Authors;
-use super::serve::MESSAGE_LIMIT;
+use super::peers::Peers;
 use super::status::View;
 use super::{forwarded, heard, kernel_table, overrides, place, watch, written};
+use crate::Group;
 use crate::daemon::membership;
 
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -44,15 +43,12 @@ const DONE_WITHIN: Duration = Duration::from_secs(10);
 /// How long a member that is to leave may take to hand over what it holds.
 const VACATED_WITHIN: Duration = Duration::from_secs(3);
 
-/// What a leader needs for the longest of its answers.
-const FORWARD_WITHIN: Duration = Duration::from_secs(28);
-
 #[derive(Clone)]
 pub(crate) struct ControlService {
     pub(crate) group: Group,
     pub(crate) view: View,
     pub(crate) ca: Fingerprint,
-    pub(crate) channels: Arc<dyn Channels>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) authors: Authors,
     pub(crate) timing: Timing,
     pub(crate) watching: watch::Watching,
@@ -280,7 +276,7 @@ impl ControlService {
 
     /// The leader, where another node leads: it alone hears the members. Waits for one that is
     /// being elected.
-    pub(super) async fn leader(&self) -> Result<Option<ControlClient<Channel>>, Status> {
+    pub(super) async fn leader(&self) -> Result<Option<ControlClient<Way>>, Status> {
         let mut leadership = self.group.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {
@@ -289,7 +285,7 @@ impl ControlService {
                 return Ok(None);
             }
             let why = match (now.leader, now.leader_address) {
-                (Some(node), Some(address)) => match self.connect(node, &address).await {
+                (Some(node), Some(address)) => match self.peers.reach(node, &address).await {
                     Ok(client) => return Ok(Some(client)),
                     Err(error) => format!("node {node} leads, and does not answer: {error}"),
                 },
@@ -302,20 +298,6 @@ impl ControlService {
             }
             let _ = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
         }
-    }
-
-    pub(super) async fn connect(
-        &self,
-        node: NodeId,
-        address: &str,
-    ) -> anyhow::Result<ControlClient<Channel>> {
-        let endpoint = self.channels.endpoint(node, address)?;
-        let endpoint = tuned(endpoint, self.group.silence()).timeout(FORWARD_WITHIN);
-        let channel = endpoint.connect().await;
-        let channel = channel.map_err(|error| anyhow::anyhow!("{}", crate::cli::cause(&error)))?;
-        Ok(ControlClient::new(channel)
-            .max_decoding_message_size(MESSAGE_LIMIT)
-            .max_encoding_message_size(MESSAGE_LIMIT))
     }
 
     async fn unpin(&self, request: MoveRequest) -> Result<Response<Done>, Status> {

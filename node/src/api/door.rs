@@ -23,11 +23,11 @@ use tokio::time::Sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// Connections of one stranger's address, and of one member. A member has one for each kind of
-/// traffic and peer process.
-const EACH: usize = 64;
+/// Connections of one stranger's address, and of one certificate. Automation may start
+/// hundreds of commands at once.
+const EACH: usize = 256;
 /// Connections of all strangers.
-const STRANGERS: usize = 256;
+const STRANGERS: usize = 512;
 /// A stranger is here to join, and that takes less.
 const STRANGERS_STAY: Duration = Duration::from_secs(10);
 /// After an error of `accept`, as a rule for want of file descriptors.
@@ -321,7 +321,10 @@ mod tests {
             .map(|nth| door.let_in(ends(2 + u8::try_from(nth / 50).expect("an address"), nth)))
             .collect();
         assert!(few.iter_mut().all(is_inside), "it was not they who were too many");
-        assert_eq!(many.iter_mut().filter_map(|one| is_inside(one).then_some(())).count(), 246);
+        assert_eq!(
+            many.iter_mut().filter_map(|one| is_inside(one).then_some(())).count(),
+            STRANGERS - 10
+        );
         assert!(is_inside(many.last_mut().expect("a pass")), "the newest is never turned away");
     }
 

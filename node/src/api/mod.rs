@@ -2,6 +2,7 @@
 
 mod addresses;
 pub(crate) mod admission;
+mod aside;
 pub(crate) mod author;
 mod backends;
 pub(crate) mod control;
@@ -9,6 +10,7 @@ mod door;
 mod forwarded;
 mod kernel_table;
 mod overrides;
+pub(crate) mod peers;
 mod place;
 mod revise;
 mod revisions;

@@ -66,7 +66,8 @@ impl ControlService {
         request: &ChangeMemberRequest,
     ) -> Option<Result<Response<Done>, Status>> {
         let member = state.members.get(&node)?;
-        let reached = tokio::time::timeout(HANDSHAKE, self.connect(node, &member.address)).await;
+        let reached =
+            tokio::time::timeout(HANDSHAKE, self.peers.reach(node, &member.address)).await;
         let mut itself = reached.ok()?.ok()?;
         Some(forwarded::change(itself.change_member(request.clone()).await, "status"))
     }

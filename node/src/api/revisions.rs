@@ -7,9 +7,9 @@ use leasehold_proto::control::{
     self, ExportRequest, ExportResponse, HistoryRequest, HistoryResponse,
 };
 use leasehold_raft::group::NotLeader;
+use leasehold_raft::network::Way;
 use leasehold_raft::state::Revised;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::control::{ControlService, LEADER_WITHIN, LOOK_AGAIN};
@@ -66,7 +66,7 @@ impl ControlService {
     pub(super) async fn proven_leader(
         &self,
         otherwise: &str,
-    ) -> Result<Option<ControlClient<Channel>>, Status> {
+    ) -> Result<Option<ControlClient<Way>>, Status> {
         let mut leadership = self.group.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {

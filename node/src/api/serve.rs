@@ -22,6 +22,7 @@ use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
 
 use super::admission::AdmissionService;
+use super::aside::Aside;
 use super::control::ControlService;
 use super::door::{self, Door};
 use super::standard;
@@ -40,6 +41,8 @@ pub(crate) struct Services {
     pub(crate) lease: LeaseService,
     pub(crate) admission: AdmissionService,
     pub(crate) control: ControlService,
+    /// Where operators' calls run.
+    pub(crate) operators: tokio::runtime::Handle,
     pub(crate) state: watch::Receiver<Arc<State>>,
 }
 
@@ -75,6 +78,7 @@ pub(crate) async fn peers(
     let raft = services.group.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
+    let control = Aside { service: control, runtime: services.operators };
     let admission = AdmissionServer::new(services.admission).max_decoding_message_size(JOIN_LIMIT);
     server_builder()
         .max_concurrent_streams(Some(STREAMS))
@@ -97,6 +101,9 @@ pub(crate) async fn local(
     health: HealthServer<impl Health>,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
+    // It was made on Raft's runtime, whose threads are not to be woken for it.
+    let listener =
+        listener.into_std().and_then(UnixListener::from_std).context("the control socket")?;
     let control = ControlServer::new(control).max_decoding_message_size(MESSAGE_LIMIT);
     Server::builder()
         .add_service(control)

@@ -21,7 +21,7 @@ pub(super) struct Target {
 
 /// A daemon's refusal, in its own words.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", .0.message())]
+#[error("{}", words(.0))]
 pub(super) struct Answer(pub(super) tonic::Status);
 
 /// Longer than any wait at the other end.
@@ -91,6 +91,18 @@ impl Target {
                      its --data-dir"
             )
         })
+    }
+}
+
+/// A status with a source is the transport's, whose own message says nothing.
+fn words(status: &tonic::Status) -> String {
+    match std::error::Error::source(status) {
+        None => status.message().to_owned(),
+        Some(source) => format!(
+            "the daemon gave no answer ({}): it ended, is cut off or has too many callers; a change \
+             may have been made, so look before you try again",
+            cause(source)
+        ),
     }
 }
 

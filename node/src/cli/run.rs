@@ -9,16 +9,30 @@ use tracing_subscriber::EnvFilter;
 use super::args::{Fence, Guard, Run};
 use crate::{daemon, guard, log, priority};
 
+/// So that a large `apply` does not hold up a `status`.
+const OPERATOR_THREADS: usize = 2;
+
 pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     log()?;
     priority::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let operators = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(OPERATOR_THREADS)
+        .thread_name("operators")
+        .enable_all()
+        .build()?;
     let fence = match args.fence {
         Fence::Bpf => daemon::FenceKind::Bpf,
         Fence::AddressLifetime => daemon::FenceKind::AddressLifetime,
     };
-    let settings = daemon::Settings { data_dir, profile: args.profile, fence };
+    let settings = daemon::Settings {
+        data_dir,
+        profile: args.profile,
+        fence,
+        operators: operators.handle().clone(),
+    };
     let result = runtime.block_on(daemon::run(settings));
+    operators.shutdown_timeout(Duration::from_secs(1));
     // The log is closed by the last of the tasks; one that waits for a peer must not keep a stopped
     // daemon alive.
     runtime.shutdown_timeout(Duration::from_secs(3));

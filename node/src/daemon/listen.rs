@@ -12,8 +12,8 @@ use nix::sys::socket::SockaddrStorage;
 use nix::sys::socket::{setsockopt, sockopt::IpFreebind};
 use tokio::net::{TcpListener, TcpSocket};
 
-/// Connections that may wait to be taken up, as with the standard library.
-const BACKLOG: u32 = 128;
+/// Connections that may wait to be taken up.
+const BACKLOG: u32 = 1024;
 
 /// Listens on the first address of `listen` that can be listened on.
 pub(super) fn bind(listen: &str) -> anyhow::Result<TcpListener> {

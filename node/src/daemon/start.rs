@@ -18,6 +18,7 @@ use leasehold_raft::identity::{self, Directory, Identity, Refusals};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::store;
 use tokio::net::{TcpListener, UnixListener};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::director;
@@ -36,6 +37,7 @@ use super::suspend::Suspends;
 use crate::api::admission::{AT_ONCE, AdmissionService};
 use crate::api::author::Authors;
 use crate::api::control::ControlService;
+use crate::api::peers::Peers;
 use crate::api::serve::{self, Services};
 use crate::api::standard;
 use crate::api::status::View;
@@ -47,6 +49,8 @@ pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     pub(crate) profile: Option<Profile>,
     pub(crate) fence: FenceKind,
+    /// Where operators' calls run.
+    pub(crate) operators: Handle,
 }
 
 /// What stops a director's answers whatever has become of its processes.
@@ -116,7 +120,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         listener,
         socket,
     };
-    let running = assemble(parts)?;
+    let running = assemble(parts, &settings.operators)?;
     // As a task: the thread that is here now would be woken at each change of openraft's metrics.
     tokio::spawn(stop::until_told(running)).await.context("what waits for the daemon's end")?
 }
@@ -177,7 +181,7 @@ fn take_part(group: &Group, settings: &identity::Settings, timing: Timing) -> go
 }
 
 /// Starts the tasks and threads.
-fn assemble(parts: Parts) -> anyhow::Result<Running> {
+fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
     let Parts { directory, settings, timing, role, fencing, incarnation, group, .. } = parts;
     let (identity, node) = (directory.identity(), directory.identity().node());
     let governor = take_part(&group, &settings, timing);
@@ -238,7 +242,7 @@ fn assemble(parts: Parts) -> anyhow::Result<Running> {
         seen: director.seen,
         place: place.clone(),
     };
-    let serving = serve(&settings, parts.dialer, view, timing, listeners, parts.socket);
+    let serving = serve(&settings, parts.dialer, view, timing, listeners, parts.socket, operators);
     let threads = director.threads;
     Ok(Running { place, node, group, eligibility, orders, guard: child, lease, threads, serving })
 }
@@ -250,6 +254,7 @@ fn serve(
     timing: Timing,
     listeners: mpsc::Receiver<TcpListener>,
     socket: UnixListener,
+    operators: &Handle,
 ) -> Serving {
     let (group, governor) = (view.group.clone(), view.governor.clone());
     let identity = dialer.identity.clone();
@@ -260,7 +265,7 @@ fn serve(
         group: group.clone(),
         view,
         ca: identity.ca_fingerprint(),
-        channels: dialer,
+        peers: Peers::new(dialer, group.silence()),
         authors: Authors::default(),
         timing,
     };
@@ -275,6 +280,7 @@ fn serve(
             at_once: Semaphore::new(AT_ONCE),
         },
         control: control.clone(),
+        operators: operators.clone(),
         group: group.clone(),
     };
     let (stop, stopped) = watch::channel(false);
@@ -287,7 +293,7 @@ fn serve(
         let group = group.clone();
         standard::health(move || group.has_leader())
     };
-    let local = tokio::spawn(serve::local(socket, control, health.clone(), local_stop));
+    let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
     let peers = tokio::spawn(async move {
         serve::peers(listeners, &identity, services, health, peers_stop).await
     });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
 use leasehold_node_core::leader::{Leases, Renewal, Reply, Reports};
 use leasehold_node_core::placement::Explanation;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use super::Event;
 
@@ -13,6 +13,8 @@ use super::Event;
 pub struct Handle {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) reports: watch::Receiver<Arc<Reports>>,
+    /// An explanation looks at every group, so at most one may stand before a renewal.
+    pub(super) explaining: Arc<Mutex<()>>,
 }
 
 impl Handle {
@@ -24,6 +26,7 @@ impl Handle {
 
     /// Why a group is where it is. Absent where this node does not lead.
     pub async fn explain(&self, group: GroupId) -> Option<Explanation> {
+        let _turn = self.explaining.lock().await;
         self.ask(|answer| Event::Explain(group, answer)).await?
     }
 

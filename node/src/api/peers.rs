@@ -1,0 +1,70 @@
+//! The connections by which operators' calls are forwarded: one to each member, for all callers.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use leasehold_model::NodeId;
+use leasehold_proto::control::control_client::ControlClient;
+use leasehold_raft::network::{Channels, Way, tuned};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+
+use super::serve::MESSAGE_LIMIT;
+
+/// What a leader needs for the longest of its answers.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(28);
+
+/// A connection is given up after so long without a sign of life. Every call on it is in doubt then.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// A member that is up answers a health check within this, and the time that it takes to connect.
+const PROBED_WITHIN: Duration = Duration::from_secs(1);
+
+pub(crate) struct Peers {
+    channels: Arc<dyn Channels>,
+    connects_within: Duration,
+    open: Mutex<BTreeMap<NodeId, (String, Way)>>,
+}
+
+impl Peers {
+    pub(crate) fn new(channels: Arc<dyn Channels>, connects_within: Duration) -> Arc<Self> {
+        Arc::new(Self { channels, connects_within, open: Mutex::default() })
+    }
+
+    /// A client of `node`, which has just answered. Without that proof, a change sent to a dead leader
+    /// would be in doubt instead of going to the next one.
+    pub(super) async fn reach(
+        &self,
+        node: NodeId,
+        address: &str,
+    ) -> anyhow::Result<ControlClient<Way>> {
+        let way = self.way(node, address)?;
+        let mut health = HealthClient::new(way.clone());
+        let limit = PROBED_WITHIN + self.connects_within;
+        let answer = tokio::time::timeout(limit, health.check(HealthCheckRequest::default())).await;
+        // A refusal has no source. It is an answer too, and the call itself will report it.
+        if let Err(status) = answer.context("it is too busy, or cut off")?
+            && status.source().is_some()
+        {
+            bail!("{}", crate::cli::cause(&status));
+        }
+        let client = ControlClient::new(way).max_decoding_message_size(MESSAGE_LIMIT);
+        Ok(client.max_encoding_message_size(MESSAGE_LIMIT))
+    }
+
+    fn way(&self, node: NodeId, address: &str) -> anyhow::Result<Way> {
+        let address = self.channels.place(node, address);
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, way)) = open.get(&node).filter(|(at, _)| *at == address) {
+            return Ok(way.clone());
+        }
+        let endpoint = tuned(self.channels.endpoint(node, &address)?, SILENCE);
+        let endpoint = endpoint.connect_timeout(self.connects_within).timeout(ANSWERS_WITHIN);
+        let way = self.channels.connect(node, endpoint);
+        open.insert(node, (address, way.clone()));
+        Ok(way)
+    }
+}

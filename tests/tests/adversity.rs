@@ -1,0 +1,156 @@
+//! What must move no lease and lose no change: crowds of callers, a time of day that jumps, and a
+//! log that nobody reads. Full disks are in `durability.rs`.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
+use leasehold_lab::{Process, Program, Result, Returns, find_binary, now_ns};
+
+const INSTANCE: &str = "VI_1";
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
+const CROWD: usize = 200;
+
+/// The holder does not lead, so that its lease depends on the network, and its calls are forwarded.
+const HOLDER: usize = 0;
+
+/// With so many virtual servers, which are on no VIP and so in no kernel.
+fn document(servers: u16) -> String {
+    let server = |port| {
+        format!(
+            "[[virtual_server]]\naddress = \"192.0.2.1:{port}\"\nlb_algo = \"rr\"\n\
+             real_server = [{{ address = \"192.0.2.7:{port}\" }}]\n"
+        )
+    };
+    let servers: String = (1..=servers).map(server).collect();
+    instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n" + &servers
+}
+
+/// A client watches the VIP throughout.
+fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
+    let cluster = Cluster::start(plan)?;
+    cluster.apply("toml", &document(0))?;
+    cluster.wait_for("ds1 to hold, and another to lead", |this| {
+        this.leader().filter(|leader| *leader != HOLDER && this.holder(INSTANCE) == Some(HOLDER))
+    })?;
+    let epoch = |cluster: &Cluster| cluster.instance(INSTANCE).expect("a status")["epoch"].clone();
+    let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
+    observer.wait_for(VIP, None, SOON)?;
+    let (before, begun) = (epoch(&cluster), now_ns());
+    trouble(&cluster)?;
+    observer.wait_for(VIP, None, SOON)?;
+    let seen = observer.stop()?;
+    assert_eq!(epoch(&cluster), before);
+    assert_eq!(seen.duplicates(VIP, Returns::AtMost(0)), []);
+    let silent_ms =
+        seen.worst_outage(begun).map_or(0, |one| one.length_ns.saturating_sub(one.unasked_ns))
+            / 1_000_000;
+    assert!(silent_ms < 500, "silent for {silent_ms} ms");
+    assert!((0..3).all(|index| cluster.is_up(index)));
+    Ok(())
+}
+
+/// Starts so many commands on the holder's machine, and lets them go at the same moment.
+fn at_once(
+    cluster: &Cluster,
+    count: usize,
+    words: impl Fn(usize) -> String,
+) -> Result<Vec<Process>> {
+    let (node, binary) = (&cluster.nodes()[HOLDER], find_binary()?);
+    let path = node.data_dir.with_file_name(format!("gate-{}", now_ns()));
+    let gate = fs::File::create(&path).expect("a file");
+    gate.lock().expect("a lock");
+    let start = |nth| {
+        let program = Program::new("caller", "flock").arg("--shared").arg(&path).arg(&binary);
+        program.arg("--data-dir").arg(&node.data_dir).args(words(nth).split(' ')).start(&node.host)
+    };
+    (0..count).map(start).collect()
+}
+
+fn succeeds(caller: &Process) -> Result<bool> {
+    Ok(caller.wait(SOON * 6)?.success())
+}
+
+#[test]
+fn two_hundred_callers_at_once_and_ten_that_never_read() -> Result<()> {
+    moves_no_lease(&Plan::new(find_binary()?), |cluster| {
+        let deaf = at_once(cluster, 10, |_| "history --follow".to_owned())?;
+        for watcher in &deaf {
+            watcher.wait_for_line("root", SOON)?;
+            watcher.freeze_tree()?;
+        }
+        let address = |nth| format!("192.0.2.1:{}", 1000 + nth);
+        let editors = at_once(cluster, CROWD, |nth| format!("vs add {} -s rr", address(nth)))?;
+        let acknowledged: Vec<bool> = editors.iter().map(succeeds).collect::<Result<_>>()?;
+        let export = cluster.cli(HOLDER, &["export"])?;
+        for (nth, (editor, done)) in editors.iter().zip(&acknowledged).enumerate() {
+            assert_eq!(export.contains(&address(nth)), *done, "{:?}", editor.output());
+            if !done {
+                editor.wait_for_line("nothing was changed; try again", SOON)?;
+            }
+        }
+        assert!(acknowledged.contains(&true));
+        drop(editors);
+
+        // Each answer takes long now, and comes over TLS from the member that confirms leases.
+        cluster.apply("toml", &document(2000))?;
+        let file = cluster.nodes()[HOLDER].data_dir.with_file_name("client.pem");
+        fs::write(&file, cluster.cli(HOLDER, &["member", "certificate", "ops"])?).expect("a file");
+        let leader = cluster.peer_address(cluster.wait_for("a leader", Cluster::leader)?)?;
+        let status = format!("--connect {leader} --certificate {} member list", file.display());
+        for reader in at_once(cluster, CROWD, |_| status.clone())? {
+            assert!(succeeds(&reader)?, "{:?}", reader.output());
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn clocks_that_are_set_back_and_forward_by_an_hour() -> Result<()> {
+    const HOUR_NS: i64 = 3_600_000_000_000;
+    moves_no_lease(&Plan { wall_clocks: true, ..Plan::new(find_binary()?) }, |cluster| {
+        let jumps = [-HOUR_NS, 2 * HOUR_NS].into_iter().flat_map(|by| [(0, by), (1, by), (2, by)]);
+        for (servers, (index, by)) in (1..).zip(jumps) {
+            let clock = cluster.nodes()[index].wall_clock().expect("the plan gave it one");
+            assert!(clock.is_of(cluster.daemon(index)?.pid()));
+            clock.shift(by)?;
+            is_changed_and_renewed(cluster, servers)?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
+    // The holder's pipe is never read, ds2's has lost its reader, and ds3 has none.
+    let script = format!(
+        "#!/bin/bash\ncase \"$*\" in\n\
+         */ds1\\ run) mkfifo $2.log; exec 2<>$2.log; head -c 65536 /dev/zero >&2 ;;\n\
+         */ds2\\ run) exec 2> >(true) ;;\n\
+         */ds3\\ run) exec 2>&- ;;\n\
+         esac\nexec {} \"$@\"\n",
+        find_binary()?.display()
+    );
+    let wrapper = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("without-stderr");
+    fs::write(&wrapper, script).expect("a file");
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("it is ours");
+    moves_no_lease(&Plan::new(wrapper), |cluster| {
+        for index in 0..3 {
+            assert_eq!(cluster.daemon(index)?.output(), [""; 0], "its log goes nowhere");
+        }
+        (1..=3).try_for_each(|servers| is_changed_and_renewed(cluster, servers))
+    })
+}
+
+fn is_changed_and_renewed(cluster: &Cluster, servers: u16) -> Result<()> {
+    cluster.apply("toml", &document(servers))?;
+    // Sleeps for longer than a lease lasts without a renewal.
+    std::thread::sleep(Duration::from_millis(1200));
+    for index in 0..3 {
+        let export = cluster.cli(index, &["export", "--local"])?;
+        assert!(export.contains(&format!("192.0.2.1:{servers}")), "{export}");
+    }
+    Ok(())
+}
