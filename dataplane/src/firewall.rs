@@ -24,6 +24,9 @@ const ERROR: u16 = 2;
 const DONE: u16 = 3;
 /// `NLM_F_REQUEST` and `NLM_F_DUMP`.
 const DUMP: u16 = 0x301;
+/// `NLM_F_DUMP_INTR`: the rules changed meanwhile, and chains may be missing.
+const INTERRUPTED: u16 = 0x10;
+const TRIES: usize = 5;
 
 /// `NFTA_CHAIN_*`, and `NFTA_HOOK_HOOKNUM` within the third.
 const TABLE: u16 = 1;
@@ -74,6 +77,14 @@ impl fmt::Display for Dropping {
 /// # Errors
 /// Where the kernel does not say. One without nftables has none.
 pub fn forward_drops() -> io::Result<Vec<Dropping>> {
+    let is_whole = |read: &io::Result<_>| !matches!(read, Err(error) if error.kind() == io::ErrorKind::Interrupted);
+    (0..TRIES)
+        .map(|_| dump())
+        .find(is_whole)
+        .unwrap_or_else(|| Err(io::Error::other("the rules keep changing")))
+}
+
+fn dump() -> io::Result<Vec<Dropping>> {
     let mut socket = match Socket::new(NETLINK_NETFILTER) {
         Err(error) if error.raw_os_error() == Some(libc::EPROTONOSUPPORT) => return Ok(Vec::new()),
         opened => opened?,
@@ -92,6 +103,9 @@ pub fn forward_drops() -> io::Result<Vec<Dropping>> {
         }
         let mut rest = part.as_slice();
         while let Some((kind, message, after)) = next(rest) {
+            if u16::from_ne_bytes([message[6], message[7]]) & INTERRUPTED != 0 {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
             match kind {
                 NEW_CHAIN => found.extend(dropping(message)),
                 // nftables is a module that nobody has loaded.

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane_core::frame::{Arp, ArpOperation, Mac};
+use leasehold_dataplane_core::frame::{Arp, ArpOperation, Mac, Nd, Solicitation};
+use leasehold_model::Family;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{
@@ -15,34 +16,50 @@ use nix::sys::socket::{
 
 use crate::DataplaneError;
 use crate::announce::link_addresses;
+use crate::vrrp::source_of;
 
 /// The largest frame that is looked at; ARP is far smaller.
 const FRAME: usize = 2048;
 
 /// Who answers for which address.
-pub type Answers = BTreeMap<Ipv4Addr, BTreeSet<Mac>>;
+pub type Answers = BTreeMap<IpAddr, BTreeSet<Mac>>;
 
-/// Asks by ARP probes (RFC 5227, 2.1.1), which teach nobody anything, and collects the answers of
-/// other machines. An interface without an Ethernet address has none. Blocks for all of `within`.
+/// Asks by ARP probes (RFC 5227, 2.1.1), which teach nobody anything, or by neighbour solicitations
+/// from the interface's link-local address, and collects the answers of other machines.
+/// An interface without an Ethernet address has none. Blocks for all of `within`.
 ///
 /// # Errors
 /// Where the interface takes no frames.
 pub fn who_answers(
     interface: &str,
-    addresses: &[Ipv4Addr],
+    addresses: &[IpAddr],
     within: Duration,
 ) -> Result<Answers, DataplaneError> {
     let failed = |source| DataplaneError::Announce { interface: interface.to_owned(), source };
     let links = link_addresses().map_err(failed)?;
     let Some(link) = links.get(interface) else { return Ok(Answers::new()) };
-    ask(link, addresses, Instant::now() + within).map_err(failed)
+    let needs_source = addresses.iter().any(IpAddr::is_ipv6);
+    let source = needs_source
+        .then(|| source_of(interface, Family::Inet6, &addresses.iter().copied().collect()));
+    ask(link, source.flatten(), addresses, Instant::now() + within).map_err(failed)
 }
 
-fn ask(link: &LinkAddr, addresses: &[Ipv4Addr], until: Instant) -> io::Result<Answers> {
+fn ask(
+    link: &LinkAddr,
+    source: Option<IpAddr>,
+    addresses: &[IpAddr],
+    until: Instant,
+) -> io::Result<Answers> {
     let own = link.addr().map(Mac).ok_or_else(|| io::Error::other("no hardware address"))?;
     let socket = open(link)?;
     for address in addresses {
-        let probe = Arp::request(Ipv4Addr::UNSPECIFIED, own, *address).frame();
+        let probe = match (*address, source) {
+            (IpAddr::V4(target), _) => Arp::request(Ipv4Addr::UNSPECIFIED, own, target).frame(),
+            (IpAddr::V6(target), Some(IpAddr::V6(source))) => {
+                Solicitation { source, source_mac: own, target }.frame()
+            }
+            (IpAddr::V6(_), _) => continue,
+        };
         match send(socket.as_raw_fd(), &probe, MsgFlags::MSG_DONTWAIT) {
             // A full queue loses a frame as the wire might.
             Ok(_) | Err(Errno::EAGAIN | Errno::ENOBUFS) => {}
@@ -67,15 +84,22 @@ fn ask(link: &LinkAddr, addresses: &[Ipv4Addr], until: Instant) -> io::Result<An
             Err(Errno::EAGAIN | Errno::EINTR) => continue,
             Err(error) => return Err(error.into()),
         };
-        let heard = Arp::parse(&frame[..length]).filter(|arp| {
-            arp.operation == ArpOperation::Reply
-                && arp.sender_mac != own
-                && addresses.contains(&arp.sender)
-        });
-        if let Some(arp) = heard {
-            answers.entry(arp.sender).or_default().insert(arp.sender_mac);
+        if let Some((address, mac)) = answer(&frame[..length])
+            && mac != own
+            && addresses.contains(&address)
+        {
+            answers.entry(address).or_default().insert(mac);
         }
     }
+}
+
+fn answer(frame: &[u8]) -> Option<(IpAddr, Mac)> {
+    if let Some(arp) = Arp::parse(frame) {
+        return (arp.operation == ArpOperation::Reply)
+            .then_some((arp.sender.into(), arp.sender_mac));
+    }
+    let Nd::Advertisement(one) = Nd::parse(frame)? else { return None };
+    one.solicited.then_some((one.target.into(), one.mac))
 }
 
 fn open(link: &LinkAddr) -> io::Result<OwnedFd> {

@@ -19,7 +19,8 @@ table=$1
 interface=$2
 allocation=${3:-}
 # Another cluster's epochs are other numbers: a cluster made anew begins with a row of its own.
-unit=$LEASEHOLD_CLUSTER/$LEASEHOLD_INSTANCE
+# `leasehold recover` changes the cluster's id and keeps its epochs: set SITE to keep the row too.
+unit=${SITE:-$LEASEHOLD_CLUSTER}/$LEASEHOLD_INSTANCE
 epoch=$LEASEHOLD_EPOCH
 key="{\"unit\":{\"S\":\"$unit\"}}"
 

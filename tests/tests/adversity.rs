@@ -3,11 +3,11 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
-use leasehold_lab::{Process, Program, Result, Returns, find_binary, now_ns};
+use leasehold_lab::{Process, Program, Result, Returns, find_binary, now_ns, wrap_binary};
 
 const INSTANCE: &str = "VI_1";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -125,17 +125,13 @@ fn clocks_that_are_set_back_and_forward_by_an_hour() -> Result<()> {
 #[test]
 fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
     // The holder's pipe is never read, ds2's has lost its reader, and ds3 has none.
-    let script = format!(
-        "#!/bin/bash\ncase \"$*\" in\n\
-         */ds1\\ run) mkfifo $2.log; exec 2<>$2.log; head -c 65536 /dev/zero >&2 ;;\n\
-         */ds2\\ run) exec 2> >(true) ;;\n\
-         */ds3\\ run) exec 2>&- ;;\n\
-         esac\nexec {} \"$@\"\n",
-        find_binary()?.display()
-    );
-    let wrapper = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("without-stderr");
-    fs::write(&wrapper, script).expect("a file");
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("it is ours");
+    let script = r#"case "$*" in
+        */ds1\ run) mkfifo "$2.log"; exec 2<>"$2.log"; head -c 65536 /dev/zero >&2 ;;
+        */ds2\ run) exec 2> >(true) ;;
+        */ds3\ run) exec 2>&- ;;
+    esac"#;
+    let wrapper =
+        wrap_binary(&Path::new(env!("CARGO_TARGET_TMPDIR")).join("without-stderr"), script)?;
     moves_no_lease(&Plan::new(wrapper), |cluster| {
         for index in 0..3 {
             assert_eq!(cluster.daemon(index)?.output(), [""; 0], "its log goes nowhere");

@@ -137,3 +137,20 @@ fn pin_dir(settings: &Value) -> String {
     let cluster = settings["cluster"].as_str().expect("a name");
     format!("/sys/fs/bpf/leasehold/{cluster}-{}", settings["node"])
 }
+
+#[test]
+fn a_stranger_that_answers_for_an_ipv6_vip_is_named() -> Result<()> {
+    let cluster =
+        Cluster::start(&Plan { subnet6: Some("fd77::/64"), ..Plan::new(find_binary()?) })?;
+    let stranger = Host::new("stranger")?;
+    let port = cluster.lan.attach(&stranger, "eth0", 77)?;
+    stranger.add_address("eth0", "fd77::100/64")?;
+    let vip: IpAddr = "fd77::100".parse().expect("an address");
+    cluster.apply("toml", &instance("VI_1", 88, &[vip]).replace("/24", "/64"))?;
+    let holder = cluster.wait_for_holder("VI_1")?;
+    let line = format!("{vip} on eth0 is answered for by {} too", port.mac);
+    cluster.daemon(holder)?.wait_for_line(&line, SOON)?;
+    let found = failures(&cluster, holder);
+    assert!(found.iter().any(|one| one.contains(&port.mac.to_string())), "{found:?}");
+    Ok(())
+}

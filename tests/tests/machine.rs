@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
+use std::path::Path;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
-use leasehold_lab::{Result, Signal, find_binary};
+use leasehold_lab::{Result, Signal, find_binary, wrap_binary};
 
 const INSTANCE: &str = "VI_1";
 
@@ -166,4 +167,33 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     // So has its guard.
     cluster.daemon(0)?.kill(Signal::SIGKILL)?;
     cluster.daemon(1)?.wait_for_line("a guard ended its daemon", AT_ONCE).map(drop)
+}
+
+#[test]
+fn an_interface_that_no_director_has_is_warned_of() -> Result<()> {
+    let cluster = Cluster::start(&plan()?)?;
+    let told = |config: &str| cluster.apply_with("toml", config, &["--dry-run", "--json"]);
+    assert!(!told(&preferred(""))?.contains("no director has"));
+    let mistyped = told(&preferred("").replace("eth0", "eht0"))?;
+    assert!(mistyped.contains("no director has the interface eht0 up"), "{mistyped}");
+    Ok(())
+}
+
+#[test]
+fn a_director_that_could_not_program_the_services_is_never_tried_on_clients() -> Result<()> {
+    let script = "case \"$*\" in */ds1\\ run) PATH=/nowhere ;; esac";
+    let binary = wrap_binary(&Path::new(env!("CARGO_TARGET_TMPDIR")).join("without-nft"), script)?;
+    let mut cluster = Cluster::start(&Plan { binary, ..plan()? })?;
+    cluster.stop(0)?;
+    let service = "[global]\ndataplane = \"nftables\"\n\
+                   [[virtual_server]]\naddress = \"192.168.1.100:80\"\nlb_algo = \"rr\"\n";
+    cluster.apply("toml", &(preferred("") + service))?;
+    cluster.wait_for_holder(INSTANCE)?;
+    let before = epoch(&cluster);
+    cluster.run(0)?;
+    cluster.wait_for("the cause", |this| {
+        this.cli(1, &["explain", INSTANCE]).ok().filter(|told| told.contains("nft is missing"))
+    })?;
+    assert_eq!(epoch(&cluster), before);
+    Ok(())
 }

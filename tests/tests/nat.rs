@@ -109,6 +109,22 @@ fn a_director_that_passes_nothing_on_leaves_it_to_another() -> Result<()> {
 }
 
 #[test]
+fn a_director_on_which_docker_was_installed_leaves_it_to_another() -> Result<()> {
+    let site = NatSite::start()?;
+    let holder = site.apply("rr", [1, 1, 1], "")?;
+    let rules = "add table ip filter; \
+                 add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }; \
+                 add rule ip filter FORWARD iifname docker0 accept";
+    site.cluster.nodes()[holder].host.run("nft", &[rules])?;
+    let next = until("another director to hold it", LATER, || {
+        site.cluster.holder(NatSite::INSTANCE).filter(|next| *next != holder)
+    })?;
+    let explained = site.cluster.cli(next, &["explain", NatSite::INSTANCE])?;
+    assert!(explained.contains("has the policy drop"), "{explained}");
+    until("an answer", LATER, || ask(&site.cluster.client, NatSite::VIP)).map(drop)
+}
+
+#[test]
 fn without_ipvs_what_needs_it_is_refused() -> Result<()> {
     let site = NatSite::start()?;
     if has_module("ip_vs") {

@@ -75,3 +75,19 @@ fn a_gateway_counts_where_it_answers_another_director() -> Result<()> {
     site.lan.heal_all()?;
     site.wait_for(|holder| holder == 0).map(drop)
 }
+
+#[test]
+fn a_new_director_whose_link_never_carried_anything_takes_nothing() -> Result<()> {
+    let mut site = Site::new("director.ds4.priority = 200\n")?;
+    let new = site.cluster.admit("ds4", "director", "default")?;
+    site.lan.attach(&site.cluster.nodes()[new].host, "eth1", 4)?;
+    site.lan.isolate(&site.cluster.nodes()[new].host)?;
+    let before = site.cluster.instance("web").expect("a status")["epoch"].clone();
+    site.cluster.run(new)?;
+    site.cluster.wait_for("the cause", |this| {
+        this.cli(1, &["explain", "web"]).ok().filter(|said| said.contains("it has never heard"))
+    })?;
+    assert_eq!(site.cluster.instance("web").expect("a status")["epoch"], before);
+    site.lan.heal_all()?;
+    site.wait_for(|holder| holder == new).map(drop)
+}

@@ -1,6 +1,8 @@
 //! The program under test: named by `LEASEHOLD_BIN`, or built once.
 
-use std::path::PathBuf;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
@@ -41,4 +43,13 @@ fn build() -> std::result::Result<PathBuf, String> {
         .filter_map(|message| message.get("executable")?.as_str().map(PathBuf::from))
         .next_back()
         .ok_or_else(|| format!("`{command}` named no executable; set LEASEHOLD_BIN"))
+}
+
+/// Writes a program to `path` that runs these lines of bash, and then becomes the product.
+pub fn wrap_binary(path: &Path, lines: &str) -> Result<PathBuf> {
+    let script = format!("#!/bin/bash\n{lines}\nexec '{}' \"$@\"\n", find_binary()?.display());
+    fs::write(path, script)
+        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))
+        .map_err(LabError::system(path.display().to_string()))?;
+    Ok(path.to_owned())
 }

@@ -54,7 +54,7 @@ pub mod vm;
 mod wait;
 pub mod wall_clock;
 
-pub use binary::find_binary;
+pub use binary::{find_binary, wrap_binary};
 pub use error::LabError;
 pub use fault::Traffic;
 pub use link::{End, Lan, Port, PortSpec};

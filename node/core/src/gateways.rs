@@ -62,6 +62,7 @@ impl Gateways {
                     interface: interface.to_owned(),
                     network,
                     cut_off: true,
+                    firewall: false,
                     why: format!(
                         "{names} {answer} on {interface}: look at its cable, switch port and VLAN"
                     ),

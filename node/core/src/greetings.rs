@@ -64,10 +64,16 @@ impl Ear {
         voice.spoke = true;
     }
 
+    /// Whether any director has ever greeted.
+    #[must_use]
+    pub fn has_heard(&self) -> bool {
+        !self.voices.is_empty()
+    }
+
     /// Ends a round. Only `members` count. Absent: it listens for too short a time to tell.
     pub fn handle_round(&mut self, members: impl Fn(NodeId) -> bool) -> Option<Hearing> {
         self.voices.retain(|node, _| members(*node));
-        let mut hearing = Hearing::default();
+        let mut hearing = Hearing { never: !self.has_heard(), ..Hearing::default() };
         for (node, voice) in &mut self.voices {
             voice.heard.handle_round(std::mem::take(&mut voice.spoke));
             let Steady { is: heard, contrary } = voice.heard;
@@ -100,7 +106,7 @@ mod tests {
 
     fn hears(some: &[NodeId], lost: &[NodeId]) -> Option<Hearing> {
         let [directors, lost] = [some, lost].map(|all| all.iter().copied().collect());
-        Some(Hearing { directors, lost })
+        Some(Hearing { directors, lost, never: false })
     }
 
     #[test]

@@ -1,24 +1,48 @@
 //! VIPs that are an address of one of the machines: that machine would be cut off wherever another
 //! holds the VIP.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-use leasehold_model::{Config, Eligibility, NodeId};
+use leasehold_model::{Config, Eligibility, Instance, NodeId};
 use leasehold_raft::state::State;
+use tokio::net::lookup_host;
+
+const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Why a configuration can't be served: its members would not reach each other.
 pub(super) fn refuse(config: &Config, state: &State) -> Option<String> {
     let homes = config.homes();
     state.members.values().find_map(|member| {
-        // One that is known by a name is reached by whatever that means.
         let address = member.address.parse::<SocketAddr>().ok()?.ip().to_canonical();
-        let instance = homes.of(address)?;
-        let name = &member.name;
-        Some(format!(
-            "{address} of instance {instance} is the address by which its peers reach {name}: give \
-             the instance one that no machine has"
-        ))
+        Some(taken(address, homes.of(address)?, &member.name))
     })
+}
+
+/// The same for members that are known by a host name. Names are looked up only for a new VIP.
+pub(super) async fn refuse_by_name(config: &Config, state: &State) -> Option<String> {
+    for member in state.members.values().filter(|one| one.address.parse::<SocketAddr>().is_err()) {
+        let (homes, before) = (config.homes(), state.config.homes());
+        config
+            .instances
+            .values()
+            .flat_map(Instance::vips)
+            .find(|vip| before.of(vip.address).is_none())?;
+        let resolved = tokio::time::timeout(RESOLVED_WITHIN, lookup_host(&member.address)).await;
+        for address in resolved.into_iter().flatten().flatten().map(|one| one.ip()) {
+            if let Some(instance) = homes.of(address) {
+                return Some(taken(address, instance, &member.name));
+            }
+        }
+    }
+    None
+}
+
+fn taken(address: IpAddr, instance: &str, member: &str) -> String {
+    format!(
+        "{address} of instance {instance} is the address by which its peers reach {member}: give \
+         the instance one that no machine has"
+    )
 }
 
 /// Why a member can't be reached at `address`: it goes wherever its instance does.
@@ -50,8 +74,6 @@ pub(super) fn warn<'a>(
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::net::IpAddr;
-
     use leasehold_model::Role;
     use leasehold_node_config::document;
     use leasehold_raft::state::Member;
@@ -90,6 +112,15 @@ pub(super) mod tests {
         assert_eq!(refused_member("192.0.2.13:7400"), None);
         assert_eq!(refused("192.0.2.13/32", "192.0.2.12:7400"), None);
         assert_eq!(refused("192.0.2.12/32", "ds2.example:7400"), None);
+    }
+
+    #[tokio::test]
+    async fn nor_is_the_address_that_a_members_name_stands_for() {
+        let (mut config, state) = (config("192.0.2.12/32"), state("localhost:7400"));
+        assert_eq!(refuse_by_name(&config, &state).await, None);
+        config.instances.get_mut("web").unwrap().virtual_ipaddress[0].address =
+            [127, 0, 0, 1].into();
+        assert!(refuse_by_name(&config, &state).await.is_some());
     }
 
     #[test]

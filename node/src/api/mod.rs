@@ -8,6 +8,7 @@ mod backends;
 pub(crate) mod control;
 mod door;
 mod forwarded;
+mod interfaces;
 mod kernel_table;
 mod overrides;
 pub(crate) mod peers;

@@ -14,7 +14,7 @@ use tonic::{Response, Status};
 
 use super::control::ControlService;
 use super::revisions::HISTORY_ELSE;
-use super::{addresses, backends, forwarded, heard, overrides, room};
+use super::{addresses, backends, forwarded, heard, interfaces, overrides, room};
 use crate::utc::utc;
 
 /// A document that was found to be in order, and what is to be noted with it.
@@ -58,6 +58,9 @@ impl ControlService {
                 return forwarded::either(looks, leader.apply(request).await, "history");
             }
             self.check_backends(&config).map_err(Status::failed_precondition)?;
+        }
+        if let Some(why) = addresses::refuse_by_name(&config, &self.state()).await {
+            return Err(Status::failed_precondition(why));
         }
         let ApplyRequest { if_revision, author, message, dry_run, .. } = request;
         let if_revision = if_revision.map(Revision);
@@ -162,6 +165,7 @@ impl ControlService {
         let reports = self.view.governor.reports();
         let report = |node| reports.get(node).map(|one| &one.eligibility);
         warnings.extend(addresses::warn(config, &state, report));
+        warnings.extend(interfaces::warn(config, &state, report));
         warnings
     }
 }

@@ -2,7 +2,7 @@
 //! and others on this machine or its links that stand in their way.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -88,11 +88,9 @@ impl Aftercare {
     /// Nobody else in the cluster answers now. A machine outside of it may, and the fence can't
     /// stop that one: all there is to do is to say so.
     fn look_for_rivals(&self, taken: &[Binding]) {
-        let mut by_interface: BTreeMap<String, Vec<Ipv4Addr>> = BTreeMap::new();
+        let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
         for one in taken {
-            if let IpAddr::V4(address) = one.address {
-                by_interface.entry(one.interface.clone()).or_default().push(address);
-            }
+            by_interface.entry(one.interface.clone()).or_default().push(one.address);
         }
         for (interface, addresses) in by_interface {
             let desired = self.desired.clone();

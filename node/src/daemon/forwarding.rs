@@ -1,12 +1,13 @@
 //! Virtual servers whose answers this machine would not pass on: NAT's real servers answer clients by
 //! way of the director, which has to forward.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane::service::Key;
 use leasehold_dataplane::{firewall, sysctl};
-use leasehold_model::{Family, Forward, GroupId, RealServer, VirtualServer};
+use leasehold_model::{Config, Family, Forward, GroupId, Lack, RealServer, VirtualServer};
+use leasehold_node_core::placement::networks;
 use leasehold_raft::state::State;
 
 /// Settings and firewalls change without a word.
@@ -61,16 +62,44 @@ impl Forwarding {
     }
 }
 
+/// Forward chains that drop by policy, as Docker and ufw make them. What their rules
+/// accept is not known here, so such a chain counts against a director only if another has none.
+pub(super) fn filtered(config: &Config, director: &str) -> Vec<Lack> {
+    let nat = || config.virtual_servers.iter().filter(|one| translates(one));
+    let chains = if nat().next().is_some() { dropping_chains() } else { Vec::new() };
+    if chains.is_empty() {
+        return Vec::new();
+    }
+    let homes = config.homes();
+    let names: BTreeSet<&str> =
+        nat().flat_map(|one| homes.of_server(one)).filter_map(|(_, name)| name).collect();
+    let instances = names.into_iter().filter_map(|name| config.instances.get(name));
+    let places: BTreeSet<_> = instances
+        .flat_map(|one| networks(one, director))
+        .map(|(interface, network, _)| (interface, network))
+        .collect();
+    let lacks = places.into_iter().filter_map(|(interface, network)| {
+        let chain = chains.iter().find(|one| one.concerns(Family::of(network.address)))?;
+        let why = format!("the firewall may drop NAT's answers: {chain} has the policy drop");
+        Some(Lack { interface: interface.to_owned(), network, cut_off: false, firewall: true, why })
+    });
+    lacks.collect()
+}
+
 fn translates(server: &VirtualServer) -> bool {
     let nat = |one: &RealServer| one.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat;
     server.real_servers.iter().any(nat)
 }
 
-fn obstacles() -> BTreeMap<Family, String> {
-    let chains = firewall::forward_drops().unwrap_or_else(|error| {
+fn dropping_chains() -> Vec<firewall::Dropping> {
+    firewall::forward_drops().unwrap_or_else(|error| {
         tracing::debug!(%error, "whether a firewall drops what is forwarded is not known");
         Vec::new()
-    });
+    })
+}
+
+fn obstacles() -> BTreeMap<Family, String> {
+    let chains = dropping_chains();
     let obstacle = |family| {
         if let Some(setting) = sysctl::no_forwarding(family) {
             return Some((family, format!("{setting} is 0")));

@@ -19,6 +19,7 @@ mod neighbours;
 mod obstacles;
 pub(crate) mod place;
 mod reach_thread;
+mod rehearsals;
 pub(crate) mod remainders;
 mod room;
 mod routing;

@@ -17,12 +17,13 @@ use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{Config, Eligibility, Family, Instance, Lack, NodeId, Role, Ways};
 use leasehold_node_core::gateways::Gateways;
-use leasehold_node_core::greetings::Ear;
+use leasehold_node_core::greetings::{Ear, ROUNDS};
 use leasehold_node_core::placement::{complaints, interfaces};
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::forwarding;
 use super::way_out::{self, Needs};
 use crate::paced::Paced;
 
@@ -64,6 +65,7 @@ pub(crate) async fn run(inputs: Inputs) {
         addresses,
         greeting,
         rounds: 0,
+        caught_up: None,
         config: Arc::default(),
         needs: Needs::new(),
         lacks: Vec::new(),
@@ -94,6 +96,8 @@ struct Reach {
     addresses: Addresses,
     greeting: Greeting,
     rounds: u32,
+    /// The round in which it first looked at the configuration in force.
+    caught_up: Option<u32>,
     config: Arc<Config>,
     needs: Needs,
     /// What the last look found.
@@ -111,7 +115,7 @@ struct Reach {
 
 impl Reach {
     async fn round(&mut self) -> Result<(), DataplaneError> {
-        if self.ways.looking {
+        if self.caught_up.is_none() {
             // What failed when the configuration came is done now.
             self.follow().await?;
         }
@@ -129,9 +133,15 @@ impl Reach {
                 self.ways.hearing.insert(name.clone(), hearing);
             }
         }
-        self.ask(&links)?;
-        self.greet(&links)?;
         self.rounds = self.rounds.wrapping_add(1);
+        // After a start it takes nothing from a holder before it has heard directors and gateways on
+        // every link, or their silence is in its report.
+        let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
+        self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
+        let answered = self.ask(&links)?;
+        self.ways.looking &=
+            !(waited.is_some() && answered && self.ears.values().all(Ear::has_heard));
+        self.greet(&links)?;
         if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { Ok(()) }
     }
 
@@ -141,7 +151,7 @@ impl Reach {
         let own = state.members.get(&self.inputs.node);
         // Until the log has this start, the configuration may be an old one.
         let caught_up = own.is_some_and(|one| one.incarnation >= self.inputs.incarnation);
-        if Arc::ptr_eq(&state.config, &self.config) && self.ways.looking != caught_up {
+        if Arc::ptr_eq(&state.config, &self.config) && self.caught_up.is_some() == caught_up {
             return Ok(());
         }
         self.config = state.config.clone();
@@ -159,7 +169,8 @@ impl Reach {
         // Others miss one that has started again until it greets.
         self.greet(&links)?;
         self.look(&links).await?;
-        self.ways.looking = !caught_up;
+        self.caught_up = self.caught_up.or(caught_up.then_some(self.rounds));
+        self.ways.looking &= !(caught_up && self.ears.is_empty());
         Ok(())
     }
 
@@ -171,6 +182,7 @@ impl Reach {
         self.ways.lacks.extend(self.lacks.iter().cloned());
         self.ways.lacks.extend(way_out::unseen(&self.needs, links));
         self.ways.lacks.extend(self.gateways.lacks(&self.config, &self.inputs.name));
+        self.ways.lacks.extend(forwarding::filtered(&self.config, &self.inputs.name));
         Ok(())
     }
 
@@ -185,14 +197,17 @@ impl Reach {
         }
     }
 
-    /// Takes in what gateways said, and asks them again.
-    fn ask(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
+    /// Takes in what gateways said, and asks them again. True where all of them answered.
+    fn ask(&mut self, links: &BTreeMap<String, Link>) -> Result<bool, DataplaneError> {
         let answered = self.greeter.answered();
         let up = |interface: &str| links.get(interface).filter(|link| link.up);
         self.gateways.handle_round(|interface, address| {
             Some(answered.contains(&(up(interface)?.index, address)))
         });
-        let mut outcome = Ok(());
+        let has_answered = |(interface, address)| {
+            up(interface).is_some_and(|link| answered.contains(&(link.index, address)))
+        };
+        let mut outcome = Ok(self.gateways.all().all(has_answered));
         for (interface, address) in self.gateways.all() {
             let Some(link) = up(interface) else { continue };
             let source = match address {

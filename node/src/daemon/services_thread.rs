@@ -13,6 +13,7 @@ use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::rehearsals::Rehearsals;
 use super::virtual_servers::VirtualServers;
 
 /// Verdicts come one by one, and a look takes in all that came: they may not fill this thread's
@@ -33,13 +34,20 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(inputs: Inputs) {
-    let mut thread = Services { serial: 0, retired: true, health_at: Instant::now(), inputs };
+    let mut thread = Services {
+        serial: 0,
+        retired: true,
+        health_at: Instant::now(),
+        rehearsals: Rehearsals::default(),
+        inputs,
+    };
     thread.turn().await;
     thread.inputs.servers.end();
 }
 
 struct Services {
     inputs: Inputs,
+    rehearsals: Rehearsals,
     /// Of the last wishes that services were put for.
     serial: u64,
     /// What these do not name is gone too.
@@ -82,6 +90,7 @@ impl Services {
         self.serial = desired.serial;
         self.retired = false;
         self.inputs.put.send_replace(self.serial);
+        self.rehearsals.follow(&desired.state);
         self.report_impaired(&desired.state);
         self.retire();
         self.health_at = Instant::now() + LOOK_APART.max(begun.elapsed() * LOOK_SHARE);
@@ -97,13 +106,11 @@ impl Services {
 
     /// Tells the leader what is served in part only.
     fn report_impaired(&self, state: &State) {
-        let name = |group: GroupId| state.groups.iter().find(|(_, one)| **one == group);
-        let now: BTreeMap<String, String> = self
-            .inputs
-            .servers
-            .impaired()
-            .filter_map(|(group, why)| Some((name(group)?.0.clone(), why.to_owned())))
-            .collect();
+        let groups: BTreeMap<GroupId, &str> =
+            self.rehearsals.groups().chain(self.inputs.servers.impaired()).collect();
+        let why =
+            |(name, group): (&String, _)| Some((name.clone(), (*groups.get(group)?).to_owned()));
+        let now: BTreeMap<String, String> = state.groups.iter().filter_map(why).collect();
         self.inputs.eligibility.send_if_modified(|one| {
             let differs = one.impaired != now;
             one.impaired = now;

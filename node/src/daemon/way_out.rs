@@ -54,11 +54,9 @@ pub(super) async fn look(
         let known = before.iter().find(is_it);
         // What a lease brings with it, by itself or by a script, is no merit of this director's.
         let here = !need.vips.is_disjoint(&bound);
-        let is_kept = known.is_some() && here;
-        let Some(link) = link.filter(|_| !is_kept) else {
-            lacks.extend(known.cloned());
-            continue;
-        };
+        let kept = known.filter(|_| here || link.is_none());
+        lacks.extend(kept.cloned());
+        let Some(link) = link else { continue };
         let Some(near) = beside(vip, *network, &taken) else { continue };
         // Where the kernel refuses on purpose, somebody wants it so.
         let (Ok(near), Ok(far)) = (way(handle, near).await, &far[usize::from(vip.is_ipv6())])
@@ -77,10 +75,15 @@ pub(super) async fn look(
             far: *far,
             strict: vip.is_ipv4() && sysctl::drops_detours(interface),
         };
-        lacks.extend(ways.shortfall().map(|found| Lack {
+        // Beside a lack that is kept, only a worse one counts.
+        let is_new = |found: &Shortfall| {
+            kept.is_none_or(|kept| !kept.cut_off && *found == Shortfall::Nothing)
+        };
+        lacks.extend(ways.shortfall().filter(is_new).map(|found| Lack {
             interface: interface.clone(),
             network: *network,
             cut_off: found == Shortfall::Nothing,
+            firewall: false,
             why: found.words(vip, interface),
         }));
     }
@@ -94,6 +97,7 @@ pub(super) fn unseen(needs: &Needs, links: &BTreeMap<String, Link>) -> impl Iter
         interface: interface.clone(),
         network: *network,
         cut_off: false,
+        firewall: false,
         why: format!("{interface} is down"),
     })
 }

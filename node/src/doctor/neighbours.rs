@@ -1,7 +1,7 @@
 //! Peers, and whoever else is on the link.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane::probe;
@@ -63,14 +63,18 @@ fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, St
 
 /// Asks the link who answers for the VIPs: at most one machine may, and none where we hold it.
 pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
-    let mut by_interface: BTreeMap<String, Vec<Ipv4Addr>> = BTreeMap::new();
-    let mut held_here: Vec<Ipv4Addr> = Vec::new();
+    let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
+    let mut held_here: Vec<IpAddr> = Vec::new();
     let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
     for (name, instance) in &config.instances {
         let holder = instances.iter().find(|one| one["name"] == **name);
         let ours = holder.is_some_and(|one| one["holder"] == settings.name);
         for vip in instance.vips() {
-            let IpAddr::V4(address) = vip.address else { continue };
+            let address = vip.address;
+            // A closed fence lets no solicitation for its address out.
+            if address.is_ipv6() && !ours {
+                continue;
+            }
             let interface = instance.interface_of(vip, &settings.name).to_owned();
             by_interface.entry(interface).or_default().push(address);
             if ours {

@@ -27,6 +27,9 @@ pub struct Lack {
     pub network: Network,
     /// No client gets an answer.
     pub cut_off: bool,
+    /// It is about the firewall, not about routes. The two are compared apart.
+    #[serde(default)]
+    pub firewall: bool,
     /// What is missing.
     pub why: String,
 }
@@ -41,4 +44,7 @@ pub struct Hearing {
     /// They were heard before, and are not any more.
     #[serde(default)]
     pub lost: BTreeSet<NodeId>,
+    /// No greeting has ever arrived there.
+    #[serde(default)]
+    pub never: bool,
 }

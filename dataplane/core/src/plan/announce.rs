@@ -15,6 +15,9 @@ const REPEATS: [Duration; 4] = [
     Duration::from_secs(5),
 ];
 
+/// RFC 4861, 7.2.6 allows three unsolicited neighbour advertisements, at least a second apart.
+const REPEATS_IPV6: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+
 /// keepalived's, where one of its words is given and the others are not.
 const MASTER_DELAY_S: u32 = 5;
 const MASTER_REPEAT: u32 = 5;
@@ -23,6 +26,9 @@ const MASTER_REFRESH_REPEAT: u32 = 1;
 /// Those that are due later than this were due when nobody could send them; others may hold the
 /// address by now.
 const TOO_LATE: Duration = Duration::from_secs(1);
+
+/// When, and how many announcements then.
+type Bursts = Vec<(Duration, u32)>;
 
 /// A VIP to be announced, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,12 +101,13 @@ impl Announcements {
         &mut self,
         taken: &[Announced<'_>],
         now: BootNanos,
-        plan: fn(&Garp) -> Vec<(Duration, u32)>,
+        plan: fn(&Garp, &[Duration]) -> Bursts,
     ) {
         let mut queued: BTreeMap<&str, u32> = BTreeMap::new();
         for one in taken {
             let place = queued.entry(one.interface).or_default();
-            for (after, times) in plan(&one.garp) {
+            let usual: &[_] = if one.vip.address.is_ipv4() { &REPEATS } else { &REPEATS_IPV6 };
+            for (after, times) in plan(&one.garp, usual) {
                 for time in 0..times {
                     let wait = one.apart * (*place + time);
                     self.due.entry(now.after(after + wait)).or_default().push(one.vip);
@@ -112,21 +119,21 @@ impl Announcements {
 }
 
 /// After the first, which goes out with the takeover itself.
-fn takeover(garp: &Garp) -> Vec<(Duration, u32)> {
-    let mut plan = bursts(garp.master_repeat, garp.master_delay_s);
+fn takeover(garp: &Garp, usual: &[Duration]) -> Bursts {
+    let mut plan = bursts(garp.master_repeat, garp.master_delay_s, usual);
     plan[0].1 = plan[0].1.saturating_sub(1);
     plan
 }
 
-fn doubt(garp: &Garp) -> Vec<(Duration, u32)> {
+fn doubt(garp: &Garp, usual: &[Duration]) -> Bursts {
     let repeat = garp.lower_prio_repeat.or(garp.master_repeat);
-    bursts(repeat, garp.lower_prio_delay_s.or(garp.master_delay_s))
+    bursts(repeat, garp.lower_prio_delay_s.or(garp.master_delay_s), usual)
 }
 
 /// How many at once, and how many again and when.
-fn bursts(repeat: Option<u32>, delay_s: Option<u32>) -> Vec<(Duration, u32)> {
+fn bursts(repeat: Option<u32>, delay_s: Option<u32>, usual: &[Duration]) -> Bursts {
     if repeat.is_none() && delay_s.is_none() {
-        let again = REPEATS.map(|after| (after, 1));
+        let again = usual.iter().map(|after| (*after, 1));
         return std::iter::once((Duration::ZERO, 1)).chain(again).collect();
     }
     let repeat = repeat.unwrap_or(MASTER_REPEAT);
@@ -147,6 +154,8 @@ mod tests {
     const A: Zoned = Zoned { address: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), zone: 0 };
     const B: Zoned = Zoned { address: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2)), zone: 0 };
 
+    const SIX: Zoned = Zoned { address: IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), zone: 0 };
+
     fn one(vip: Zoned, garp: Garp) -> Announced<'static> {
         Announced { vip, interface: "eth0", garp, apart: Duration::ZERO }
     }
@@ -157,7 +166,7 @@ mod tests {
 
     /// What is sent, and when, in milliseconds from the takeover, over so long.
     fn sent(all: &mut Announcements, until: u64) -> Vec<(u64, usize)> {
-        let held = [A, B].into();
+        let held = [A, B, SIX].into();
         let mut sent = Vec::new();
         while let Some(due) = all.poll_timeout().filter(|due| *due <= at(until)) {
             let count = all.take_due(&held, due).len();
@@ -223,5 +232,12 @@ mod tests {
         let garp = Garp { lower_prio_repeat: Some(2), lower_prio_delay_s: Some(0), ..silent() };
         all.handle_doubt(&[one(A, garp)], at(0));
         assert_eq!(sent(&mut all, 60_000), [(0, 2)]);
+    }
+
+    #[test]
+    fn an_ipv6_address_is_announced_three_times() {
+        let mut all = Announcements::default();
+        all.handle_taken(&[one(SIX, Garp::default())], at(0));
+        assert_eq!(sent(&mut all, 60_000), [(1000, 1), (5000, 1)]);
     }
 }

@@ -296,6 +296,10 @@ impl Leader {
             return;
         }
         let state = &self.state;
+        // The next leader might get the release before it has heard the director that is to take over.
+        if state.leases.values().any(|lease| lease.handover.is_some()) {
+            return;
+        }
         let load = |node| state.leases.values().filter(|one| one.holder == Some(node)).count();
         let voters = state.members.iter().filter(|(_, one)| one.votes).map(|(node, _)| *node);
         let fit = voters.filter(|node| self.reports.get(*node).is_some_and(Report::can_lead));

@@ -125,3 +125,13 @@ fn a_thousand_leases_move_in_two_entries() {
     assert_eq!(site.directors.values().map(|one| one.confirmed.len()).sum::<usize>(), 3000);
     assert_eq!(site.state.applied - before, 2);
 }
+
+#[test]
+fn a_move_during_a_handover_to_another_director_is_not_lost() {
+    let mut site = Site::new(1);
+    site.commit(Command::Pin { group: GROUP, node: DS2 });
+    site.settle();
+    site.commit(Command::Pin { group: GROUP, node: DS3 });
+    site.run(TTL);
+    assert_eq!(site.server(), Some(DS3));
+}

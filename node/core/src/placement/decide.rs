@@ -118,7 +118,9 @@ pub fn successors(
     let mut board = Board::new(directors, slots, leader);
     let mut next = BTreeMap::new();
     for (index, slot) in slots.iter().enumerate().filter(|(_, slot)| groups.contains(&slot.group)) {
-        let asked = slot.handover.filter(|to| *to != not && board.eligible(index, *to));
+        // A pin may be newer than the handover.
+        let mut wanted = slot.pin.into_iter().chain(slot.handover);
+        let asked = wanted.find(|to| *to != not && board.eligible(index, *to));
         if let Some(to) = asked.or_else(|| board.best(index, |node, _| node != not)) {
             if asked.is_none() {
                 board.moves(Some(not), to);

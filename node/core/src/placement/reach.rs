@@ -41,7 +41,9 @@ impl<'a> Reach<'a> {
     #[must_use]
     pub fn of(directors: &'a [Director<'a>], slots: &'a [Slot<'a>]) -> Self {
         let mut all = directors.iter().filter_map(ways);
-        let lost = |one: &Ways| one.hearing.values().any(|hearing| !hearing.lost.is_empty());
+        let lost = |one: &Ways| {
+            one.hearing.values().any(|hearing| hearing.never || !hearing.lost.is_empty())
+        };
         let apart = all.clone().any(lost);
         let first = all.next();
         let same = |one: &Ways| {
@@ -88,7 +90,10 @@ impl<'a> Reach<'a> {
             let ways = ways(one)?;
             // What it holds it keeps until it has looked.
             if ways.looking && slot.holder != Some(one.node) {
-                return Some((Grade::Worse, "it has not looked for its routes yet".to_owned()));
+                return Some((
+                    Grade::Worse,
+                    "it has not checked its routes and links yet".to_owned(),
+                ));
             }
             let needs = |lack: &&Lack| {
                 let mut all = members.iter().flat_map(|(_, instance)| networks(instance, one.name));
@@ -97,7 +102,7 @@ impl<'a> Reach<'a> {
                 })
             };
             let grade = |lack: &Lack| if lack.cut_off { Grade::CutOff } else { Grade::Worse };
-            let lacks = ways.lacks.iter().filter(needs);
+            let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack));
             Some(lacks.map(|lack| (grade(lack), lack.why.clone())).max().unwrap_or_default())
         };
         let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
@@ -111,6 +116,18 @@ impl<'a> Reach<'a> {
             }
         }
         all
+    }
+
+    /// A lack that every director has must not hide another that only one has.
+    fn all_have(&self, lack: &Lack) -> bool {
+        let is_alike = |other: &Lack| {
+            (other.network, other.firewall) == (lack.network, lack.firewall)
+                && other.cut_off >= lack.cut_off
+        };
+        self.directors
+            .iter()
+            .filter_map(ways)
+            .all(|one| one.looking || one.lacks.iter().any(is_alike))
     }
 
     /// The links that the instance needs, each by the names that the directors know it by.
@@ -156,6 +173,10 @@ impl<'a> Reach<'a> {
                      and VLAN"
                 );
                 (Grade::CutOff, why)
+            } else if says(one.node).is_some_and(|own| own.never) && !together.is_empty() {
+                // Or it is on a network of its own, to which the VIP is routed.
+                let others = self.list(&together);
+                (Grade::Worse, format!("it has never heard {others} on {name}: check its VLAN"))
             } else if missed.is_subset(&alone) {
                 Trouble::default()
             } else {

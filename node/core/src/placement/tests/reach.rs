@@ -11,7 +11,7 @@ fn ways(world: &mut World, node: u64) -> &mut Ways {
 /// This one hears `some` on eth0, and lost `lost` there.
 fn hears(world: &mut World, node: u64, some: &[u64], lost: &[u64]) {
     let [directors, lost] = [some, lost].map(|all| all.iter().copied().map(NodeId).collect());
-    ways(world, node).hearing.insert("eth0".to_owned(), Hearing { directors, lost });
+    ways(world, node).hearing.insert("eth0".to_owned(), Hearing { directors, lost, never: false });
 }
 
 /// Three directors, the first of which holds the instance and is cut off from the others.
@@ -27,7 +27,7 @@ fn cut() -> World {
 fn lacks(world: &mut World, node: u64, cut_off: bool) {
     let network = Network::of([10, 0, 0, 1].into(), 24);
     let why = "no route to 10.0.0.0".to_owned();
-    let lack = Lack { interface: "eth0".to_owned(), network, cut_off, why };
+    let lack = Lack { interface: "eth0".to_owned(), network, cut_off, firewall: false, why };
     ways(world, node).lacks = vec![lack];
 }
 
@@ -83,13 +83,30 @@ fn directors_that_all_lost_each_other_stay_and_that_is_told() {
 }
 
 #[test]
-fn one_that_never_heard_the_others_has_a_network_of_its_own() {
+fn a_director_that_never_heard_the_others_holds_where_nobody_does_better() {
     let mut world = cut();
-    hears(&mut world, 1, &[], &[]);
+    ways(&mut world, 1)
+        .hearing
+        .insert("eth0".to_owned(), Hearing { never: true, ..Hearing::default() });
     hears(&mut world, 2, &[3], &[]);
     hears(&mut world, 3, &[2], &[]);
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+    world.drain(2);
+    world.drain(3);
     assert_eq!(world.place(), Placement::default());
-    assert!(!world.explain().contains("hear each other"), "{}", world.explain());
+}
+
+#[test]
+fn a_lack_of_all_directors_hides_no_lack_of_one() {
+    let mut world = World::of(&[100, 90]);
+    world.held_by(1);
+    lacks(&mut world, 1, false);
+    lacks(&mut world, 2, false);
+    let filtered = Lack { firewall: true, ..ways(&mut world, 1).lacks[0].clone() };
+    ways(&mut world, 1).lacks.push(filtered.clone());
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+    ways(&mut world, 2).lacks.push(filtered);
+    assert_eq!(world.place(), Placement::default());
 }
 
 #[test]

@@ -1,0 +1,98 @@
+//! Proves that this director can program a group's services before it is given the group.
+//!
+//! A director that was rebooted without `ip_vs`, a scheduler or `nft` would otherwise take VIPs from
+//! one that serves them. One service of each kind is [rehearsed](rehearse), once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use leasehold_dataplane::rehearse;
+use leasehold_dataplane::service::{self, Health, Key, Service, Table};
+use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol};
+use leasehold_raft::state::State;
+
+/// In a burst of changes, the configuration is searched for new kinds so often.
+const SEARCH_EVERY: Duration = Duration::from_secs(1);
+
+/// A kind that failed is tried again so often: somebody may have installed what it needs.
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+
+/// Services of one kind need the same of the machine.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Kind {
+    family: Family,
+    protocol: Option<Protocol>,
+    scheduler: String,
+    engine: Option<String>,
+    nat_only: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rehearsals {
+    config: Arc<Config>,
+    searched: Option<Instant>,
+    /// Each kind that was rehearsed, and why it failed if it did.
+    results: BTreeMap<Kind, Option<String>>,
+    groups: BTreeMap<GroupId, String>,
+}
+
+impl Rehearsals {
+    /// The groups with a service that can't be programmed, and why.
+    pub(super) fn groups(&self) -> impl Iterator<Item = (GroupId, &str)> {
+        self.groups.iter().map(|(group, why)| (*group, why.as_str()))
+    }
+
+    pub(super) fn follow(&mut self, state: &State) {
+        let config = &state.config;
+        if config.virtual_servers.is_empty()
+            || config.global.dataplane != self.config.global.dataplane
+        {
+            *self = Self::default();
+        }
+        let since = self.searched.map_or(Duration::MAX, |at| at.elapsed());
+        let is_new = !Arc::ptr_eq(config, &self.config) && since >= SEARCH_EVERY;
+        let is_retry = !self.groups.is_empty() && since >= RETRY_EVERY;
+        if config.virtual_servers.is_empty() || !(is_new || is_retry) {
+            return;
+        }
+        (self.config, self.searched) = (config.clone(), Some(Instant::now()));
+        let all = state.groups.values().copied().collect();
+        let table =
+            service::desired(config, &state.groups, &all, &Health::default(), &Overrides::new());
+        self.rehearse_unproven(&table);
+        let failure = |(key, service): (&Key, &Service)| {
+            let why = self.results.get(&Kind::of(key, service))?.as_ref()?;
+            Some((service.group, format!("{key}: {why}")))
+        };
+        self.groups = table.iter().filter_map(failure).collect();
+    }
+
+    fn rehearse_unproven(&mut self, table: &Table) {
+        let mut samples: BTreeMap<Kind, Key> =
+            table.iter().map(|(key, service)| (Kind::of(key, service), *key)).collect();
+        samples.retain(|kind, _| self.results.get(kind) != Some(&None));
+        if samples.is_empty() {
+            return;
+        }
+        let some = samples.values().map(|key| (*key, table[key].clone())).collect();
+        let mut failures = rehearse(self.config.global.dataplane, some)
+            .inspect_err(
+                |error| tracing::info!(%error, "services can't be tried before they are held"),
+            )
+            .unwrap_or_default();
+        self.results.extend(samples.into_iter().map(|(kind, key)| (kind, failures.remove(&key))));
+    }
+}
+
+impl Kind {
+    fn of(key: &Key, Service { settings, servers, .. }: &Service) -> Self {
+        Self {
+            family: key.family(),
+            protocol: if let Key::Address { protocol, .. } = key { Some(*protocol) } else { None },
+            scheduler: settings.scheduler.clone(),
+            engine: settings.persistence.as_ref().and_then(|one| one.engine.clone()),
+            nat_only: servers.iter().all(|one| one.forward == Forward::Nat),
+        }
+    }
+}
