@@ -24,14 +24,16 @@ impl Sources {
     /// Connects to a peer, never from a VIP.
     ///
     /// # Errors
-    /// As `connect`, and where this machine has nothing but a VIP on the way there.
+    /// As `connect`, and where this machine has no address but VIPs.
     pub async fn connect(&self, to: SocketAddr) -> io::Result<TcpStream> {
         let source = Source::default();
         let socket = routed(&source, to, Type::STREAM, None)?;
         match self.choose(&source, to) {
             SourceChoice::Kernel => {}
-            SourceChoice::Own(own) => bind(&socket, (own, 0).into())?,
-            SourceChoice::OnlyVip => {
+            SourceChoice::Own(own) | SourceChoice::OnlyVip { elsewhere: Some(own) } => {
+                bind(&socket, (own, 0).into())?
+            }
+            SourceChoice::OnlyVip { elsewhere: None } => {
                 let why = format!("this machine has no address but a VIP to reach {to} from");
                 return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, why));
             }
@@ -51,7 +53,7 @@ impl Sources {
         let socket = routed(source, to, kind, protocol)?;
         let from = source.bindto.or_else(|| match self.choose(source, to) {
             SourceChoice::Own(own) => Some(own),
-            SourceChoice::Kernel | SourceChoice::OnlyVip => None,
+            SourceChoice::Kernel | SourceChoice::OnlyVip { .. } => None,
         });
         if from.is_some() || source.bind_port.is_some() {
             let any = if to.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };

@@ -91,7 +91,8 @@ fn two_hundred_callers_at_once_and_ten_that_never_read() -> Result<()> {
                 editor.wait_for_line("nothing was changed; try again", SOON)?;
             }
         }
-        assert!(acknowledged.contains(&true));
+        // Each tries 32 times, and fails only where another succeeded.
+        assert!(acknowledged.iter().filter(|done| **done).count() >= 32);
         drop(editors);
 
         // Each answer takes long now, and comes over TLS from the member that confirms leases.

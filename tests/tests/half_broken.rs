@@ -57,7 +57,11 @@ impl Site {
     /// The follower is named as the cause, and gets the VIP once `heal` has let it catch up.
     fn follower_returns(&self, heal: impl FnOnce() -> Result<()>) -> Result<()> {
         let told = self.cluster.cli(0, &["explain", INSTANCE])?;
-        assert!(told.contains("priority 120, not eligible: "), "{told}");
+        let is_named = |cause| told.contains(&format!("priority 120, not eligible: {cause}"));
+        assert!(
+            is_named("it does not follow the log") || is_named("the leader can't reach"),
+            "{told}"
+        );
         heal()?;
         let holds = |this: &Cluster| this.holder(INSTANCE).filter(|one| *one == self.follower);
         self.cluster.wait_for("the follower to hold", holds).map(drop)

@@ -173,9 +173,9 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
 fn an_interface_that_no_director_has_is_warned_of() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
     let told = |config: &str| cluster.apply_with("toml", config, &["--dry-run", "--json"]);
-    assert!(!told(&preferred(""))?.contains("no director has"));
+    assert!(!told(&preferred(""))?.contains("down or missing"));
     let mistyped = told(&preferred("").replace("eth0", "eht0"))?;
-    assert!(mistyped.contains("no director has the interface eht0 up"), "{mistyped}");
+    assert!(mistyped.contains("the interface eht0 is down or missing"), "{mistyped}");
     Ok(())
 }
 

@@ -24,12 +24,17 @@ use tower::Service;
 use crate::random::Random;
 use crate::world::Shared;
 
+/// Heartbeats, votes and renewals fit, and a configuration does not.
+const SMALL: usize = 600;
+
 /// How one direction between two hosts treats messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
     pub(crate) cut: bool,
     /// Calls are lost and answers pass, as at a firewall that lets nobody in.
     pub(crate) shut: bool,
+    /// Messages of more than [`SMALL`] bytes are lost.
+    pub(crate) small_packets: bool,
     /// In microseconds, the least and the most.
     pub(crate) delay: (u64, u64),
     /// In millionths.
@@ -39,7 +44,14 @@ pub(crate) struct Link {
 
 impl Default for Link {
     fn default() -> Self {
-        Self { cut: false, shut: false, delay: (200, 1_500), lost: 0, doubled: 0 }
+        Self {
+            cut: false,
+            shut: false,
+            small_packets: false,
+            delay: (200, 1_500),
+            lost: 0,
+            doubled: 0,
+        }
     }
 }
 
@@ -161,7 +173,8 @@ impl Inner {
         };
         let link = self.links.get(&ends).copied().unwrap_or_default();
         let shut = link.shut && matches!(packet, Packet::Call(_));
-        if link.cut || shut || self.random.in_a_million(link.lost) {
+        let too_large = link.small_packets && bytes.len() > SMALL;
+        if link.cut || shut || too_large || self.random.in_a_million(link.lost) {
             self.next += 1;
             return;
         }

@@ -98,6 +98,8 @@ struct Simulation {
     phase: Phase,
     later: Vec<(u64, Later)>,
     handicap: Option<Handicap>,
+    /// When an address was last seen unanswered after a heal.
+    last_silence: u64,
     addresses: Vec<IpAddr>,
     faults: u64,
     longest_heal: u64,
@@ -154,6 +156,7 @@ impl Simulation {
             phase: Phase::Forming,
             later: Vec::new(),
             handicap: None,
+            last_silence: 0,
             addresses,
             faults: 0,
             longest_heal: 0,

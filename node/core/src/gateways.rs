@@ -58,15 +58,14 @@ impl Gateways {
             };
             let here = networks(instance, director).filter(|(name, ..)| *name == interface);
             for (_, network, _) in here {
-                let lack = Lack {
-                    interface: interface.to_owned(),
+                let lack = Lack::new(
+                    interface,
                     network,
-                    cut_off: true,
-                    firewall: false,
-                    why: format!(
+                    true,
+                    format!(
                         "{names} {answer} on {interface}: look at its cable, switch port and VLAN"
                     ),
-                };
+                );
                 if !lacks.contains(&lack) {
                     lacks.push(lack);
                 }

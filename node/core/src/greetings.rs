@@ -21,6 +21,7 @@ const DOUBTED: u32 = 2;
 pub struct Ear {
     voices: BTreeMap<NodeId, Voice>,
     rounds: u32,
+    has_heard: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,12 +63,13 @@ impl Ear {
             *voice = fresh;
         }
         voice.spoke = true;
+        self.has_heard = true;
     }
 
     /// Whether any director has ever greeted.
     #[must_use]
     pub fn has_heard(&self) -> bool {
-        !self.voices.is_empty()
+        self.has_heard
     }
 
     /// Ends a round. Only `members` count. Absent: it listens for too short a time to tell.

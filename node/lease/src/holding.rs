@@ -49,7 +49,7 @@ pub struct Inputs {
 }
 
 /// Runs until it is ordered to stop, and returns the serial by which every address is unbound.
-/// Returns nothing where consensus ended first.
+/// Returns nothing where consensus, or the thread that binds, ended first.
 pub async fn run(member: Member, host: &mut impl Host, mut inputs: Inputs) -> Option<u64> {
     inputs.state.mark_changed();
     let (renewals, releases) = (JoinSet::new(), JoinSet::new());
@@ -101,7 +101,8 @@ impl<H: Host> Holding<'_, H> {
                     }
                 }
                 Some(_) = self.releases.join_next() => {}
-                Ok(()) = self.inputs.programmed.changed() => {
+                changed = self.inputs.programmed.changed(), if self.member.binds() => {
+                    changed.ok()?;
                     let serial = *self.inputs.programmed.borrow_and_update();
                     self.member.handle_programmed(serial, boot_now());
                 }

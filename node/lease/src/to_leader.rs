@@ -67,7 +67,7 @@ impl ToLeader {
             return self.governor.renew(self.node, renewal).await;
         }
         let Renewal { leases, programmed, mut eligibility } = renewal;
-        eligibility.avoids_leading = self.group.avoids_leading();
+        eligibility.silent_peers = self.group.silent_peers();
         let hears = self.group.asked_for_leader(boot_now().before(self.limit));
         let request = RenewRequest {
             node: self.node.0,

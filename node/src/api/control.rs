@@ -148,7 +148,7 @@ impl Control for ControlService {
         let pending = || {
             format!(
                 "{instance} has not reached {to} yet, and will go there as soon as {to} can hold \
-                 it: `leasehold move {instance} --unpin` calls that off"
+                 it: `leasehold move {instance} --unpin` or `drain {to}` calls that off"
             )
         };
         self.wait(there, pending).await?;

@@ -25,8 +25,8 @@ pub(super) fn warn<'a>(
     let all = config.instances.iter().rev().filter_map(|(name, one)| Some((missing(one)?, name)));
     let warning = |(interface, name)| {
         format!(
-            "warning: no director has the interface {interface} up, so nobody will hold {name}: \
-             check its name"
+            "warning: no running director could hold {name}: the interface {interface} is down or \
+             missing; check its name"
         )
     };
     all.collect::<BTreeMap<_, _>>().into_iter().map(warning).collect()

@@ -45,6 +45,10 @@ impl Peers {
         let mut health = HealthClient::new(way.clone());
         let limit = PROBED_WITHIN + self.connects_within;
         let answer = tokio::time::timeout(limit, health.check(HealthCheckRequest::default())).await;
+        if answer.is_err() {
+            // The connection may be what hangs. Calls that are on it keep it.
+            self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        }
         // A refusal has no source. It is an answer too, and the call itself will report it.
         if let Err(status) = answer.context("it is too busy, or cut off")?
             && status.source().is_some()

@@ -90,6 +90,7 @@ impl ControlService {
         }
         let refused = fault(&config)
             .or_else(|| addresses::refuse(&config, &state))
+            .or(addresses::refuse_by_name(&config, &state).await)
             .or_else(|| self.check_backends(&config).err());
         if let Some(why) = refused {
             return Err(Status::failed_precondition(format!(

@@ -81,7 +81,7 @@ pub(super) fn filtered(config: &Config, director: &str) -> Vec<Lack> {
     let lacks = places.into_iter().filter_map(|(interface, network)| {
         let chain = chains.iter().find(|one| one.concerns(Family::of(network.address)))?;
         let why = format!("the firewall may drop NAT's answers: {chain} has the policy drop");
-        Some(Lack { interface: interface.to_owned(), network, cut_off: false, firewall: true, why })
+        Some(Lack { firewall: true, ..Lack::new(interface, network, false, why) })
     });
     lacks.collect()
 }

@@ -15,7 +15,7 @@ use leasehold_dataplane::frame::{Greeting, mark_of};
 use leasehold_dataplane::greet::Greeter;
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::vrrp::source_of;
-use leasehold_model::{Config, Eligibility, Family, Instance, Lack, NodeId, Role, Ways};
+use leasehold_model::{Config, Eligibility, Family, Instance, Lack, NodeId, Revision, Role, Ways};
 use leasehold_node_core::gateways::Gateways;
 use leasehold_node_core::greetings::{Ear, ROUNDS};
 use leasehold_node_core::placement::{complaints, interfaces};
@@ -67,6 +67,7 @@ pub(crate) async fn run(inputs: Inputs) {
         rounds: 0,
         caught_up: None,
         config: Arc::default(),
+        revision: Revision::default(),
         needs: Needs::new(),
         lacks: Vec::new(),
         ears: BTreeMap::new(),
@@ -99,6 +100,7 @@ struct Reach {
     /// The round in which it first looked at the configuration in force.
     caught_up: Option<u32>,
     config: Arc<Config>,
+    revision: Revision,
     needs: Needs,
     /// What the last look found.
     lacks: Vec<Lack>,
@@ -120,6 +122,8 @@ impl Reach {
             self.follow().await?;
         }
         let links = links::list(self.addresses.handle()).await?;
+        // Once a round, or a burst of writes would be a burst of reports.
+        self.ways.revision = self.revision;
         self.hear(&links);
         let state = self.inputs.state.borrow().clone();
         let is_director =
@@ -154,7 +158,7 @@ impl Reach {
         if Arc::ptr_eq(&state.config, &self.config) && self.caught_up.is_some() == caught_up {
             return Ok(());
         }
-        self.config = state.config.clone();
+        (self.config, self.revision) = (state.config.clone(), state.revision);
         let name = self.inputs.name.as_str();
         self.needs = way_out::needs(&self.config, name);
         self.gateways.follow(&self.config, name);
@@ -177,12 +181,18 @@ impl Reach {
     async fn look(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
         // What is not known is held against nobody.
         let before = std::mem::take(&mut self.lacks);
-        self.ways.lacks.clear();
+        let reported = std::mem::take(&mut self.ways.lacks);
         self.lacks = way_out::look(&self.needs, &self.addresses, links, &before).await?;
         self.ways.lacks.extend(self.lacks.iter().cloned());
         self.ways.lacks.extend(way_out::unseen(&self.needs, links));
         self.ways.lacks.extend(self.gateways.lacks(&self.config, &self.inputs.name));
         self.ways.lacks.extend(forwarding::filtered(&self.config, &self.inputs.name));
+        for lack in &mut self.ways.lacks {
+            lack.since = reported
+                .iter()
+                .find(|one| one.is_like(lack))
+                .map_or(self.revision, |one| one.since);
+        }
         Ok(())
     }
 

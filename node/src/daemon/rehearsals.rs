@@ -1,4 +1,4 @@
-//! Proves that this director can program a group's services before it is given the group.
+//! Finds out whether this director can program the services of groups that it does not hold.
 //!
 //! A director that was rebooted without `ip_vs`, a scheduler or `nft` would otherwise take VIPs from
 //! one that serves them. One service of each kind is [rehearsed](rehearse), once.
@@ -12,8 +12,8 @@ use leasehold_dataplane::service::{self, Health, Key, Service, Table};
 use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol};
 use leasehold_raft::state::State;
 
-/// In a burst of changes, the configuration is searched for new kinds so often.
-const SEARCH_EVERY: Duration = Duration::from_secs(1);
+/// In a burst of changes, the search for new kinds takes one part in so many of the time.
+const SEARCH_SHARE: u32 = 20;
 
 /// A kind that failed is tried again so often: somebody may have installed what it needs.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
@@ -32,6 +32,7 @@ struct Kind {
 pub(super) struct Rehearsals {
     config: Arc<Config>,
     searched: Option<Instant>,
+    took: Duration,
     /// Each kind that was rehearsed, and why it failed if it did.
     results: BTreeMap<Kind, Option<String>>,
     groups: BTreeMap<GroupId, String>,
@@ -51,15 +52,17 @@ impl Rehearsals {
             *self = Self::default();
         }
         let since = self.searched.map_or(Duration::MAX, |at| at.elapsed());
-        let is_new = !Arc::ptr_eq(config, &self.config) && since >= SEARCH_EVERY;
+        let is_new = !Arc::ptr_eq(config, &self.config) && since >= self.took * SEARCH_SHARE;
         let is_retry = !self.groups.is_empty() && since >= RETRY_EVERY;
         if config.virtual_servers.is_empty() || !(is_new || is_retry) {
             return;
         }
-        (self.config, self.searched) = (config.clone(), Some(Instant::now()));
+        let begun = Instant::now();
+        (self.config, self.searched) = (config.clone(), Some(begun));
         let all = state.groups.values().copied().collect();
         let table =
             service::desired(config, &state.groups, &all, &Health::default(), &Overrides::new());
+        self.took = begun.elapsed();
         self.rehearse_unproven(&table);
         let failure = |(key, service): (&Key, &Service)| {
             let why = self.results.get(&Kind::of(key, service))?.as_ref()?;

@@ -9,7 +9,6 @@ use std::time::Duration;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Eligibility, GroupId};
 use leasehold_node_core::member::Desired;
-use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -91,7 +90,7 @@ impl Services {
         self.retired = false;
         self.inputs.put.send_replace(self.serial);
         self.rehearsals.follow(&desired.state);
-        self.report_impaired(&desired.state);
+        self.report_impaired(&desired);
         self.retire();
         self.health_at = Instant::now() + LOOK_APART.max(begun.elapsed() * LOOK_SHARE);
     }
@@ -105,9 +104,11 @@ impl Services {
     }
 
     /// Tells the leader what is served in part only.
-    fn report_impaired(&self, state: &State) {
+    fn report_impaired(&self, Desired { state, open, .. }: &Desired) {
+        // Of what it holds it knows better.
+        let rehearsed = self.rehearsals.groups().filter(|(group, _)| !open.contains_key(group));
         let groups: BTreeMap<GroupId, &str> =
-            self.rehearsals.groups().chain(self.inputs.servers.impaired()).collect();
+            rehearsed.chain(self.inputs.servers.impaired()).collect();
         let why =
             |(name, group): (&String, _)| Some((name.clone(), (*groups.get(group)?).to_owned()));
         let now: BTreeMap<String, String> = state.groups.iter().filter_map(why).collect();

@@ -79,12 +79,8 @@ pub(super) async fn look(
         let is_new = |found: &Shortfall| {
             kept.is_none_or(|kept| !kept.cut_off && *found == Shortfall::Nothing)
         };
-        lacks.extend(ways.shortfall().filter(is_new).map(|found| Lack {
-            interface: interface.clone(),
-            network: *network,
-            cut_off: found == Shortfall::Nothing,
-            firewall: false,
-            why: found.words(vip, interface),
+        lacks.extend(ways.shortfall().filter(is_new).map(|found| {
+            Lack::new(interface, *network, found == Shortfall::Nothing, found.words(vip, interface))
         }));
     }
     Ok(lacks)
@@ -93,11 +89,7 @@ pub(super) async fn look(
 /// Of links that are down nothing can be seen: whether they lead to clients shows when they are up.
 pub(super) fn unseen(needs: &Needs, links: &BTreeMap<String, Link>) -> impl Iterator<Item = Lack> {
     let is_up = |name: &String| links.get(name).is_some_and(|link| link.up);
-    needs.keys().filter(move |(interface, _)| !is_up(interface)).map(|(interface, network)| Lack {
-        interface: interface.clone(),
-        network: *network,
-        cut_off: false,
-        firewall: false,
-        why: format!("{interface} is down"),
+    needs.keys().filter(move |(interface, _)| !is_up(interface)).map(|(interface, network)| {
+        Lack::new(interface, *network, false, format!("{interface} is down"))
     })
 }

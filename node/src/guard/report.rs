@@ -81,7 +81,7 @@ async fn tell(
 ) -> (NodeId, anyhow::Result<()>) {
     let told = async move {
         let endpoint = dialer.identity.endpoint(peer, &address)?;
-        let connector = service_fn(move |uri| dial(dialer.sources.clone(), uri, HANDSHAKE));
+        let connector = service_fn(move |uri| dial(dialer.sources.clone(), uri, HANDSHAKE / 2));
         let channel =
             tokio::time::timeout(HANDSHAKE, endpoint.connect_with_connector(connector)).await??;
         // The first to get here.

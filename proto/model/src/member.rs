@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::Revision;
+use crate::id::{NodeId, Revision};
 use crate::overriding::RealName;
 use crate::pairs;
 use crate::ways::Ways;
@@ -108,9 +108,9 @@ pub struct Eligibility {
     /// Its disk has no room for another configuration, and what to do about it. Absent: it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full: Option<String>,
-    /// Some members did not reach it when it last led.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub avoids_leading: bool,
+    /// Members that have not answered it since it last looked for a leader.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub silent_peers: BTreeSet<NodeId>,
     /// True from the moment the daemon was told to stop.
     #[serde(default)]
     pub stopping: bool,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Network, NodeId};
+use crate::{Network, NodeId, Revision};
 
 /// One director's view. What counts against it is only what others do not say of themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +12,9 @@ pub struct Ways {
     /// It has only just started, and does not know its routes yet.
     #[serde(default)]
     pub looking: bool,
+    /// It has looked at this configuration, or a later one.
+    #[serde(default)]
+    pub revision: Revision,
     #[serde(default)]
     pub lacks: Vec<Lack>,
     /// By interface, where it has listened for long enough.
@@ -30,8 +33,26 @@ pub struct Lack {
     /// It is about the firewall, not about routes. The two are compared apart.
     #[serde(default)]
     pub firewall: bool,
+    /// The configuration under which it was first seen.
+    #[serde(default)]
+    pub since: Revision,
     /// What is missing.
     pub why: String,
+}
+
+impl Lack {
+    /// A lack of an address or a route.
+    #[must_use]
+    pub fn new(interface: &str, network: Network, cut_off: bool, why: String) -> Self {
+        let (interface, since) = (interface.to_owned(), Revision::default());
+        Self { interface, network, cut_off, firewall: false, since, why }
+    }
+
+    /// Whether both are about the same thing, whatever the directors call their interfaces.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        (self.network, self.firewall) == (other.network, other.firewall)
+    }
 }
 
 /// Which directors one of them hears on a link that VIPs are on. Each greets the others there, so

@@ -42,8 +42,8 @@ pub(crate) struct Reach {
     calls: Mutex<BTreeMap<NodeId, Call>>,
     /// When a leader last answered this node, in nanoseconds since boot.
     answered: AtomicU64,
-    /// In nanoseconds since boot.
-    pub(super) avoids_leading_until: AtomicU64,
+    /// Peers that did not answer the last question. They are asked on until they do.
+    silent: watch::Sender<BTreeSet<NodeId>>,
     /// Told where this node hears its leader and does not reach it.
     unreached: Notify,
 }
@@ -117,18 +117,19 @@ impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
     async fn run(&self) {
         loop {
             let told = tokio::time::timeout(self.patience / 2, self.reach.unreached.notified());
-            if told.await.is_err() && self.is_led() {
+            if told.await.is_err() && self.is_led() && self.reach.silent.borrow().is_empty() {
                 continue;
             }
-            let mut asking = self.ask_all();
+            let (mut asking, mut silent) = (self.ask_all(), BTreeSet::new());
             while let Some(answer) = asking.join_next().await {
                 match answer {
                     Ok((_, Some(Place::Removed))) => return,
                     Ok((peer, Some(Place::Follows(vote)))) => self.follow(peer, vote).await,
-                    // Who does not answer tells nothing; the others may.
-                    Ok((_, None)) | Err(_) => {}
+                    Ok((peer, None)) => drop(silent.insert(peer)),
+                    Err(_) => {}
                 }
             }
+            self.reach.silent.send_replace(silent);
         }
     }
 
@@ -192,6 +193,12 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     #[must_use]
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.inner.removed.clone()
+    }
+
+    /// Members that have not answered this node since it last looked for a leader.
+    #[must_use]
+    pub fn silent_peers(&self) -> BTreeSet<NodeId> {
+        self.inner.reach.silent.borrow().clone()
     }
 
     /// The leader has answered a renewal of this node's.

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use leasehold_model::NodeId;
+use tokio::runtime::Handle;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
@@ -68,12 +69,19 @@ pub(crate) struct Peers {
     /// After this long without a sign of life a connection is given up: a peer that lost its
     /// power sends no goodbye, and TCP alone would wait for minutes.
     silence: Duration,
+    /// Raft's runtime carries the connections, whoever asks for one first.
+    runtime: Handle,
     open: Mutex<HashMap<(NodeId, Lane), (String, Way)>>,
 }
 
 impl Peers {
     pub(crate) fn new(channels: Arc<dyn Channels>, silence: Duration) -> Arc<Self> {
-        Arc::new(Self { channels, silence, open: Mutex::new(HashMap::new()) })
+        Arc::new(Self {
+            channels,
+            silence,
+            runtime: Handle::current(),
+            open: Mutex::new(HashMap::new()),
+        })
     }
 
     pub(crate) fn channel(
@@ -90,6 +98,7 @@ impl Peers {
             return Ok(channel.clone());
         }
         let endpoint = tuned(self.channels.endpoint(node, &address)?, self.silence);
+        let _entered = self.runtime.enter();
         let channel = self.channels.connect(node, endpoint);
         open.insert((node, lane), (address, channel.clone()));
         Ok(channel)

@@ -16,7 +16,7 @@ const REPEATS: [Duration; 4] = [
 ];
 
 /// RFC 4861, 7.2.6 allows three unsolicited neighbour advertisements, at least a second apart.
-const REPEATS_IPV6: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+const REPEATS_IPV6: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(2)];
 
 /// keepalived's, where one of its words is given and the others are not.
 const MASTER_DELAY_S: u32 = 5;
@@ -238,6 +238,6 @@ mod tests {
     fn an_ipv6_address_is_announced_three_times() {
         let mut all = Announcements::default();
         all.handle_taken(&[one(SIX, Garp::default())], at(0));
-        assert_eq!(sent(&mut all, 60_000), [(1000, 1), (5000, 1)]);
+        assert_eq!(sent(&mut all, 60_000), [(1000, 1), (2000, 1)]);
     }
 }

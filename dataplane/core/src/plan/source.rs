@@ -26,8 +26,8 @@ pub enum SourceChoice {
     Kernel,
     /// Bind to this address.
     Own(IpAddr),
-    /// The machine has nothing but a VIP on that network.
-    OnlyVip,
+    /// The machine has nothing but a VIP on that network. `elsewhere` is its best other address.
+    OnlyVip { elsewhere: Option<IpAddr> },
 }
 
 impl SourceTable {
@@ -60,8 +60,9 @@ impl SourceTable {
             [network.contains(to), network.contains(picked), here && one.prefix == 32, here]
         };
         // Of equals, the first.
-        let best =
-            self.own.iter().rev().filter(|one| rank(one)[..3].contains(&true)).max_by_key(rank);
-        best.map_or(SourceChoice::OnlyVip, |one| SourceChoice::Own(one.address))
+        match self.own.iter().rev().max_by_key(rank) {
+            Some(best) if rank(&best)[..3].contains(&true) => SourceChoice::Own(best.address),
+            best => SourceChoice::OnlyVip { elsewhere: best.map(|one| one.address) },
+        }
     }
 }

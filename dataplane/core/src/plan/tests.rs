@@ -143,7 +143,10 @@ fn a_connection_starts_from_the_hosts_address_that_fits_best() {
     assert_eq!(choose(far.address, &[&far, &near]), SourceChoice::Kernel);
     assert_eq!(choose(vip.address, &[&far, &lone, &near]), SourceChoice::Own(near.address));
     assert_eq!(choose(vip.address, &[&far, &lone]), SourceChoice::Own(lone.address));
-    assert_eq!(choose(vip.address, &[&far]), SourceChoice::OnlyVip);
+    assert_eq!(
+        choose(vip.address, &[&far]),
+        SourceChoice::OnlyVip { elsewhere: Some(far.address) }
+    );
 }
 
 #[test]

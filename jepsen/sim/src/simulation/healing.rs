@@ -19,6 +19,8 @@ pub(super) enum Handicap {
     Firewall(usize),
     /// The host's disk finishes no write. Renewals need none.
     HungDisk(usize),
+    /// Large messages to the host are lost, as with a wrong MTU: the next configuration never arrives.
+    SmallPackets(usize),
     /// Every host but `director` is drained, and nothing passes between it and `leader`.
     Cut { leader: usize, director: usize },
 }
@@ -27,7 +29,7 @@ impl Handicap {
     fn drains(self, host: usize) -> bool {
         match self {
             Self::Firewall(shut) => host == shut,
-            Self::HungDisk(_) => false,
+            Self::HungDisk(_) | Self::SmallPackets(_) => false,
             Self::Cut { director, .. } => host != director,
         }
     }
@@ -56,7 +58,8 @@ impl Simulation {
         self.handicap = match self.random.between(0, 7) {
             0 => Some(Handicap::Firewall(any)),
             1 => Some(Handicap::Firewall(leader)),
-            2 | 3 => Some(Handicap::HungDisk(any)),
+            2 => Some(Handicap::HungDisk(any)),
+            3 => Some(Handicap::SmallPackets(any)),
             4 => Some(Handicap::Cut { leader, director: (leader + 1) % hosts }),
             _ => None,
         };
@@ -67,6 +70,12 @@ impl Simulation {
                 for other in (0..hosts).filter(|other| *other != host) {
                     self.site.network.change(other, host, |link| link.shut = true);
                 }
+            }
+            Handicap::SmallPackets(host) => {
+                for other in (0..hosts).filter(|other| *other != host) {
+                    self.site.network.change(other, host, |link| link.small_packets = true);
+                }
+                self.hosts[(host + 1) % hosts].ask(Errand::Configure);
             }
             Handicap::HungDisk(host) => self.hosts[host].disk.hang(),
             Handicap::Cut { leader, director } => {
@@ -80,8 +89,12 @@ impl Simulation {
         let (took, ttl) = (self.now - since, self.bounds.ttl_ms * TICK);
         let is_silent = |address: &&IpAddr| self.site.world.lock().answerers(**address).is_empty();
         let silent: Vec<IpAddr> = self.addresses.iter().filter(is_silent).copied().collect();
-        // What was renewed before the handicap began lasts for a ttl.
-        if silent.is_empty() && (self.handicap.is_none() || took > 3 * ttl) {
+        if !silent.is_empty() {
+            self.last_silence = self.now;
+        }
+        // Longer than a lease from before the handicap lasts, or one that keeps getting lost.
+        let is_steady = self.now - self.last_silence.max(since) > 3 * ttl;
+        if silent.is_empty() && (self.handicap.is_none() || is_steady) {
             if self.handicap.is_none() {
                 self.longest_heal = self.longest_heal.max(took);
             }

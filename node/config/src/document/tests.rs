@@ -230,13 +230,3 @@ fn unknown_directors_are_warned_of_once_each() {
           hint: members are: ds1, ds2"]
     );
 }
-
-#[test]
-fn the_broadcast_address_of_a_network_is_no_vip() {
-    let is_taken = |vip: &str| {
-        let head = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n";
-        super::parse_toml("a.toml", &format!("{head}virtual_ipaddress = [\"{vip}\"]")).0.is_some()
-    };
-    assert!(!is_taken("192.0.2.255/24") && !is_taken("192.0.2.7/29"));
-    assert!(["192.0.2.255/23", "192.0.2.255/31", "192.0.2.255/32"].into_iter().all(is_taken));
-}

@@ -251,7 +251,7 @@ impl Leader {
             changed = true;
             // Every member is behind for a moment when it starts or returns.
             if let Some(member) = self.state.members.get(node)
-                && !matches!(lag, Lag::None | Lag::Behind)
+                && !matches!(lag, Lag::None | Lag::Starting | Lag::Behind)
             {
                 let name = member.name.clone();
                 self.commands.push_back(LeaderCommand::Log(Notice::Lags { name, lag }));
@@ -302,7 +302,7 @@ impl Leader {
         }
         let load = |node| state.leases.values().filter(|one| one.holder == Some(node)).count();
         let voters = state.members.iter().filter(|(_, one)| one.votes).map(|(node, _)| *node);
-        let fit = voters.filter(|node| self.reports.get(*node).is_some_and(Report::can_lead));
+        let fit = voters.filter(|node| self.reports.can_lead(*node));
         if let Some(to) = fit.min_by_key(|node| (load(*node), *node))
             && load(to) < load(self.node)
         {

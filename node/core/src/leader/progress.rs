@@ -1,9 +1,9 @@
 //! Whether members keep up with the log.
 //!
-//! Renewals need neither a disk nor large packets. So a director whose disk hangs, whose link drops
-//! full-sized frames or whose machine is overloaded goes on reporting that it is fit, and never
-//! learns of the leases that it is granted. If it has the highest priority, each grant runs out and
-//! is made to it again, and the VIP stays silent. The log index in its renewals gives it away.
+//! Heartbeats and renewals are small. So a director whose link drops full-sized packets, or which is
+//! too slow for the entries, goes on reporting that it is fit and never learns of a grant in time.
+//! If it has the highest priority, each grant runs out and is made to it again, and the VIP stays
+//! silent. The log index in its renewals gives it away.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::placement::Lag;
 const PROBATION_MIN: u32 = 8;
 const PROBATION_MAX: u32 = 512;
 
-/// Kept by followers too, so that a new leader knows at once who is behind.
+/// Followers note their indices too, so a new leader knows at once who is behind. It does not know
+/// of its predecessor's probations.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     ttl: Duration,
@@ -41,8 +42,7 @@ struct Trail {
 
 impl Progress {
     pub(super) fn new(ttl: Duration) -> Self {
-        // A member reports 0 until it has applied its own start.
-        Self { ttl, recent: VecDeque::new(), due: 1, members: BTreeMap::new() }
+        Self { ttl, recent: VecDeque::new(), due: 0, members: BTreeMap::new() }
     }
 
     pub(super) fn handle_applied(&mut self, state: &State, now: BootNanos) {
@@ -75,6 +75,10 @@ impl Progress {
         state: &State,
         now: BootNanos,
     ) -> Lag {
+        // A member reports 0 until it has applied its own start.
+        if programmed == 0 {
+            return Lag::Starting;
+        }
         let trail = self.members.entry(node).or_default();
         if programmed >= self.due {
             trail.behind = None;
@@ -88,8 +92,7 @@ impl Progress {
             return if now < trail.probation.1 { Lag::Probation } else { Lag::None };
         }
         let mut held = state.leases.values().filter(|lease| lease.holder == Some(node));
-        // What a member holds before its start is applied was an earlier start's.
-        trail.missed |= programmed > 0 && held.any(|lease| lease.epoch.0 > programmed);
+        trail.missed |= held.any(|lease| lease.epoch.0 > programmed);
         let unmoved = trail.behind.filter(|(index, _)| *index == programmed);
         let (_, since) = *trail.behind.insert(unmoved.unwrap_or((programmed, now)));
         if now.since(since) > self.ttl * PATIENCE { Lag::Stuck } else { Lag::Behind }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, NodeId};
+use leasehold_model::{BootNanos, Eligibility, NodeId, Revision};
 
 use super::Contact;
 use crate::placement::Lag;
@@ -19,9 +19,12 @@ pub struct Report {
 }
 
 impl Report {
-    pub(super) fn can_lead(&self) -> bool {
-        let Eligibility { stopping, avoids_leading, .. } = self.eligibility;
-        self.contact.votes && self.lag == Lag::None && !stopping && !avoids_leading
+    /// Whether it has yet to check scripts, addresses or routes for the configuration in force.
+    pub(super) fn is_undecided(&self, revision: Revision) -> bool {
+        let Eligibility { tracked, untried, ways, .. } = &self.eligibility;
+        tracked.is_some_and(|tracked| tracked < revision)
+            || !untried.is_empty()
+            || ways.as_ref().is_some_and(|ways| ways.looking || ways.revision < revision)
     }
 }
 
@@ -50,6 +53,19 @@ impl Reports {
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut Report)> {
         self.0.iter_mut()
+    }
+
+    /// Whether `node` keeps up, and can talk both ways with every member that this leader hears.
+    pub(super) fn can_lead(&self, node: NodeId) -> bool {
+        let Some(own) = self.0.get(&node) else { return false };
+        let is_cut = |(peer, report): (&NodeId, &Report)| {
+            own.eligibility.silent_peers.contains(peer)
+                || report.eligibility.silent_peers.contains(&node)
+        };
+        own.contact.votes
+            && own.lag == Lag::None
+            && !own.eligibility.stopping
+            && !self.0.iter().any(is_cut)
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {

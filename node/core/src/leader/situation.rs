@@ -47,9 +47,7 @@ impl<'a> Situation<'a> {
                     drained: member.drained,
                     report: report.map(|one| &one.eligibility),
                     lag: report.map_or(Lag::None, |one| one.lag),
-                    undecided: report
-                        .and_then(|one| one.eligibility.tracked)
-                        .is_some_and(|tracked| tracked < self.state.revision),
+                    undecided: report.is_some_and(|one| one.is_undecided(self.state.revision)),
                 }
             })
             .collect()

@@ -54,6 +54,7 @@ fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
 #[test]
 fn a_slow_director_is_tried_ever_more_seldom() {
     let mut site = Site::new(1);
+    site.impair(DS3);
     site.director(DS2).delay = TICK * TTL * 2;
     site.kill(DS1);
     site.run(600 * TTL);
@@ -66,8 +67,17 @@ fn a_slow_director_serves_where_no_other_can() {
     site.commit(Command::Drain { node: DS3, drained: true });
     site.run(TTL);
     site.director(DS2).delay = TICK * TTL * 2;
+    // It never catches up.
+    let amid_writes = |site: &mut Site| -> u32 {
+        let write = |_| {
+            site.commit(Command::Unpin { group: GROUP });
+            site.silence_in(TTL / 2)
+        };
+        (0..40).map(write).sum()
+    };
+    assert_eq!(amid_writes(&mut site), 0);
     site.kill(DS1);
-    assert!(site.silence_in(60 * TTL) <= 2 * TTL + 2);
+    assert!(amid_writes(&mut site) <= 2 * TTL + 2);
 }
 
 #[test]
@@ -108,12 +118,28 @@ fn a_pin_to_an_impaired_director_holds_until_it_is_undone() {
 }
 
 #[test]
-fn the_leadership_is_not_offered_to_a_member_that_others_did_not_reach() {
+fn the_leadership_is_offered_to_neither_end_of_a_cut() {
     let mut site = Site::new(1);
-    site.director(DS1).eligibility.avoids_leading = true;
+    site.director(DS1).eligibility.silent_peers = [DS2].into();
     site.commit(Command::Pin { group: GROUP, node: DS3 });
+    site.run(10 * TTL);
+    assert_eq!(site.transfers, []);
+    site.director(DS1).eligibility.silent_peers.clear();
     site.run(TTL);
-    assert_eq!(site.transfers, [DS2]);
+    assert_eq!(site.transfers, [DS1]);
+}
+
+#[test]
+fn a_leader_that_slept_takes_no_lease_away() {
+    let mut site = Site::new(1);
+    let before = site.state.leases.clone();
+    site.now = site.now.after(TICK * TTL * 5);
+    // The others are heard first.
+    let holder = site.directors.remove(&DS1).unwrap();
+    site.run(2);
+    site.directors.insert(DS1, holder);
+    site.run(2 * TTL);
+    assert_eq!(site.state.leases, before);
 }
 
 #[test]

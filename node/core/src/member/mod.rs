@@ -7,6 +7,8 @@
 
 mod desired;
 mod given_up;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -235,6 +237,12 @@ impl Member {
         &self.fenced
     }
 
+    /// False on a witness.
+    #[must_use]
+    pub fn binds(&self) -> bool {
+        self.settings.fencing != Fencing::Nothing
+    }
+
     fn is_started(&self) -> bool {
         let own = self.state.members.get(&self.settings.node);
         own.is_some_and(|own| own.incarnation == self.settings.incarnation)
@@ -244,7 +252,7 @@ impl Member {
     /// another director may still answer for behind [`CLOSED`]. An address that left the
     /// configuration stays fenced until the kernel has unbound it. True where something changed.
     fn fence_addresses(&mut self) -> bool {
-        if self.settings.fencing == Fencing::Nothing {
+        if !self.binds() {
             return false;
         }
         let mut vips = Fenced::new();

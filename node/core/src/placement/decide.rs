@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, GroupId, NodeId};
 
-use super::standing::{Bar, Standing};
+use super::standing::{Bar, Soundness, Standing};
 use super::{Cause, Decision, Director, Placement, Reach, Slot};
 
 /// How long a director must have been eligible before groups are moved to it only to spread
@@ -30,15 +30,15 @@ pub struct Placer {
     yielded: BTreeMap<GroupId, BootNanos>,
     /// Groups without preemption that nobody has held yet, and when that was first seen.
     fresh: BTreeMap<GroupId, BootNanos>,
-    /// Pins whose director was seen to serve all of the group. If it is impaired later, that is a
+    /// The best that each pinned director has been since it was pinned. If it gets worse, that is a
     /// fault and the group moves. A pin to a director that was impaired already is the operator's will.
-    sound_pins: BTreeSet<(GroupId, NodeId)>,
+    pinned_as: BTreeMap<(GroupId, NodeId), Soundness>,
 }
 
 /// Since when a director has been eligible with at least its present fitness.
 #[derive(Clone, Copy, Debug)]
 struct Tenure {
-    fitness: (bool, u8),
+    fitness: (Soundness, u8),
     since: BootNanos,
 }
 
@@ -81,10 +81,21 @@ impl Placer {
                 tenure.insert(key, Tenure { fitness, since });
             }
         }
-        let pins = board.slots.iter().filter_map(|slot| Some((slot.group, slot.pin?)));
-        let is_whole = |pin: &_| tenure.get(pin).is_some_and(|one| one.fitness.0);
-        self.sound_pins =
-            pins.filter(|pin| self.sound_pins.contains(pin) || is_whole(pin)).collect();
+        // A suspect director looks whole while the one that does better is not heard.
+        let has_looked = |one: &Director<'_>| {
+            one.report.is_some_and(|report| report.ways.as_ref().is_none_or(|ways| !ways.looking))
+        };
+        let certain = if board.directors.iter().all(has_looked) {
+            Soundness::Whole
+        } else {
+            Soundness::Suspect
+        };
+        let best = |slot: &Slot<'_>| {
+            let pin = (slot.group, slot.pin?);
+            let present = tenure.get(&pin).map(|one| one.fitness.0.min(certain));
+            Some((pin, present.max(self.pinned_as.get(&pin).copied())?))
+        };
+        self.pinned_as = board.slots.iter().filter_map(best).collect();
         self.tenure = tenure;
         let free = |slot: &Slot<'_>, cause| slot.holder.is_none() && slot.cause == cause;
         let yielded = |slot: &Slot<'_>| free(slot, Cause::Yielded);
@@ -193,7 +204,7 @@ impl<'a> Board<'a> {
         let candidates = self.candidates(slot).filter(|(node, standing)| among(*node, standing));
         let rank = |(node, standing): &(NodeId, &Standing)| {
             (
-                *pin == Some(*node),
+                *pin == Some(*node) && standing.soundness > Soundness::Behind,
                 standing.fitness(),
                 *holder == Some(*node),
                 Reverse(self.load(*node)),
@@ -281,12 +292,11 @@ impl Round<'_> {
         own: &Standing,
     ) -> Option<(NodeId, Cause)> {
         let pin = slot.pin.filter(|pin| self.board.eligible(index, *pin));
-        let was_sound = |pin| pin == holder && self.placer.sound_pins.contains(&(slot.group, pin));
-        if own.impaired.is_some()
-            && pin.is_none_or(was_sound)
-            && let Some(whole) = self.board.best(index, |_, one| one.impaired.is_none())
+        let pinned_as = self.placer.pinned_as.get(&(slot.group, holder));
+        if (pin.is_none() || pinned_as.is_some_and(|before| own.soundness < *before))
+            && let Some(sounder) = self.board.best(index, |_, one| one.soundness > own.soundness)
         {
-            return Some((whole, Cause::Unserviceable));
+            return Some((sounder, Cause::Unserviceable));
         }
         if let Some(pin) = pin {
             return (pin != holder).then_some((pin, Cause::Moved));

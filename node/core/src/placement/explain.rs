@@ -7,7 +7,7 @@ use leasehold_model::{BootNanos, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::decide::{Board, Placer, Unfit, why_not};
-use super::{Bar, Cause, Decision, Director, Slot, Standing};
+use super::{Bar, Cause, Decision, Director, Slot, Soundness, Standing};
 
 /// Made for one instance at one instant; [`fmt::Display`] says it in plain words.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,7 +166,7 @@ impl Teller<'_> {
                 return vec![format!("the lease of {name} runs out unless it is heard, {then}")];
             }
         }
-        let mut next = self.challenge(own.map_or((true, 0), Standing::fitness), holder);
+        let mut next = self.challenge(own.map(Standing::fitness).unwrap_or_default(), holder);
         next.push(match other {
             Some(other) => format!("if {name} fails, {} takes over", self.name(other)),
             None => format!("if {name} fails, nobody takes over: no other director is eligible"),
@@ -175,7 +175,7 @@ impl Teller<'_> {
     }
 
     /// Of the directors with a higher priority than the holder's: why they don't have it.
-    fn challenge(&self, held_with: (bool, u8), holder: NodeId) -> Vec<String> {
+    fn challenge(&self, held_with: (Soundness, u8), holder: NodeId) -> Vec<String> {
         let pinned = self.slot.pin == Some(holder);
         let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());
         let all = self.board.directors.iter().zip(self.board.standings(self.index));
@@ -243,7 +243,7 @@ impl fmt::Display for Explanation {
 
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Standing { bars, configured, delta, effective, foreign, impaired, remark } =
+        let Standing { bars, configured, delta, effective, foreign, impaired, remark, .. } =
             &self.standing;
         match (configured, delta) {
             (0, _) => f.write_str("spare")?,

@@ -6,10 +6,9 @@
 //!
 //! An eligible director is a heard one, neither drained nor stopping, that has every interface
 //! of the instance up, has not complained that it can't serve it, and is not cut off from clients
-//! that another reaches ([`Reach`]) or behind the log ([`Lag`]).
-//! Among these: the pinned one; else one that serves all of it;
-//! else the highest priority; else the holder; else the one that holds least, is not the leader,
-//! and has the lowest number.
+//! that another reaches ([`Reach`]). It also follows the log ([`Lag`]). Among these: the pinned one;
+//! else the soundest ([`Soundness`]); else the highest priority; else the holder; else the one that
+//! holds least, is not the leader, and has the lowest number.
 //!
 //! It settles. A preemption raises the sum of the holders' fitness; a balancing move leaves
 //! that as it is and makes the loads more even; so with the same reports no decision comes back.
@@ -33,7 +32,7 @@ use serde::{Deserialize, Serialize};
 pub use decide::{BALANCE_AFTER, Placer, successors};
 pub use explain::{Explanation, Holding, Part};
 pub use reach::{Reach, complaints, networks};
-pub use standing::{Bar, Lag, Standing, effective, interfaces, standing};
+pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing};
 
 /// A member, and what it last said of itself.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +43,7 @@ pub struct Director<'a> {
     pub drained: bool,
     /// Absent: not heard within the ttl.
     pub report: Option<&'a Eligibility>,
-    /// Something it tracks has no result yet since the configuration changed.
+    /// Since the configuration changed, it has not finished checking how fit it is.
     pub undecided: bool,
     pub lag: Lag,
 }

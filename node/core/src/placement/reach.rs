@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Hearing, Instance, Lack, Network, NodeId, Vip, Ways};
 
-use super::standing::{Bar, Standing, standing};
+use super::standing::{Bar, Soundness, Standing, standing};
 use super::{Director, Slot};
 
 /// How much worse one director's ways are than they could be.
@@ -76,7 +76,7 @@ impl<'a> Reach<'a> {
                     one.bars.push(Bar::NoWay(why))
                 }
                 Some((Grade::Odd, why)) => drop(one.remark.get_or_insert(why)),
-                Some((grade, why)) if grade > least => drop(one.impaired.get_or_insert(why)),
+                Some((grade, why)) if grade > least => one.impair(Soundness::Suspect, why),
                 Some(_) | None => {}
             }
         }
@@ -118,16 +118,14 @@ impl<'a> Reach<'a> {
         all
     }
 
-    /// A lack that every director has must not hide another that only one has.
+    /// A lack that every director has must not hide another that only one has. A director that has
+    /// not looked at the same configuration yet is no proof that the lack can be avoided.
     fn all_have(&self, lack: &Lack) -> bool {
-        let is_alike = |other: &Lack| {
-            (other.network, other.firewall) == (lack.network, lack.firewall)
-                && other.cut_off >= lack.cut_off
-        };
+        let is_alike = |other: &Lack| other.is_like(lack) && other.cut_off >= lack.cut_off;
         self.directors
             .iter()
             .filter_map(ways)
-            .all(|one| one.looking || one.lacks.iter().any(is_alike))
+            .all(|one| one.looking || one.revision < lack.since || one.lacks.iter().any(is_alike))
     }
 
     /// The links that the instance needs, each by the names that the directors know it by.

@@ -35,12 +35,29 @@ pub enum Lag {
     None,
     /// It has caught up after it missed a grant. It is given what nobody serves better.
     Probation,
-    /// More than a ttl behind. It keeps what it serves, and is given nothing.
+    /// It has not applied its own start yet, and can take up no lease.
+    Starting,
+    /// More than a ttl behind. It keeps what it serves, and is given what nobody else can take.
     Behind,
     /// Behind, and without progress for several ttls. What it holds moves, if another can take it.
     Stuck,
     /// It renews, and does not answer the leader. Treated like `Stuck`.
     Unreached,
+}
+
+/// How well an eligible director would serve; the best comes last. It counts before priority.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Soundness {
+    /// It would learn of a grant only after that has run out.
+    Behind,
+    /// It missed a grant lately.
+    Probation,
+    /// It can't serve all of the instance, or has not tried yet.
+    Impaired,
+    /// It lacks something that another director has. Clients may not notice.
+    Suspect,
+    #[default]
+    Whole,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +76,8 @@ pub struct Standing {
     /// Why it can't serve all of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impaired: Option<String>,
+    #[serde(skip)]
+    pub soundness: Soundness,
     /// What is odd in what it tracks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
@@ -70,10 +89,31 @@ impl Standing {
         self.bars.is_empty()
     }
 
-    /// What directors are compared by: one that serves all of it, then priority.
+    /// What directors are compared by.
     #[must_use]
-    pub fn fitness(&self) -> (bool, u8) {
-        (self.impaired.is_none(), self.effective)
+    pub fn fitness(&self) -> (Soundness, u8) {
+        (self.soundness, self.effective)
+    }
+
+    /// Of several reasons, the first of the worst is shown.
+    pub(super) fn impair(&mut self, soundness: Soundness, why: String) {
+        if soundness < self.soundness {
+            (self.soundness, self.impaired) = (soundness, Some(why));
+        }
+    }
+
+    /// `serves`: it holds the lease, which is not over.
+    fn with_lag(mut self, lag: Lag, serves: bool) -> Self {
+        match lag {
+            Lag::None => {}
+            Lag::Probation | Lag::Starting | Lag::Behind if serves => {}
+            Lag::Probation => self.impair(Soundness::Probation, lag.to_string()),
+            Lag::Behind => self.impair(Soundness::Behind, lag.to_string()),
+            Lag::Starting | Lag::Stuck | Lag::Unreached => {
+                self.bars.push(Bar::Lags(lag.to_string()))
+            }
+        }
+        self
     }
 }
 
@@ -116,15 +156,6 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
                 .into_iter()
                 .next()
                 .or_else(|| untried.then(|| "it has not tried its addresses yet".to_owned()));
-            let serves = slot.holder == Some(director.node) && !slot.over;
-            match director.lag {
-                Lag::None => {}
-                Lag::Probation | Lag::Behind if serves => {}
-                Lag::Probation => drop(impaired.get_or_insert(director.lag.to_string())),
-                Lag::Behind | Lag::Stuck | Lag::Unreached => {
-                    bars.push(Bar::Lags(director.lag.to_string()))
-                }
-            }
             remark = of(&report.remarks).into_iter().next();
             foreign = slot.members.iter().find_map(|(name, _)| {
                 let (address, priority) = report.foreigners.get(*name)?.master?;
@@ -138,7 +169,9 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
     {
         bars.push(Bar::Yields(format!("{address} is master with priority {priority}")));
     }
-    Standing { bars, configured, delta, effective, foreign, impaired, remark }
+    let soundness = if impaired.is_some() { Soundness::Impaired } else { Soundness::Whole };
+    Standing { bars, configured, delta, effective, foreign, impaired, soundness, remark }
+        .with_lag(director.lag, slot.holder == Some(director.node) && !slot.over)
 }
 
 /// That of the instance with the lowest: a sync group is as fit as its weakest member. What
@@ -196,9 +229,10 @@ impl fmt::Display for Lag {
         f.write_str(match self {
             Self::None => "it follows the log",
             Self::Probation => "it was lately too slow to take up a lease: check its load and disk",
-            Self::Behind => "it is behind the log: it has just started, or is too slow",
+            Self::Starting => "it has not caught up with the log since it started",
+            Self::Behind => "it is more than a ttl behind the log",
             Self::Stuck => {
-                "it does not follow the log: check its disk, and the MTU on the way to it"
+                "it does not follow the log: check the MTU on the way to it, and its disk"
             }
             Self::Unreached => "the leader can't reach it: does its firewall let the members in?",
         })

@@ -30,7 +30,8 @@ impl Handle {
         self.ask(|answer| Event::Explain(group, answer)).await?
     }
 
-    /// No leader before `term` was acknowledged after `latest`. A wrong instant breaks exclusivity.
+    /// No leader before `term` was acknowledged after `latest`. A wrong instant breaks exclusivity:
+    /// only the simulation calls this, to plant that fault.
     pub async fn takeover_bound(&self, term: u64, latest: BootNanos) {
         self.tell(Event::TakeoverBound(Some((term, latest)))).await;
     }

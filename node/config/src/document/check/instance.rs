@@ -182,14 +182,6 @@ impl Check {
                 check.error(format!("prefix {} is out of range", vip.prefix), &hint);
             });
         }
-        if is_broadcast(vip) {
-            self.at("address", |check| {
-                check.error(
-                    format!("{address} is the broadcast address of its /{} network", vip.prefix),
-                    "choose another address, or /32 if it is routed to the directors",
-                );
-            });
-        }
         if let Some(dev) = &vip.dev {
             self.at("dev", |check| check.interface(dev));
         }
@@ -259,14 +251,6 @@ impl Check {
             }
         }
     }
-}
-
-/// A /31 or /32 network has no broadcast address (RFC 3021).
-fn is_broadcast(vip: &Vip) -> bool {
-    let IpAddr::V4(address) = vip.address else { return false };
-    (1..31).contains(&vip.prefix)
-        && !address.is_broadcast()
-        && address.to_bits().trailing_ones() >= u32::from(32 - vip.prefix)
 }
 
 /// Every VIP with the list that it stands in and its number there.

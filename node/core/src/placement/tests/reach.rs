@@ -1,6 +1,6 @@
 //! Who lacks a way to clients that others have does not hold; where all lack it, nothing changes.
 
-use leasehold_model::{Hearing, Lack, Network, Ways};
+use leasehold_model::{Hearing, Lack, Network, Revision, Ways};
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn cut() -> World {
 fn lacks(world: &mut World, node: u64, cut_off: bool) {
     let network = Network::of([10, 0, 0, 1].into(), 24);
     let why = "no route to 10.0.0.0".to_owned();
-    let lack = Lack { interface: "eth0".to_owned(), network, cut_off, firewall: false, why };
+    let lack = Lack::new("eth0", network, cut_off, why);
     ways(world, node).lacks = vec![lack];
 }
 
@@ -185,5 +185,27 @@ fn one_that_has_just_started_keeps_what_it_was_given() {
     assert_eq!(world.place(), Placement::default());
     lacks(&mut world, 1, true);
     ways(&mut world, 1).looking = false;
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+}
+
+#[test]
+fn the_first_director_to_look_at_a_new_network_is_not_punished_for_it() {
+    let mut world = World::of(&[100, 90]);
+    world.held_by(1);
+    lacks(&mut world, 1, false);
+    ways(&mut world, 1).lacks[0].since = Revision(7);
+    ways(&mut world, 2).revision = Revision(5);
+    assert_eq!(world.place(), Placement::default());
+    ways(&mut world, 2).revision = Revision(7);
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+}
+
+#[test]
+fn a_suspect_director_is_better_than_a_holder_that_is_known_to_fail() {
+    let mut world = World::of(&[100, 90]);
+    world.held_by(1);
+    ways(&mut world, 1);
+    lacks(&mut world, 2, false);
+    world.report(1).impaired.insert("web".to_owned(), "ip_forward is 0".to_owned());
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }

@@ -1,0 +1,111 @@
+//! The order of a member's commands.
+
+use leasehold_node_config::document::parse_toml;
+use leasehold_raft_core::lease::Profile;
+use leasehold_raft_core::state::{Command, Entry, FORMAT};
+
+use super::*;
+
+const NODE: NodeId = NodeId(1);
+const GROUP: GroupId = GroupId(1);
+
+struct Bench {
+    member: Member,
+    state: State,
+    now: BootNanos,
+}
+
+impl Bench {
+    /// It was granted one VIP, and has opened it.
+    fn holding(fencing: Fencing) -> Self {
+        let (name, timing) = ("ds1".to_owned(), Timing::profile(Profile::Default));
+        let settings = Settings { node: NODE, name: name.clone(), incarnation: 1, timing, fencing };
+        let now = BootNanos(1_000_000_000);
+        let mut bench = Self {
+            member: Member::new(settings, Fenced::new(), now),
+            state: State::default(),
+            now,
+        };
+        let found = Command::Found { cluster: "c".to_owned(), name, address: String::new() };
+        assert_eq!(bench.apply(found), "renew@0", "it has not applied its start");
+        assert_eq!(
+            bench.apply(Command::Started { node: NODE, incarnation: 1, format: FORMAT }),
+            "renew@2"
+        );
+        assert_eq!(bench.configure("192.0.2.1"), "fence:1 bind:0");
+        bench.programmed();
+        let grant = Command::Grant {
+            group: GROUP,
+            holder: NODE,
+            replaces: Epoch(0),
+            cause: Cause::Created,
+        };
+        assert_eq!(bench.apply(grant), "renew@4", "a grant alone opens nothing");
+        bench.member.handle_answer(bench.now, Some(vec![(GROUP, Epoch(4))]), bench.now);
+        assert_eq!(bench.commands(), "open show bind:1");
+        bench.programmed();
+        bench
+    }
+
+    fn configure(&mut self, vip: &str) -> String {
+        let head = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n";
+        let config = parse_toml("a.toml", &format!("{head}virtual_ipaddress = [\"{vip}/24\"]")).0;
+        self.apply(Command::Apply {
+            config: Arc::new(config.unwrap()),
+            if_revision: None,
+            note: None,
+        })
+    }
+
+    fn apply(&mut self, command: Command) -> String {
+        self.now = self.now.after(Duration::from_millis(1));
+        self.state.apply(self.state.applied + 1, &Entry { at_unix_ms: 0, command });
+        self.member.handle_applied(Arc::new(self.state.clone()), self.now);
+        self.commands()
+    }
+
+    fn programmed(&mut self) -> String {
+        self.member.handle_programmed(self.member.desired.serial, self.now);
+        self.commands()
+    }
+
+    fn surrender(&mut self) -> String {
+        self.member.handle_surrender(&[(GROUP, Cause::Stopped)], self.now);
+        self.commands()
+    }
+
+    /// With the number of addresses after a colon, and the reported index after an @.
+    fn commands(&mut self) -> String {
+        let word = |command| match command {
+            MemberCommand::Kernel(KernelCommand::Fence(vips)) => format!("fence:{}", vips.len()),
+            MemberCommand::Kernel(KernelCommand::Bind(one)) => {
+                format!("bind:{}", one.bindings.len())
+            }
+            MemberCommand::Kernel(KernelCommand::Open { .. }) => "open".to_owned(),
+            MemberCommand::Kernel(KernelCommand::Close { .. }) => "close".to_owned(),
+            MemberCommand::Kernel(KernelCommand::Show(_)) => "show".to_owned(),
+            MemberCommand::Renew { programmed, .. } => format!("renew@{programmed}"),
+            MemberCommand::Release { .. } => "release".to_owned(),
+        };
+        std::iter::from_fn(|| self.member.poll_command()).map(word).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn the_fence_closes_before_the_release_is_sent() {
+    assert_eq!(Bench::holding(Fencing::Program).surrender(), "close show bind:0 release");
+}
+
+#[test]
+fn without_a_fence_the_release_waits_until_the_address_is_unbound() {
+    let mut bench = Bench::holding(Fencing::Lifetime);
+    assert_eq!(bench.surrender(), "close show bind:0");
+    assert_eq!(bench.programmed(), "release");
+}
+
+#[test]
+fn a_removed_address_leaves_the_fence_only_after_it_is_unbound() {
+    let mut bench = Bench::holding(Fencing::Program);
+    assert_eq!(bench.configure("192.0.2.2"), "fence:2 bind:1");
+    assert_eq!(bench.programmed(), "fence:1 bind:1");
+}
