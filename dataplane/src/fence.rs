@@ -71,6 +71,14 @@ impl Gate {
         Ok(vips.map(|((address, zone), slot)| (Zoned { address, zone }, GroupId(slot))).collect())
     }
 
+    /// The group of one VIP, if it is behind the fence.
+    ///
+    /// # Errors
+    /// Where the kernel refuses the read.
+    pub fn group_of(&self, vip: Zoned) -> Result<Option<GroupId>, FenceError> {
+        Ok(self.0.slot_of((vip.address, vip.zone))?.map(GroupId))
+    }
+
     /// Packets dropped since the fence was loaded.
     ///
     /// # Errors

@@ -110,14 +110,13 @@ impl Kernel {
     fn guard(&mut self, bindings: &[Binding]) -> Result<Vec<String>, DataplaneError> {
         let Some(fence) = &mut self.fence else { return Ok(Vec::new()) };
         let seen_to = fence.attach_all()?;
-        let fenced = fence.gate()?.vips()?;
-        let bare = bindings.iter().find(|one| fenced.get(&one.vip()) != Some(&one.group));
-        match bare {
-            Some(Binding { address, group, .. }) => {
-                Err(DataplaneError::Unfenced { address: *address, group: *group })
+        let gate = fence.gate()?;
+        for one in bindings {
+            if gate.group_of(one.vip())? != Some(one.group) {
+                return Err(DataplaneError::Unfenced { address: one.address, group: one.group });
             }
-            None => Ok(seen_to),
         }
+        Ok(seen_to)
     }
 
     /// Tells the neighbours. To be called once the fence is open, and again after any doubt.

@@ -110,6 +110,17 @@ impl Gate {
             .map_err(reading(VIPS))
     }
 
+    /// The slot of one VIP, if it is in the fence.
+    ///
+    /// # Errors
+    /// Where the kernel refuses the read.
+    pub fn slot_of(&self, vip: Vip) -> Result<Option<Slot>, FenceError> {
+        match self.vips.get(&layout::key(vip), 0) {
+            Err(MapError::KeyNotFound) => Ok(None),
+            found => found.map(Some).map_err(reading(VIPS)),
+        }
+    }
+
     /// Makes the fence's VIPs exactly `wanted`, touching only what differs.
     ///
     /// A VIP that is new here is closed unless its slot is open. One that goes is no longer

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -21,6 +22,9 @@ pub(crate) struct GuardLine {
     node: NodeId,
     pipe: OwnedFd,
     told: Charge,
+    /// What `told` was made of: the applied index, the number of VIPs, and the farewells. Between two
+    /// entries VIPs only go.
+    made_of: (u64, usize, Arc<Vec<Farewell>>),
     /// When a beat was last written.
     beaten: BootNanos,
     /// What the pipe had no room for.
@@ -44,7 +48,17 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardL
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
     let child = command.spawn().context("starting the guard")?;
     let (told, beaten) = (Charge::default(), BootNanos::default());
-    Ok((GuardLine { node, pipe: write, told, beaten, pending: Vec::new() }, child))
+    Ok((
+        GuardLine {
+            node,
+            pipe: write,
+            told,
+            made_of: Default::default(),
+            beaten,
+            pending: Vec::new(),
+        },
+        child,
+    ))
 }
 
 impl GuardLine {
@@ -53,10 +67,17 @@ impl GuardLine {
     pub(crate) fn charge<'a>(
         &mut self,
         state: &State,
-        vips: impl Iterator<Item = &'a IpAddr>,
+        vips: impl ExactSizeIterator<Item = &'a IpAddr>,
         leading: bool,
-        farewells: &[Farewell],
+        farewells: &Arc<Vec<Farewell>>,
     ) -> bool {
+        let (applied, count, before) = &self.made_of;
+        if (*applied, *count, self.told.leading) == (state.applied, vips.len(), leading)
+            && Arc::ptr_eq(before, farewells)
+        {
+            return false;
+        }
+        self.made_of = (state.applied, vips.len(), farewells.clone());
         let mine = state.leases.iter().filter(|(_, lease)| lease.holder == Some(self.node));
         let leases = mine.map(|(group, lease)| (*group, lease.epoch)).collect();
         let others = state.members.iter().filter(|(id, _)| **id != self.node);

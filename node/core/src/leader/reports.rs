@@ -46,7 +46,9 @@ impl Reports {
             known.is_none_or(|one| one.eligibility != eligibility || one.contact != contact);
         // Renewals may overtake each other. Only a new start goes back, and it begins at 0.
         let earlier = known.filter(|_| !is_news && programmed > 0).map_or(0, |one| one.programmed);
-        let (programmed, lag) = (programmed.max(earlier), known.map_or(Lag::None, |one| one.lag));
+        // A member that returns often calls before it answers, which is not worth a warning.
+        let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
+        let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |one| one.lag));
         self.0.insert(node, Report { eligibility, programmed, heard: now, contact, lag });
         is_news
     }

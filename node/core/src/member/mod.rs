@@ -151,8 +151,14 @@ impl Member {
     /// The log went on: leases came or went, addresses moved.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
         let was_started = self.is_started();
+        // Most entries move a lease, which changes the fence only for an instance that yields.
+        let same_addresses = Arc::ptr_eq(&self.state.config, &state.config)
+            && self.state.retiring == state.retiring
+            && !state.config.instances.values().any(yields);
         self.state = state;
-        self.fence_addresses();
+        if !same_addresses {
+            self.fence_addresses();
+        }
         // Until the log knows of this start, leases recorded for this node are an earlier start's.
         let held = if self.is_started() { self.state.held_by(self.settings.node) } else { vec![] };
         let leases: Leases = held.iter().map(|one| (one.group, one.epoch)).collect();
@@ -171,7 +177,7 @@ impl Member {
     pub fn handle_programmed(&mut self, serial: u64, now: BootNanos) {
         self.done = serial;
         // An address that leaves the fence is not ours to unbind any more.
-        let changed = self.fence_addresses();
+        let changed = self.lingering.vips().next().is_some() && self.fence_addresses();
         self.advance(changed, now);
     }
 

@@ -31,6 +31,10 @@ impl KernelThread {
 
     /// Leases that can't be served, each with the reason, are another's to serve.
     pub(super) fn give_up<'a>(&mut self, lost: impl IntoIterator<Item = (&'a Binding, &'a str)>) {
+        let mut lost = lost.into_iter().peekable();
+        if lost.peek().is_none() {
+            return;
+        }
         let state = self.desired.borrow().state.clone();
         let (homes, now) = (instances_of(&state.config, &self.name), Instant::now());
         let mut groups = BTreeSet::new();
@@ -40,10 +44,8 @@ impl KernelThread {
             }
             groups.insert(binding.group);
         }
-        if !groups.is_empty() {
-            self.tell_ability();
-            self.surrender(groups);
-        }
+        self.tell_ability();
+        self.surrender(groups);
     }
 
     fn surrender(&self, groups: BTreeSet<GroupId>) {
