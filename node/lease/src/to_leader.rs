@@ -68,6 +68,7 @@ impl ToLeader {
         }
         let Renewal { leases, programmed, mut eligibility } = renewal;
         eligibility.silent_peers = self.group.silent_peers();
+        eligibility.avoids_leading = self.group.avoids_leading();
         let hears = self.group.asked_for_leader(boot_now().before(self.limit));
         let request = RenewRequest {
             node: self.node.0,

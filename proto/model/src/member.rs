@@ -111,6 +111,9 @@ pub struct Eligibility {
     /// Members that have not answered it since it last looked for a leader.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: BTreeSet<NodeId>,
+    /// Members did not reach it when it last led.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub avoids_leading: bool,
     /// True from the moment the daemon was told to stop.
     #[serde(default)]
     pub stopping: bool,

@@ -5,6 +5,7 @@
 //! carries facts to it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
@@ -15,6 +16,10 @@ use openraft::storage::RaftStateMachine;
 use super::Group;
 use crate::TypeConfig;
 use crate::clock::boot_now;
+
+/// For so long a leader that members did not reach is not offered the leadership to spread the load.
+/// A firewall that lets established connections pass shows no other sign once another member leads.
+const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
 
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Runs as long as the node does.
@@ -40,6 +45,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
                     "members are up and do not reach this leader: does this machine's firewall \
                      let them in? Another leads from now on"
                 );
+                let until = now.after(AVOIDS_LEADING);
+                self.inner.reach.avoids_leading_until.store(until.0, Ordering::Relaxed);
                 self.hand_over(to, timing.heartbeat).await;
             }
         }
@@ -69,6 +76,12 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         };
         let state = self.inner.state.borrow();
         state.members.keys().filter(|node| **node != self.node()).map(contact).collect()
+    }
+
+    /// Whether this node lately gave the leadership up because members did not reach it.
+    #[must_use]
+    pub fn avoids_leading(&self) -> bool {
+        boot_now().0 < self.inner.reach.avoids_leading_until.load(Ordering::Relaxed)
     }
 
     /// A renewal of `from` has arrived. `hears`: the members that lately asked it for a leader.

@@ -42,6 +42,8 @@ pub(crate) struct Reach {
     calls: Mutex<BTreeMap<NodeId, Call>>,
     /// When a leader last answered this node, in nanoseconds since boot.
     answered: AtomicU64,
+    /// In nanoseconds since boot.
+    pub(super) avoids_leading_until: AtomicU64,
     /// Peers that did not answer the last question. They are asked on until they do.
     silent: watch::Sender<BTreeSet<NodeId>>,
     /// Told where this node hears its leader and does not reach it.

@@ -67,6 +67,7 @@ impl Reports {
         own.contact.votes
             && own.lag == Lag::None
             && !own.eligibility.stopping
+            && !own.eligibility.avoids_leading
             && !self.0.iter().any(is_cut)
     }
 

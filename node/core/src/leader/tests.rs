@@ -125,8 +125,9 @@ fn the_leadership_is_offered_to_neither_end_of_a_cut() {
     site.run(10 * TTL);
     assert_eq!(site.transfers, []);
     site.director(DS1).eligibility.silent_peers.clear();
+    site.director(DS1).eligibility.avoids_leading = true;
     site.run(TTL);
-    assert_eq!(site.transfers, [DS1]);
+    assert_eq!(site.transfers, [DS2]);
 }
 
 #[test]
@@ -160,4 +161,18 @@ fn a_move_during_a_handover_to_another_director_is_not_lost() {
     site.commit(Command::Pin { group: GROUP, node: DS3 });
     site.run(TTL);
     assert_eq!(site.server(), Some(DS3));
+}
+
+#[test]
+fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
+    for wish in
+        [Command::Pin { group: GROUP, node: DS2 }, Command::Drain { node: DS1, drained: true }]
+    {
+        let mut site = Site::new(1);
+        site.director(DS2).delay = Duration::MAX;
+        site.commit(Command::Drain { node: DS3, drained: true });
+        site.run(2 * TTL);
+        site.commit(wish);
+        assert_eq!(site.silence_in(10 * TTL), 0);
+    }
 }

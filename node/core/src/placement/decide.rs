@@ -32,8 +32,12 @@ pub struct Placer {
     fresh: BTreeMap<GroupId, BootNanos>,
     /// The best that each pinned director has been since it was pinned. If it gets worse, that is a
     /// fault and the group moves. A pin to a director that was impaired already is the operator's will.
-    pinned_as: BTreeMap<(GroupId, NodeId), Soundness>,
+    pinned_as: BTreeMap<(GroupId, NodeId), Condition>,
 }
+
+/// A director by its own report, whatever others say: whether it can program all of a group, and how
+/// many lacks it has. Greater is better.
+type Condition = (bool, Reverse<usize>);
 
 /// Since when a director has been eligible with at least its present fitness.
 #[derive(Clone, Copy, Debug)]
@@ -81,21 +85,11 @@ impl Placer {
                 tenure.insert(key, Tenure { fitness, since });
             }
         }
-        // A suspect director looks whole while the one that does better is not heard.
-        let has_looked = |one: &Director<'_>| {
-            one.report.is_some_and(|report| report.ways.as_ref().is_none_or(|ways| !ways.looking))
-        };
-        let certain = if board.directors.iter().all(has_looked) {
-            Soundness::Whole
-        } else {
-            Soundness::Suspect
-        };
-        let best = |slot: &Slot<'_>| {
+        let best = |(index, slot): (usize, &Slot<'_>)| {
             let pin = (slot.group, slot.pin?);
-            let present = tenure.get(&pin).map(|one| one.fitness.0.min(certain));
-            Some((pin, present.max(self.pinned_as.get(&pin).copied())?))
+            Some((pin, board.condition(index, pin.1).max(self.pinned_as.get(&pin).copied())?))
         };
-        self.pinned_as = board.slots.iter().filter_map(best).collect();
+        self.pinned_as = board.slots.iter().enumerate().filter_map(best).collect();
         self.tenure = tenure;
         let free = |slot: &Slot<'_>, cause| slot.holder.is_none() && slot.cause == cause;
         let yielded = |slot: &Slot<'_>| free(slot, Cause::Yielded);
@@ -131,7 +125,7 @@ pub fn successors(
     for (index, slot) in slots.iter().enumerate().filter(|(_, slot)| groups.contains(&slot.group)) {
         // A pin may be newer than the handover.
         let mut wanted = slot.pin.into_iter().chain(slot.handover);
-        let asked = wanted.find(|to| *to != not && board.eligible(index, *to));
+        let asked = wanted.find(|to| *to != not && board.is_ready(index, *to));
         if let Some(to) = asked.or_else(|| board.best(index, |node, _| node != not)) {
             if asked.is_none() {
                 board.moves(Some(not), to);
@@ -183,6 +177,22 @@ impl<'a> Board<'a> {
 
     pub(super) fn eligible(&self, slot: usize, node: NodeId) -> bool {
         self.standing(slot, node).is_some_and(Standing::eligible)
+    }
+
+    /// Eligible, and quick enough to take a lease over from a holder that still serves.
+    fn is_ready(&self, slot: usize, node: NodeId) -> bool {
+        self.standing(slot, node)
+            .is_some_and(|one| one.eligible() && one.soundness > Soundness::Behind)
+    }
+
+    /// Absent while it is not heard, or has not checked its routes.
+    fn condition(&self, slot: usize, node: NodeId) -> Option<Condition> {
+        let report = self.directors.iter().find(|one| one.node == node)?.report?;
+        let lacks = report
+            .ways
+            .as_ref()
+            .map_or(Some(0), |ways| (!ways.looking).then_some(ways.lacks.len()))?;
+        Some((self.standing(slot, node)?.soundness > Soundness::Impaired, Reverse(lacks)))
     }
 
     fn load(&self, node: NodeId) -> usize {
@@ -273,7 +283,10 @@ impl Round<'_> {
         let Some((to, cause)) = (match why_not(&own) {
             Some(Unfit::Silent) => None,
             Some(Unfit::Because(cause)) => {
-                self.board.best(index, |node, _| node != holder).map(|to| (to, cause))
+                let serves = own.bars.iter().all(|bar| matches!(bar, Bar::Drained | Bar::Lags(_)));
+                let will_do =
+                    |node, _: &_| node != holder && (!serves || self.board.is_ready(index, node));
+                self.board.best(index, will_do).map(|to| (to, cause))
             }
             None => self.better(index, slot, holder, &own),
         }) else {
@@ -291,9 +304,11 @@ impl Round<'_> {
         holder: NodeId,
         own: &Standing,
     ) -> Option<(NodeId, Cause)> {
-        let pin = slot.pin.filter(|pin| self.board.eligible(index, *pin));
+        let pin = slot.pin.filter(|pin| self.board.is_ready(index, *pin));
         let pinned_as = self.placer.pinned_as.get(&(slot.group, holder));
-        if (pin.is_none() || pinned_as.is_some_and(|before| own.soundness < *before))
+        let has_worsened =
+            |before: &_| self.board.condition(index, holder).is_some_and(|now| now < *before);
+        if (pin.is_none() || pinned_as.is_some_and(has_worsened))
             && let Some(sounder) = self.board.best(index, |_, one| one.soundness > own.soundness)
         {
             return Some((sounder, Cause::Unserviceable));

@@ -209,3 +209,18 @@ fn a_suspect_director_is_better_than_a_holder_that_is_known_to_fail() {
     world.report(1).impaired.insert("web".to_owned(), "ip_forward is 0".to_owned());
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
+
+#[test]
+fn a_pin_ends_by_a_new_lack_of_its_own_director_alone() {
+    let mut world = World::of(&[100, 90, 80]);
+    world.held_by(1);
+    world.groups[0].pin = Some(NodeId(1));
+    world.silence(3);
+    lacks(&mut world, 1, false);
+    lacks(&mut world, 2, false);
+    assert_eq!(world.place(), Placement::default());
+    let lack = ways(&mut world, 2).lacks.remove(0);
+    assert_eq!(world.place(), Placement::default(), "another got better");
+    ways(&mut world, 1).lacks.push(Lack { firewall: true, ..lack });
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+}
