@@ -47,11 +47,11 @@ fn a_member_that_moved_comes_back_by_whatever_is_tried_first() -> Result<()> {
     // While it runs, on the member itself.
     renumber(&cluster, 2, first, 203)?;
     let says = format!("this machine no longer has 192.168.1.{first}, where the others reach ds3");
+    // A look between the two addresses has none to suggest; the next one has.
+    let suggests = "`leasehold member address ds3 192.168.1.203:7400`";
     cluster.wait_for("ds3 to say what is wrong", |this| {
-        this.cli(2, &["status"]).ok().filter(|text| text.contains(&says))
+        this.cli(2, &["status"]).ok().filter(|text| text.contains(&says) && text.contains(suggests))
     })?;
-    let said = cluster.cli(2, &["status"])?;
-    assert!(said.contains("`leasehold member address ds3 192.168.1.203:7400`"), "{said}");
     let refused = cluster.cli(2, &["member", "address", "ds3", &listen(99)]).unwrap_err();
     assert!(refused.to_string().contains("does not have 192.168.1.99"), "{refused}");
     cluster.cli(2, &["member", "address", "ds3", &listen(203)])?;

@@ -54,14 +54,11 @@ impl Site {
         self.cluster.cli(0, &["drain", &self.cluster.nodes()[member].name]).map(drop)
     }
 
-    /// The follower is named as the cause, and gets the VIP once `heal` has let it catch up.
-    fn follower_returns(&self, heal: impl FnOnce() -> Result<()>) -> Result<()> {
+    /// The follower is barred for one of `causes`, and gets the VIP once `heal` has let it catch up.
+    fn follower_returns(&self, causes: &[&str], heal: impl FnOnce() -> Result<()>) -> Result<()> {
         let told = self.cluster.cli(0, &["explain", INSTANCE])?;
         let is_named = |cause| told.contains(&format!("priority 120, not eligible: {cause}"));
-        assert!(
-            is_named("it does not follow the log") || is_named("the leader can't reach"),
-            "{told}"
-        );
+        assert!(causes.iter().any(is_named), "{told}");
         heal()?;
         let holds = |this: &Cluster| this.holder(INSTANCE).filter(|one| *one == self.follower);
         self.cluster.wait_for("the follower to hold", holds).map(drop)
@@ -76,7 +73,9 @@ fn a_successor_whose_disk_hangs_is_passed_over() -> Result<()> {
         disk.stall()?;
         site.drain(0)
     });
-    let returned = served.and_then(|()| site.follower_returns(|| disk.thaw()));
+    // It stops answering heartbeats, and can't store a new leader's term either.
+    let causes = ["the leader can't reach it", "not heard", "it does not follow the log"];
+    let returned = served.and_then(|()| site.follower_returns(&causes, || disk.thaw()));
     disk.thaw().and(returned)
 }
 
@@ -93,7 +92,8 @@ fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
         site.cluster.apply_with("toml", &config, &["-m", &"x".repeat(1024)])?;
         site.drain(0)
     })?;
-    site.follower_returns(|| host.run("nft", &["delete table ip mtu"]).map(drop))
+    let causes = ["it does not follow the log"];
+    site.follower_returns(&causes, || host.run("nft", &["delete table ip mtu"]).map(drop))
 }
 
 #[test]

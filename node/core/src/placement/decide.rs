@@ -17,8 +17,8 @@ pub const BALANCE_AFTER: Duration = Duration::from_secs(10);
 /// How long a group stays free that was yielded.
 const YIELD_SETTLES: Duration = Duration::from_secs(1);
 
-/// How long the first holder of a group without preemption is not chosen while a director has no
-/// result yet of something that it tracks: whoever gets the group keeps it.
+/// How long a new group waits for directors that have no results yet. Without preemption, whoever
+/// gets it keeps it; with tracking, a holder that has no result would have to pass it on at once.
 const FIRST_RESULTS: Duration = Duration::from_secs(3);
 
 /// Decides, and remembers since when each director could hold each group. A new leader begins
@@ -28,7 +28,7 @@ pub struct Placer {
     tenure: BTreeMap<(GroupId, NodeId), Tenure>,
     /// Groups that are free since they were yielded, and when that was first seen.
     yielded: BTreeMap<GroupId, BootNanos>,
-    /// Groups without preemption that nobody has held yet, and when that was first seen.
+    /// New groups that wait for first results, and when that was first seen.
     fresh: BTreeMap<GroupId, BootNanos>,
     /// The best that each pinned director has been since it was pinned. If it gets worse, that is a
     /// fault and the group moves. A pin to a director that was impaired already is the operator's will.
@@ -94,7 +94,8 @@ impl Placer {
         let free = |slot: &Slot<'_>, cause| slot.holder.is_none() && slot.cause == cause;
         let yielded = |slot: &Slot<'_>| free(slot, Cause::Yielded);
         self.yielded = seen(&self.yielded, board.slots, yielded, now);
-        let fresh = |slot: &Slot<'_>| free(slot, Cause::Created) && !slot.preempt();
+        let fresh =
+            |slot: &Slot<'_>| free(slot, Cause::Created) && (!slot.preempt() || slot.tracks());
         self.fresh = seen(&self.fresh, board.slots, fresh, now);
     }
 }

@@ -90,6 +90,10 @@ impl Slot<'_> {
         self.members.iter().all(|(_, one)| one.preempt)
     }
 
+    pub(super) fn tracks(&self) -> bool {
+        self.members.iter().any(|(_, one)| !one.tracking.is_empty())
+    }
+
     /// The longest that one of its instances asks for.
     pub(super) fn preempt_delay_ms(&self) -> u32 {
         self.members.iter().map(|(_, one)| one.preempt_delay_ms).max().unwrap_or(0)

@@ -224,3 +224,13 @@ fn a_pin_ends_by_a_new_lack_of_its_own_director_alone() {
     ways(&mut world, 1).lacks.push(Lack { firewall: true, ..lack });
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
+
+#[test]
+fn a_new_group_that_tracks_a_script_waits_for_first_results() {
+    let mut world = World::of(&[100, 100]);
+    world.groups[0].instance.tracking.scripts.insert("chk".to_owned(), Default::default());
+    world.undecided = vec![NodeId(2)];
+    assert_eq!(world.decisions(), []);
+    world.undecided.clear();
+    assert_eq!(world.decisions(), grant(2, Cause::Created));
+}
