@@ -164,3 +164,13 @@ fn an_ipv6_vip_moves_like_any_other() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_killed_holder_answers_until_a_long_lease_ends() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan { profile: "wan", ..Plan::new(find_binary()?) })?;
+    let vip = IpAddr::from([192, 168, 1, 100]);
+    cluster.apply("toml", &instance("web", 88, &[vip]))?;
+    let trial = try_fault(&mut cluster, Fault::KillAll, "web", vip)?;
+    assert!(trial.outage_ms() < 1500.0 && trial.duplicates == 0, "{trial:?}");
+    Ok(())
+}

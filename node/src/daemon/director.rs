@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::service::Health;
@@ -46,6 +47,7 @@ pub(super) struct Parts {
     /// Where this node's fence is pinned, if it has one.
     pub(super) pin_dir: Option<PathBuf>,
     pub(super) sources: Sources,
+    pub(super) ttl: Duration,
     /// Of this start of the daemon.
     pub(super) incarnation: u64,
 }
@@ -121,6 +123,7 @@ fn start(parts: Parts) -> anyhow::Result<Director> {
         pin_dir,
         put: services_put,
         doubted,
+        ttl: parts.ttl,
         sources: parts.sources,
         bound,
         claims: Claims::new(claims),

@@ -32,9 +32,9 @@ use crate::wake;
 use hold::Hold;
 use lookout::Lookout;
 
-/// The kernel's own sweeper: how long an address outlives whoever renews it. An interface that
-/// appears after that one's death has no fence, so it is short.
-const VALID_LIFETIME: Duration = Duration::from_secs(3);
+/// An address outlives whoever renews it by the ttl and this, so it answers until its lease ends. An
+/// interface that appears after the daemon's death has no fence, so this is short.
+const BEYOND_TTL: Duration = Duration::from_secs(2);
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
 /// Between two looks for fences of other nodes, of which no event tells.
@@ -59,6 +59,7 @@ pub(crate) struct Inputs {
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
     pub(super) claims: Claims,
+    pub(super) ttl: Duration,
     pub(super) sources: Sources,
 }
 
@@ -66,6 +67,7 @@ pub(crate) struct KernelThread {
     name: String,
     kernel: Kernel,
     router: Router,
+    valid_lifetime: Duration,
     desired: watch::Receiver<Desired>,
     programmed: watch::Sender<u64>,
     eligibility: watch::Sender<Eligibility>,
@@ -109,6 +111,7 @@ impl KernelThread {
             name,
             kernel,
             router,
+            valid_lifetime: inputs.ttl + BEYOND_TTL,
             aftercare: Aftercare::new(desired.clone(), pin_dir),
             desired,
             programmed,
@@ -271,7 +274,7 @@ impl KernelThread {
         self.give_up(stranded.iter().map(|one| (one, failed[&one.interface].as_str())));
         let lifetimes = self.lifetimes(&desired.bindings, &desired.open);
         desired.bindings.retain(|one| lifetimes.contains_key(&one.group));
-        let shortest = lifetimes.values().min().copied().unwrap_or(VALID_LIFETIME);
+        let shortest = lifetimes.values().min().copied().unwrap_or(self.valid_lifetime);
         let bound = desired.bindings.iter().map(Binding::vip).collect();
         let before = std::mem::replace(&mut self.bound, bound);
         let whole_done = desired.bindings.len() == whole.bindings.len();
@@ -358,7 +361,7 @@ impl KernelThread {
     ) -> BTreeMap<GroupId, Duration> {
         let groups = bindings.iter().map(|one| one.group);
         let Some(leases) = &self.leases else {
-            return groups.map(|group| (group, VALID_LIFETIME)).collect();
+            return groups.map(|group| (group, self.valid_lifetime)).collect();
         };
         let (leases, now) = (leases.borrow(), boot_now());
         let left = groups.filter_map(|group| {

@@ -229,6 +229,7 @@ fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
         orders: orders.clone(),
         farewells,
         pin_dir,
+        ttl: timing.ttl,
         sources: parts.dialer.sources.clone(),
         incarnation,
     };

@@ -13,7 +13,7 @@ use leasehold_raft::state::Cause;
 use tokio::time::Instant;
 
 use super::lookout::{changed, unheard};
-use super::{KernelThread, VALID_LIFETIME, is_among};
+use super::{KernelThread, is_among};
 use crate::daemon::obstacles::{Machine, obstacles};
 
 /// Addresses of this machine that a report names: it travels with every renewal.
@@ -230,7 +230,7 @@ impl KernelThread {
         let closed = tried.iter().filter(|one| !desired.open.contains_key(&one.group));
         let all = desired.bindings.iter().chain(closed).filter(|one| !left_out(one));
         let all: Vec<Binding> = all.cloned().collect();
-        let made = self.kernel.reconcile(&all, &desired.owned, VALID_LIFETIME).await;
+        let made = self.kernel.reconcile(&all, &desired.owned, self.valid_lifetime).await;
         let missing = match &made {
             Ok(_) => tried.into_iter().filter(left_out).collect(),
             Err(DataplaneError::Unfenced { .. }) => return Ok(None),
