@@ -13,8 +13,8 @@ use crate::clock::Clock;
 use crate::plant::Plant;
 use crate::trace::Trace;
 
-/// How long a healthy kernel takes to bind and unbind.
-pub(crate) const QUICK: Duration = Duration::from_millis(2);
+/// A healthy kernel binds at once: any delay would hide an overlap that is shorter.
+pub(crate) const QUICK: Duration = Duration::ZERO;
 
 /// What a clock shows when the daemon starts after a boot, in nanoseconds.
 const BOOTED: u64 = 10_000_000_000;

@@ -85,13 +85,15 @@ impl Host for Machine {
     fn woke_late(&mut self, _: Duration) {}
 }
 
-/// As the daemon's kernel thread: it takes its time, and binds only what is behind the fence.
+/// As the daemon's kernel thread: it may take its time, and binds only what is behind the fence.
 async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::Sender<u64>) {
     let host = parts.host();
     while desired.changed().await.is_ok() {
         let Desired { serial, bindings, .. } = desired.borrow_and_update().clone();
         let takes = parts.world.lock().kernels[host].binds_in;
-        tokio::time::sleep(takes).await;
+        if !takes.is_zero() {
+            tokio::time::sleep(takes).await;
+        }
         let mut world = parts.world.lock();
         let fenced = &world.kernels[host].vips;
         if bindings.iter().all(|one| fenced.get(&one.address) == Some(&one.group)) {
