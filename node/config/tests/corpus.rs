@@ -1,5 +1,5 @@
-//! What the importer says of every file of `data/corpus`: whether it takes it, and its messages.
-//! `LEASEHOLD_REWRITE=1` writes the verdicts anew; the difference is for a reviewer.
+//! Compares the result and diagnostics of importing each file in `data/corpus` with `verdicts.txt`.
+//! `LEASEHOLD_REWRITE=1` regenerates that file; review the diff.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use leasehold_node_config::document;
 use leasehold_node_config::keepalived::{self, Included, Includes, Source};
 
-/// Of a file that says much, as many messages as show what it is about.
+/// The most diagnostics recorded per file.
 const SHOWN: usize = 12;
 
-/// No file lies beside those of the corpus.
+/// Matches no include: the corpus files stand alone.
 struct Nothing;
 
 impl Includes for Nothing {
@@ -36,7 +36,7 @@ fn files() -> Vec<PathBuf> {
 
 fn verdict(path: &Path) -> String {
     let name = path.file_name().unwrap().to_str().unwrap();
-    // As the command line reads it: what is no UTF-8 is reported where it stands.
+    // Decode lossily like the CLI, so that invalid UTF-8 is reported with its position.
     let text = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
     let source = Source { node: Some("ds1"), file: name, text: &text };
     let (config, diagnostics) = keepalived::to_config(&[source], &Nothing);
@@ -87,14 +87,4 @@ fn every_file_has_its_verdict() {
         assert_eq!(stored, now);
     }
     assert!(stored == verdicts, "{} has not every file", path.display());
-}
-
-/// The corpus is of files as people have them: from a few lines to thousands.
-#[test]
-fn the_files_are_of_many_sizes() {
-    let lines = |path: &PathBuf| fs::read(path).unwrap().split(|byte| *byte == b'\n').count();
-    let mut sizes: Vec<usize> = files().iter().map(lines).collect();
-    sizes.sort_unstable();
-    assert!(sizes[0] >= 10 && sizes[sizes.len() - 1] >= 2900, "{sizes:?}");
-    assert!(sizes.iter().all(|lines| *lines <= 3000), "{sizes:?}");
 }

@@ -1,10 +1,10 @@
-//! Mutations of every file in the tests' data, for both parsers: no panic, no hang, no memory that
-//! grows without bound, and no refusal in silence.
+//! Feeds mutated test data to the keepalived.conf and TOML parsers. Neither may panic, hang, use
+//! unbounded memory, or refuse input without a diagnostic.
 //!
-//! The short form is one of the tests. `FUZZ_SECONDS=600 cargo test -p leasehold-node-config --test
-//! fuzz -- --nocapture` goes on for so many seconds of the processor's time, prints what it did, and
-//! keeps the slowest and the largest input of each parser. `FUZZ_SEED` begins elsewhere;
-//! `FUZZ_INPUT=FILE` runs one input that was kept, alone.
+//! By default it runs briefly.
+//! `FUZZ_SECONDS=600 cargo test -p leasehold-node-config --test fuzz -- --nocapture` runs for that
+//! much CPU time, prints statistics, and saves each parser's slowest and most memory-hungry input.
+//! `FUZZ_SEED` sets the seed; `FUZZ_INPUT=FILE` replays one saved input.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 #![expect(clippy::disallowed_methods, reason = "it runs for a given time, unlike the core")]
@@ -24,12 +24,12 @@ use leasehold_node_config::{Diagnostic, document};
 use measure::{Records, Watchdog, peak, spent};
 use mutate::{Chance, Texts};
 
-/// For one input, of the processor's time, without optimization.
+/// The CPU time allowed for one input in an unoptimized build.
 const MOST_TIME: Duration = Duration::from_secs(8);
-/// For all that one input makes of itself, in KiB.
+/// The peak memory allowed for one input, in KiB.
 const MOST_MEMORY: u64 = 640 << 10;
 
-/// Included files are others of the corpus, and sometimes the file itself.
+/// Resolves an include to files of the corpus, sometimes to the including file itself.
 struct Others<'a>(&'a Texts);
 
 impl Includes for Others<'_> {
@@ -59,7 +59,7 @@ fn check(config: Option<&leasehold_model::Config>, diagnostics: &[Diagnostic]) {
     assert!(config.is_some() != errors, "a configuration, or an error");
     for one in diagnostics {
         assert!(!one.message.is_empty());
-        // What is shown of a line must not fail where the line is strange.
+        // Marking a column must not panic on a line that does not fit the position.
         let _ = one.marked("a\tb");
     }
     let Some(config) = config else { return };
@@ -81,7 +81,7 @@ fn run(texts: &Texts, text: &str, toml: bool) {
     let (config, diagnostics) = keepalived::to_config(&sources[..1], &Others(texts));
     check(config.as_ref(), &diagnostics);
     if config.is_some() {
-        // The same text of two nodes goes together, or says why not.
+        // Two nodes with the same text must merge, or give a diagnostic.
         let (config, diagnostics) = keepalived::to_config(&sources, &Others(texts));
         check(config.as_ref(), &diagnostics);
     }
@@ -91,7 +91,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// What one input did.
+/// The result and cost of one input.
 struct Outcome {
     panicked: bool,
     took: Duration,

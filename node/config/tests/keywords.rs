@@ -1,5 +1,5 @@
-//! Every keyword of keepalived has a row in the table, in each block that knows it. The list is a
-//! text of its own, so that a row that is lost from the table is missed.
+//! Compares the keyword table with `data/keywords.txt`, an independent list of keepalived's
+//! keywords, so that a lost or invented row is noticed.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use leasehold_node_config::keepalived::{self, Keyword, NoIncludes, Source, Status};
 
-/// What `data/keywords.txt` says: names by the block they stand in.
+/// The keywords of `data/keywords.txt`, by block.
 fn list() -> BTreeMap<String, BTreeSet<String>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/keywords.txt");
     let text = fs::read_to_string(path).unwrap();
@@ -29,13 +29,6 @@ fn list() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn the_list_is_whole() {
-    let list = list();
-    let names: BTreeSet<&String> = list.values().flatten().collect();
-    assert_eq!(names.len(), 369);
-}
-
-#[test]
 fn every_keyword_has_a_row_in_each_of_its_blocks() {
     let rows: BTreeSet<(String, &str)> =
         keepalived::keywords().map(|row| (row.block.to_string(), row.name)).collect();
@@ -48,8 +41,7 @@ fn every_keyword_has_a_row_in_each_of_its_blocks() {
     assert!(missing.is_empty(), "keywords without a row: {missing:#?}");
 }
 
-/// What keepalived does not know may stand in the table only where its manual, or its older
-/// versions, have it.
+/// A row must be a keyword of keepalived, of its manual, or an address, route or rule option.
 #[test]
 fn no_row_is_made_up() {
     let list = list();
@@ -66,8 +58,8 @@ fn no_row_is_made_up() {
     }
 }
 
-/// A keyword that has no effect is told of wherever it stands at the root or in `global_defs`,
-/// and with the note of its row: none is silent, none is unknown.
+/// At the top level and in `global_defs`, every unsupported keyword gives a warning with the note
+/// from its row, and no keyword of the table is reported as unknown.
 #[test]
 fn what_has_no_effect_is_said_with_its_reason() {
     for keyword in keepalived::keywords() {

@@ -164,7 +164,7 @@ fn the_sample_is_good() {
     assert!(good, "{told:?}");
 }
 
-/// A brace that is lost is always noticed, whichever it is.
+/// Removing any one brace gives an error.
 #[test]
 fn every_lost_brace_is_an_error() {
     let stripped: Vec<usize> = SAMPLE
@@ -187,7 +187,7 @@ fn is_parameter(index: usize) -> bool {
         || SAMPLE[..index].ends_with('$')
 }
 
-/// A word that nobody knows is always told, wherever it stands in what is served.
+/// An unknown keyword is reported in every supported block.
 #[test]
 fn no_unknown_word_is_dropped_in_silence() {
     let lines: Vec<&str> = SAMPLE.lines().collect();
@@ -216,7 +216,7 @@ fn definitions_that_multiply_come_to_an_end() {
     }
 }
 
-/// Each is refused where it stands, or told in a part, and none takes long.
+/// Oversized input quickly gives an error with a position, or a truncated list of diagnostics.
 #[test]
 fn what_is_far_too_much_is_refused_with_its_place() {
     let cases = [

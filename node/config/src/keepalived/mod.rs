@@ -1,71 +1,57 @@
-//! keepalived.conf, one node's or every node's, to one configuration of the cluster.
+//! Imports the directors' keepalived.conf files as one cluster configuration, and exports it again.
 //!
-//! `lex` and `parse` know no keyword, `keywords` is the one table of them, `lower` reads
-//! what is served and reports the rest, `merge` makes one of many. Nothing is dropped without
-//! a diagnostic.
+//! ```text
+//! text ── syntax ──▶ statements ── lower ──▶ one NodeFile per director ── merge ──▶ Config
+//! text ◀────────────────────────── write, for one director ──────────────────────── Config
+//! ```
+//!
+//! `keywords` lists every keyword of keepalived and says whether Leasehold implements ("serves")
+//! it. `pcre` translates regular expressions. `report` collects the diagnostics: no step drops a
+//! line without one.
 
-mod alike;
-mod checker;
-mod docs;
-mod draft;
-mod escape;
-mod expand;
-mod generate;
-mod group;
-mod include;
 mod keywords;
-mod lex;
 mod lower;
 mod merge;
-mod notify;
-mod page;
-mod parse;
-mod pattern;
-mod probe;
-mod real;
-mod server;
-mod source;
-mod statement;
-mod sync;
-mod together;
-mod track;
-mod unite;
-mod vip;
-mod vrrp;
+mod pcre;
+mod report;
+mod syntax;
 mod write;
 
 use leasehold_model::Config;
 
 use crate::diagnostic::{Diagnostic, Place};
 use crate::document;
+use report::Report;
 
-pub use docs::to_markdown;
-pub use include::{Included, Includes, NoIncludes};
+pub use keywords::manual::to_markdown;
 pub use keywords::{Block, Keyword, Status, all as keywords};
+pub use syntax::{Included, Includes, NoIncludes};
 pub use write::{LeftOut, UnwritableNames, Written, to_keepalived};
 
 /// One keepalived.conf.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
-    /// The director it belongs to. Absent: the one file is meant for every director alike.
+    /// The director that the file belongs to. `None` applies the file to every director.
     pub node: Option<&'a str>,
-    /// The name to call it by in messages; includes are relative to its directory.
+    /// The file name shown in messages. Includes are relative to its directory.
     pub file: &'a str,
     pub text: &'a str,
 }
 
-/// One configuration of the cluster from each node's file.
+/// Builds one cluster configuration from the directors' files.
 ///
-/// With nodes named, every instance gets a director of each file that has it, with that file's
-/// priority and interface, and any other director is a spare. Without, the file's priority is
-/// every director's. A virtual server is the same in every file that has it. The configuration is
-/// absent where a diagnostic is an error.
+/// If the sources name their nodes, each file gives its director's priority and interface for the
+/// instances that it defines. For any other instance the director is a spare, which holds it only
+/// when no other director can. A single unnamed source gives every director the same priority. A
+/// virtual server must be identical in every file that defines it.
+///
+/// Returns no configuration if any diagnostic is an error.
 #[must_use]
 pub fn to_config(
     sources: &[Source<'_>],
     includes: &dyn Includes,
 ) -> (Option<Config>, Vec<Diagnostic>) {
-    let mut report = lex::Report::default();
+    let mut report = Report::default();
     refuse_ambiguous(sources, &mut report);
     let nodes = sources.iter().filter_map(|source| source.node).collect();
     let mut files = Vec::new();
@@ -77,14 +63,10 @@ pub fn to_config(
             report.diagnostics.push(error.hint("render it first"));
             continue;
         }
-        let chars = expand::expand(source, &nodes, includes, &mut report);
-        let tokens = lex::tokens(&chars, &mut report);
-        drop(chars);
-        let statements = parse::parse(tokens, &mut report);
+        let statements = syntax::statements(source, &nodes, includes, &mut report);
         files.push((node, lower::lower(&statements, &mut report)));
     }
-    let (mut config, mut places) = merge::merge(&files, &mut report);
-    unite::unite(&files, &mut config, &mut places, &mut report);
+    let (config, places) = merge::merge(&files, &mut report);
     let mut diagnostics = report.diagnostics;
     diagnostics.extend(document::located_faults(&config, &places));
     let diagnostics = diagnostics.sorted();
@@ -92,7 +74,7 @@ pub fn to_config(
     ((!failed).then_some(config), diagnostics)
 }
 
-fn refuse_ambiguous(sources: &[Source<'_>], report: &mut lex::Report) {
+fn refuse_ambiguous(sources: &[Source<'_>], report: &mut Report) {
     let mut refuse = |message: String, hint: &str| {
         report.diagnostics.push(Diagnostic::error(None, message).hint(hint));
     };

@@ -1,4 +1,4 @@
-//! What an input costs, and the inputs that cost most.
+//! Measures the time and memory that an input takes, and records the worst inputs.
 
 use std::fmt;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
-/// The most memory the process has had since the last look, in KiB.
+/// The peak resident memory of the process since the last call, in KiB.
 pub(super) fn peak() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -16,8 +16,7 @@ pub(super) fn peak() -> u64 {
     peak.unwrap_or(0)
 }
 
-/// The processor's time that this thread has had: a machine that does other things too hides
-/// nothing, and accuses nobody.
+/// The CPU time of this thread, which unlike wall time does not depend on the machine's load.
 pub(super) fn spent() -> Duration {
     spent_by(Path::new("/proc/thread-self"))
 }
@@ -28,7 +27,7 @@ fn spent_by(thread: &Path) -> Duration {
     nanoseconds.map_or_else(|| ticks(thread), Duration::from_nanos)
 }
 
-/// The same in hundredths of a second (`USER_HZ`), where the kernel counts no finer.
+/// The fallback for kernels without finer accounting: hundredths of a second (`USER_HZ`).
 fn ticks(thread: &Path) -> Duration {
     let stat = fs::read_to_string(thread.join("stat")).unwrap();
     let after = stat.rsplit(')').next().unwrap();
@@ -37,11 +36,11 @@ fn ticks(thread: &Path) -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// Ends the process where an input does not end: nobody else would.
+/// Exits the process if an input makes a parser hang.
 pub(super) struct Watchdog(SyncSender<(bool, String)>);
 
 impl Watchdog {
-    /// Of inputs that this thread will try, each of which may take so long.
+    /// Watches the calling thread, which may spend `limit` on each input.
     pub(super) fn new(folder: PathBuf, limit: Duration) -> Self {
         let (sender, inputs) = mpsc::sync_channel::<(bool, String)>(1);
         let thread = Path::new("/proc").join(fs::read_link("/proc/thread-self").unwrap());
@@ -57,7 +56,7 @@ impl Watchdog {
                         if spent >= limit {
                             let kept = keep(&folder, "hangs", toml, &text);
                             let said = format!("no end after {spent:?}; the input is {kept}\n");
-                            // Not by a macro: what a test prints is shown when it has ended.
+                            // The test harness would capture `eprintln!` and lose it on exit.
                             let _ = std::io::stderr().write_all(said.as_bytes());
                             std::process::exit(1);
                         }
@@ -73,7 +72,7 @@ impl Watchdog {
     }
 }
 
-/// Writes an input down, and says where.
+/// Saves an input and returns its path.
 pub(super) fn keep(folder: &Path, name: &str, toml: bool, text: &str) -> String {
     fs::create_dir_all(folder).unwrap();
     let path = folder.join(name).with_extension(if toml { "toml" } else { "conf" });
@@ -90,7 +89,7 @@ pub(super) struct Records {
 }
 
 impl Records {
-    /// Where `keeps` is false, they are only counted.
+    /// If `keeps` is false, the maxima are tracked but no input is saved.
     pub(super) fn new(folder: PathBuf, keeps: bool) -> Self {
         Self { folder, keeps, slowest: [Duration::ZERO; 2], largest: [0; 2] }
     }

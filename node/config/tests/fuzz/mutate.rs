@@ -1,5 +1,5 @@
-//! Texts that are nearly right: those of the tests' data with bytes, words and lines changed, and
-//! what is known to multiply put among them.
+//! Makes almost valid input: test data with changed bytes, words and lines, and with inserted
+//! fragments that are costly to expand.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ impl Chance {
         self.0
     }
 
-    /// Below `most`; 0 where that is 0.
+    /// A number below `most`, or 0 if `most` is 0.
     pub(super) fn below(&mut self, most: usize) -> usize {
         let most = u64::try_from(most).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.next() % most).unwrap_or(0)
@@ -36,7 +36,7 @@ impl Chance {
     }
 }
 
-/// What multiplies, ends nothing, or means something to a parser.
+/// Fragments that expand enormously, leave something unclosed, or are special to a parser.
 const BOMBS: [&str; 24] = [
     "~SEQ(A, 1, 60000) ",
     "~SEQ(A, 1, 300) ~SEQ(B, 1, 300) ",
@@ -104,7 +104,7 @@ impl Texts {
         for _ in 0..=chance.below(6) {
             text = self.change(text, texts, chance);
         }
-        // A parser reads text; what a file has of other bytes is replaced before.
+        // The parsers take `&str`; the CLI also replaces invalid UTF-8 first.
         String::from_utf8_lossy(&text).into_owned()
     }
 
@@ -147,7 +147,7 @@ impl Texts {
     }
 }
 
-/// Of a long text, some lines that stand together: most rounds are to be short.
+/// Usually cuts a long text down to a run of lines, to keep most rounds fast.
 fn part(text: &str, chance: &mut Chance) -> Vec<u8> {
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     if lines.len() < 150 || chance.below(50) == 0 {
@@ -179,7 +179,7 @@ fn insert(text: &mut Vec<u8>, at: usize, what: &str) {
     text.splice(at..at, what.bytes());
 }
 
-/// Where the line begins that `at` is in.
+/// The start of the line that contains byte `at`.
 fn line(text: &[u8], at: usize) -> usize {
     text[..at].iter().rposition(|byte| *byte == b'\n').map_or(0, |index| index + 1)
 }

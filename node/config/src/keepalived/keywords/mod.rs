@@ -1,8 +1,10 @@
-//! keepalived's keywords, all of them, and what becomes of each. The one table that the parser,
-//! the warnings and `docs/keepalived.md` are made from.
+//! The table of all keepalived keywords and whether Leasehold supports each. The warnings of an
+//! import and `docs/keepalived.md` are generated from it.
 
 mod global;
 mod lvs;
+pub(super) mod manual;
+pub(super) mod values;
 mod vrrp;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,18 +13,18 @@ use std::sync::LazyLock;
 
 use crate::document::spelling::distance;
 
-/// What becomes of a keyword.
+/// Whether Leasehold supports a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It means here what it means there.
+    /// Supported, with the same meaning as in keepalived.
     Served,
-    /// It will; until then it is reported and has no effect.
+    /// Not implemented yet: ignored with a warning.
     NotYet,
-    /// There is nothing here that it could set.
+    /// Configures something that Leasehold does not have: ignored with a warning.
     NoMeaning,
 }
 
-/// Where a keyword may stand.
+/// The block in which a keyword is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Block {
     Root,
@@ -61,8 +63,19 @@ pub struct Keyword {
     pub name: &'static str,
     pub block: Block,
     pub status: Status,
-    /// What it does here, what is done instead, or why nothing is.
+    /// What the keyword does in Leasehold, what to use instead, or why it is ignored.
     pub note: &'static str,
+}
+
+impl Keyword {
+    /// The message for a use of this keyword that is ignored.
+    pub(super) fn warning(&self) -> String {
+        let what = match self.status {
+            Status::Served | Status::NotYet => "is not served yet",
+            Status::NoMeaning => "has no meaning here",
+        };
+        format!("`{}` {what}: {}", self.name, self.note)
+    }
 }
 
 /// Names that share a status and a note, separated by spaces.
@@ -80,7 +93,7 @@ pub fn all() -> impl Iterator<Item = Keyword> {
     })
 }
 
-/// What `name` is in `block`.
+/// Looks up the keyword `name` in `block`.
 #[must_use]
 pub(super) fn find(block: Block, name: &str) -> Option<Keyword> {
     KNOWN.get(&(block, name)).copied()
@@ -89,6 +102,38 @@ pub(super) fn find(block: Block, name: &str) -> Option<Keyword> {
 /// Whether a keyword of this name is served in any block.
 pub(super) fn is_served(name: &str) -> bool {
     SERVED.contains(name)
+}
+
+/// The TOML key of the setting that `keyword` sets; most have the same name. The import uses it to
+/// locate validation errors, the export to name what it leaves out.
+pub(super) fn toml_key(keyword: &str) -> &str {
+    match keyword {
+        "vrrp_garp_interval" => "garp_interval_us",
+        "vrrp_gna_interval" => "gna_interval_us",
+        "vrrp_min_garp" => "garp",
+        "smtp_connect_timeout" => "smtp_connect_timeout_ms",
+        "group" => "members",
+        "interval" => "interval_ms",
+        "timeout" => "timeout_ms",
+        "delay" | "fork_delay" => "fork_delay_ms",
+        "terminate_delay" => "terminate_delay_ms",
+        "init_file" => "init",
+        "lvs_sched" => "lb_algo",
+        "lvs_method" => "lb_kind",
+        "sh-port" | "sh-fallback" | "mh-port" | "mh-fallback" => "flags",
+        "flag-1" | "flag-2" | "flag-3" => "flags",
+        "delay_loop" => "delay_loop_ms",
+        "connect_timeout" => "connect_timeout_ms",
+        "delay_before_retry" => "delay_before_retry_ms",
+        "warmup" => "warmup_ms",
+        "connect_ip" | "connect_port" => "connect",
+        "regex_options" => "regex",
+        "regex_no_match" => "no_match",
+        "regex_min_offset" => "min_offset",
+        "regex_max_offset" => "max_offset",
+        "require_reply" | "min_reply_length" | "max_reply_length" => "reply",
+        same => same,
+    }
 }
 
 static KNOWN: LazyLock<BTreeMap<(Block, &str), Keyword>> = LazyLock::new(|| {
@@ -104,11 +149,11 @@ static SERVED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     served.map(|keyword| keyword.name).collect()
 });
 
-/// What someone who wrote `name` in `block` may have meant.
+/// A hint for an unknown keyword: a similar one in `block`, or the block where it is valid.
 pub(super) fn suggest(block: Block, name: &str) -> Option<String> {
     let here = || all().filter(move |keyword| keyword.block == block);
     let near = here().map(|keyword| (distance(keyword.name, name), keyword.name)).min();
-    // A long name may differ in more.
+    // Allow more typos in a long name.
     let far = if name.len() > 12 { 3 } else { 2 };
     if let Some((distance, near)) = near
         && distance <= far

@@ -1,25 +1,25 @@
-//! `vrrp_instance`, as one director has it: its priority, its interface and its own address.
+//! Writes `vrrp_instance` with one director's priority, interface and source address.
 
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Adverts, Auth, AuthType, Family, ForeignMaster, Instance, Network, Notify, OWNER, Route,
-    RouteKind, Rule, Scope, Vip, Vmac, VrrpVersion,
+    Adverts, Auth, Family, ForeignMaster, Instance, Network, Notify, OWNER, Route, RouteKind, Rule,
+    Scope, Vip, Vmac, VrrpVersion,
 };
 
-use super::{UNSPEAKABLE, Writer, global, words};
+use super::{UNWRITABLE_TEXT, Writer, global, push, words};
+use crate::keepalived::keywords::values::Spelled;
 
-/// The lowest that keepalived knows.
+/// The priority written for a spare director: the lowest that keepalived accepts.
 const SPARE: u8 = 1;
-/// What `use_vmac` reads as an option, not as a name.
+/// Words that `use_vmac` would read as an option instead of an interface name.
 const VMAC_WORDS: [&str; 3] = ["name", "netlink_notify_msg", "group"];
 
 impl Writer<'_> {
     pub(super) fn instances(&mut self) {
         for (name, instance) in &self.config.instances {
-            let head = format!("vrrp_instance {}", self.name(name));
-            self.at_named("instance", name, |writer| {
-                writer.block(&head, |writer| writer.instance(name, instance));
+            self.named_block("vrrp_instance", "instance", name, |writer| {
+                writer.instance(name, instance)
             });
         }
     }
@@ -32,7 +32,7 @@ impl Writer<'_> {
         if let Some(vmac) = &instance.use_vmac {
             self.vmac(vmac);
         }
-        self.number("virtual_router_id", Some(instance.virtual_router_id));
+        self.optional("virtual_router_id", Some(instance.virtual_router_id));
         self.priority(instance);
         self.line(&format!("advert_int {}", words::seconds(instance.advert_int_ms)));
         self.preemption(instance);
@@ -49,9 +49,13 @@ impl Writer<'_> {
         self.vips(instance, "virtual_ipaddress", &instance.virtual_ipaddress);
         let excluded = &instance.virtual_ipaddress_excluded;
         self.vips(instance, "virtual_ipaddress_excluded", excluded);
-        self.routes(instance);
-        self.rules(instance);
-        self.told(name, instance);
+        let routes = instance.virtual_routes.iter().map(|route| self.route(instance, route));
+        let routes: Vec<String> = routes.collect();
+        self.list("virtual_routes", &routes);
+        let rules = instance.virtual_rules.iter().map(|rule| self.rule(instance, rule));
+        let rules: Vec<String> = rules.collect();
+        self.list("virtual_rules", &rules);
+        self.instance_notify(name, instance);
     }
 
     fn priority(&mut self, instance: &Instance) {
@@ -63,7 +67,7 @@ impl Writer<'_> {
             }
             given => given,
         };
-        self.number("priority", Some(priority));
+        self.optional("priority", Some(priority));
     }
 
     fn preemption(&mut self, instance: &Instance) {
@@ -97,16 +101,12 @@ impl Writer<'_> {
         let fraction =
             instance.family() == Family::Inet && !instance.advert_int_ms.is_multiple_of(1000);
         let is_v3 = self.config.global.vrrp_version == Some(VrrpVersion::V3);
-        match version {
-            Some(VrrpVersion::V2) => self.line("version 2"),
-            Some(VrrpVersion::V3) => self.line("version 3"),
-            // keepalived would round the interval.
-            None if fraction && !is_v3 => self.line("version 3"),
-            None => {}
-        }
+        // At its default, version 2, keepalived would round a fractional interval.
+        let version = version.or((fraction && !is_v3).then_some(VrrpVersion::V3));
+        self.optional("version", version.map(VrrpVersion::word));
         let source = instance.directors.get(self.director).and_then(|one| one.src_ip);
         let word = if unicast_peer.is_empty() { "mcast_src_ip" } else { "unicast_src_ip" };
-        self.number(word, source);
+        self.optional(word, source);
         match mcast_dst_ip {
             Some(_) if !unicast_peer.is_empty() => {
                 self.leave_out("mcast_dst_ip", "it has no effect beside unicast_peer");
@@ -114,14 +114,14 @@ impl Writer<'_> {
             Some(IpAddr::V6(group)) if !global::is_link_local(*group) => {
                 self.leave_out("mcast_dst_ip", "keepalived takes link-local multicast alone");
             }
-            group => self.number("mcast_dst_ip", *group),
+            group => self.optional("mcast_dst_ip", *group),
         }
         self.peers(instance, source);
         match unicast_ttl {
             Some(_) if unicast_peer.is_empty() => {
                 self.leave_out("unicast_ttl", "it has no effect without unicast_peer");
             }
-            ttl => self.number("unicast_ttl", *ttl),
+            ttl => self.optional("unicast_ttl", *ttl),
         }
         self.flag("v3_checksum_as_v2", *v3_checksum_as_v2);
         match foreign_master {
@@ -135,7 +135,7 @@ impl Writer<'_> {
         }
     }
 
-    /// All but this director; nobody sends to itself.
+    /// Writes `unicast_peer` without this director's own address.
     fn peers(&mut self, instance: &Instance, source: Option<IpAddr>) {
         let all = &instance.adverts.unicast_peer;
         if all.is_empty() {
@@ -155,9 +155,7 @@ impl Writer<'_> {
             let why = "adverts over IPv6 come from the interface's link-local address without it";
             self.at_named("director", director, |writer| writer.leave_out("src_ip", why));
         }
-        self.block("unicast_peer", |writer| {
-            others.iter().for_each(|peer| writer.line(&peer.to_string()));
-        });
+        self.list("unicast_peer", &others);
     }
 
     fn vmac(&mut self, vmac: &Vmac) {
@@ -183,22 +181,15 @@ impl Writer<'_> {
             return self.leave_out("authentication", "VRRPv3 has none");
         }
         let Some(auth_pass) = words::word(auth_pass).filter(|pass| self.fits(pass)) else {
-            return self.leave_out("authentication", UNSPEAKABLE);
-        };
-        let auth_type = match auth_type {
-            AuthType::Pass => "PASS",
-            AuthType::Ah => "AH",
+            return self.leave_out("authentication", UNWRITABLE_TEXT);
         };
         self.block("authentication", |writer| {
-            writer.line(&format!("auth_type {auth_type}"));
+            writer.line(&format!("auth_type {}", auth_type.word()));
             writer.line(&format!("auth_pass {auth_pass}"));
         });
     }
 
     fn vips(&mut self, instance: &Instance, word: &str, vips: &[Vip]) {
-        if vips.is_empty() {
-            return;
-        }
         let lines: Vec<String> = vips.iter().map(|vip| self.vip(instance, vip)).collect();
         for (index, vip) in vips.iter().enumerate() {
             if vip.address.is_ipv6() && vip.scope != Scope::Global {
@@ -206,36 +197,21 @@ impl Writer<'_> {
                 self.at_named(word, &index.to_string(), |writer| writer.leave_out("scope", why));
             }
         }
-        self.block(word, |writer| lines.iter().for_each(|line| writer.line(line)));
+        self.list(word, &lines);
     }
 
     fn vip(&mut self, instance: &Instance, vip: &Vip) -> String {
         let Vip { address, prefix, dev, label: _, broadcast, scope } = vip;
         let mut line = format!("{address}/{prefix}");
-        if let Some(broadcast) = broadcast {
-            line.push_str(&format!(" brd {broadcast}"));
-        }
-        // The instance's interface needs no word.
-        if let Some(dev) = dev.as_ref().filter(|dev| **dev != instance.interface) {
-            line.push_str(&format!(" dev {}", self.name(dev)));
-        }
-        if *scope != Scope::Global && address.is_ipv4() {
-            line.push_str(&format!(" scope {}", scope_word(*scope)));
-        }
-        if let Some(label) = instance.label_of(vip, self.director) {
-            line.push_str(&format!(" label {}", self.name(&label)));
-        }
+        push(&mut line, "brd", *broadcast);
+        // `dev` defaults to the instance's interface.
+        let dev = dev.as_ref().filter(|dev| **dev != instance.interface);
+        push(&mut line, "dev", dev.map(|dev| self.name(dev)));
+        let has_scope = *scope != Scope::Global && address.is_ipv4();
+        push(&mut line, "scope", has_scope.then(|| scope.word()));
+        let label = instance.label_of(vip, self.director);
+        push(&mut line, "label", label.map(|label| self.name(&label)));
         line
-    }
-
-    fn routes(&mut self, instance: &Instance) {
-        let lines: Vec<String> =
-            instance.virtual_routes.iter().map(|route| self.route(instance, route)).collect();
-        if !lines.is_empty() {
-            self.block("virtual_routes", |writer| {
-                lines.iter().for_each(|line| writer.line(line));
-            });
-        }
     }
 
     fn route(&mut self, instance: &Instance, route: &Route) -> String {
@@ -254,20 +230,10 @@ impl Writer<'_> {
         push(&mut line, "src", *src);
         push(&mut line, "table", *table);
         push(&mut line, "metric", *metric);
-        push(&mut line, "scope", scope.map(scope_word));
+        push(&mut line, "scope", scope.map(Scope::word));
         push(&mut line, "mtu", *mtu);
         line.push_str(if *onlink { " onlink" } else { "" });
         line
-    }
-
-    fn rules(&mut self, instance: &Instance) {
-        let lines: Vec<String> =
-            instance.virtual_rules.iter().map(|rule| self.rule(instance, rule)).collect();
-        if !lines.is_empty() {
-            self.block("virtual_rules", |writer| {
-                lines.iter().for_each(|line| writer.line(line));
-            });
-        }
     }
 
     fn rule(&mut self, instance: &Instance, rule: &Rule) -> String {
@@ -285,13 +251,13 @@ impl Writer<'_> {
         line.trim_start().to_owned()
     }
 
-    /// This director's scripts, its own before the instance's.
-    fn told(&mut self, name: &str, instance: &Instance) {
+    /// Writes the notify settings; the director's own override the instance's.
+    fn instance_notify(&mut self, name: &str, instance: &Instance) {
         let mut notify = instance.notify_at(self.director);
         let groups = self.config.sync_groups.values();
         let mut of_groups = groups.filter(|group| group.members.iter().any(|one| one == name));
         if of_groups.any(|group| group.notify.notify_priority_changes == Some(true)) {
-            // keepalived would take it over from the group.
+            // Otherwise keepalived would inherit `on` from the sync group.
             notify.notify_priority_changes.get_or_insert(false);
         }
         let own = instance.directors.get(self.director).map(|one| &one.notify);
@@ -299,32 +265,16 @@ impl Writer<'_> {
             let mut scripts = own.map(Notify::scripts).into_iter().flatten();
             scripts.any(|(name, script)| name == word && script.is_some())
         };
-        let director = self.director;
-        self.notify(&notify, |word, _| is_own(word).then(|| director.to_owned()));
+        self.notify(&notify, is_own);
     }
 }
 
-/// An interface as this director calls it.
+/// Maps the instance's interface to its name on `director`; other interfaces keep their names.
 fn own(instance: &Instance, director: &str, written: &str) -> String {
     let is_own = written == instance.interface;
     if is_own { instance.interface_at(director).to_owned() } else { written.to_owned() }
 }
 
-fn push(line: &mut String, word: &str, value: Option<impl std::fmt::Display>) {
-    if let Some(value) = value {
-        line.push_str(&format!(" {word} {value}"));
-    }
-}
-
 fn network(network: &Network) -> String {
     format!("{}/{}", network.address, network.prefix)
-}
-
-fn scope_word(scope: Scope) -> &'static str {
-    match scope {
-        Scope::Global => "global",
-        Scope::Site => "site",
-        Scope::Link => "link",
-        Scope::Host => "host",
-    }
 }

@@ -1,17 +1,16 @@
-//! One node's keepalived.conf from the cluster's configuration: the way back.
+//! Exports the cluster configuration as one director's keepalived.conf.
 //!
-//! The text has keepalived's own words and layout, and reading it gives the configuration again.
-//! What keepalived has no word for is not dropped in silence: it is listed, with its place in the
-//! document and the reason. A name that a keepalived.conf can't hold refuses the whole, as what is
-//! called by it would be lost.
+//! Importing the text gives the same configuration again, except for the settings that keepalived
+//! can't express. Those are listed with their TOML path and the reason. A name that can't be
+//! written fails the whole export, because the object with that name would be lost.
 
-mod check;
+mod check_http;
+mod check_kinds;
 mod global;
-mod http;
 mod instance;
-mod real;
-mod server;
+mod real_server;
 mod track;
+mod virtual_server;
 mod words;
 
 #[cfg(test)]
@@ -19,20 +18,20 @@ mod tests;
 
 use std::fmt;
 
-use leasehold_model::Config;
+use leasehold_model::{Config, Script};
 
 /// The longest line that keepalived reads whole (its `MAXBUF` is 1024), with room for its end.
 const MAX_LINE: usize = 1000;
 const INDENT: &str = "    ";
-/// Why a text is left out.
-const UNSPEAKABLE: &str = "a keepalived.conf can't hold this text";
+/// The reason given for a value that can't be quoted or is too long.
+const UNWRITABLE_TEXT: &str = "a keepalived.conf can't hold this text";
 
-/// A setting that the text lacks, or has otherwise than the document.
+/// A setting that the exported text omits or only approximates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftOut {
-    /// In the document: keys, and the numbers of what stands in lists.
+    /// The TOML path of the setting: keys and array indices.
     pub path: Vec<String>,
-    /// The path as people read it.
+    /// The path for messages, with names instead of the indices of servers.
     shown: String,
     pub why: String,
 }
@@ -61,7 +60,7 @@ impl fmt::Display for LeftOut {
 /// The keepalived.conf of the director called `director`.
 ///
 /// # Errors
-/// Where an instance, an interface or the like has a name with a quote or a control character.
+/// If a name, such as an instance's or an interface's, has a quote or a control character.
 pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, UnwritableNames> {
     let mut writer = Writer {
         config,
@@ -80,7 +79,7 @@ pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, Unwrita
     Ok(Written { text, left_out })
 }
 
-/// A step of the way to a setting: one key, or a list with a number that is called by a name.
+/// A part of a TOML path: one key, or an array's key and an index, shown as `name` in messages.
 struct Step {
     keys: Vec<String>,
     name: Option<String>,
@@ -116,7 +115,7 @@ impl Writer<'_> {
         self.text.push('\n');
     }
 
-    /// At the root each block stands apart.
+    /// Writes `head { ... }`, after an empty line if the block is at the top level.
     fn block(&mut self, head: &str, inner: impl FnOnce(&mut Self)) {
         if self.depth == 0 {
             self.text.push('\n');
@@ -128,38 +127,71 @@ impl Writer<'_> {
         self.line("}");
     }
 
+    /// Writes `keyword name { ... }` for the TOML table `section.name`.
+    fn named_block(
+        &mut self,
+        keyword: &str,
+        section: &str,
+        name: &str,
+        inner: impl FnOnce(&mut Self),
+    ) {
+        let head = format!("{keyword} {}", self.name(name));
+        self.at_named(section, name, |writer| writer.block(&head, inner));
+    }
+
+    /// Writes a block with one item per line, unless it would be empty.
+    fn list(&mut self, head: &str, items: &[impl fmt::Display]) {
+        if !items.is_empty() {
+            self.block(head, |writer| items.iter().for_each(|item| writer.line(&item.to_string())));
+        }
+    }
+
     fn flag(&mut self, word: &str, is_set: bool) {
         if is_set {
             self.line(word);
         }
     }
 
-    fn number(&mut self, word: &str, number: Option<impl fmt::Display>) {
-        if let Some(number) = number {
-            self.line(&format!("{word} {number}"));
+    /// Writes `word value` if there is a value, which must need no quoting.
+    fn optional(&mut self, word: &str, value: Option<impl fmt::Display>) {
+        if let Some(value) = value {
+            self.line(&format!("{word} {value}"));
         }
     }
 
     fn switch(&mut self, word: &str, switch: Option<bool>) {
-        if let Some(on) = switch {
-            self.line(&format!("{word} {}", if on { "on" } else { "off" }));
-        }
+        self.optional(word, switch.map(|on| if on { "on" } else { "off" }));
     }
 
-    /// `word` and a text that the setting called `key` has.
-    fn text_of(&mut self, key: &str, word: &str, text: Option<&str>) {
+    /// Writes `word text` if there is a text, quoted as needed.
+    fn text(&mut self, word: &str, text: Option<&str>) {
         if let Some(text) = text {
-            let value = words::word(text);
-            self.value(key, word, value);
+            self.value(word, word, words::word(text));
         }
     }
 
-    /// What can't be written, or makes the line too long for keepalived, is left out.
+    fn script(&mut self, word: &str, script: Option<&Script>) {
+        if let Some(script) = script {
+            self.value(word, word, words::script(script));
+        }
+    }
+
+    /// Writes a line without which keepalived would ignore the whole block. Fails the export if
+    /// `original` could not be `quoted` or is too long.
+    fn required(&mut self, word: &str, quoted: Option<String>, original: &str) {
+        match quoted.filter(|quoted| self.fits(quoted)) {
+            Some(quoted) => self.line(&format!("{word} {quoted}")),
+            None => self.unwritable.push(format!("{original:?}")),
+        }
+    }
+
+    /// Writes `word value`. Reports `key` as left out if the value could not be quoted (`None`) or
+    /// the line is too long for keepalived.
     fn value(&mut self, key: &str, word: &str, value: Option<String>) {
         let line = value.map(|value| format!("{word} {value}"));
         match line.filter(|line| self.fits(line)) {
             Some(line) => self.line(&line),
-            None => self.leave_out(key, UNSPEAKABLE),
+            None => self.leave_out(key, UNWRITABLE_TEXT),
         }
     }
 
@@ -167,7 +199,7 @@ impl Writer<'_> {
         line.len() + self.depth * INDENT.len() <= MAX_LINE
     }
 
-    /// A name that has to be written: without it what is called so would be lost.
+    /// Quotes a name, and fails the export if that is impossible.
     fn name(&mut self, name: &str) -> String {
         match words::word(name).filter(|word| word.len() < MAX_LINE / 4) {
             Some(word) => word,
@@ -181,8 +213,13 @@ impl Writer<'_> {
         }
     }
 
+    /// Runs `inner` with `key` appended to the TOML path that `leave_out` reports.
     fn at(&mut self, key: &str, inner: impl FnOnce(&mut Self)) {
         self.step(Step { keys: vec![key.to_owned()], name: None }, inner);
+    }
+
+    fn at_named(&mut self, list: &str, name: &str, inner: impl FnOnce(&mut Self)) {
+        self.at(list, |writer| writer.at(name, inner));
     }
 
     fn at_item(&mut self, list: &str, index: usize, name: String, inner: impl FnOnce(&mut Self)) {
@@ -196,7 +233,7 @@ impl Writer<'_> {
         self.path.pop();
     }
 
-    /// Says that the setting called `key` is not in the text.
+    /// Records that the setting `key`, below the current path, is omitted or approximated.
     fn leave_out(&mut self, key: &str, why: impl Into<String>) {
         let last = Step { keys: vec![key.to_owned()], name: None };
         let steps = || self.path.iter().chain([&last]);
@@ -213,5 +250,12 @@ impl Writer<'_> {
             is_open = step.name.is_none();
         }
         self.left_out.push(LeftOut { path, shown: parts.join(", "), why: why.into() });
+    }
+}
+
+/// Appends ` word value` to the line if there is a value.
+fn push(line: &mut String, word: &str, value: Option<impl std::fmt::Display>) {
+    if let Some(value) = value {
+        line.push_str(&format!(" {word} {value}"));
     }
 }

@@ -1,4 +1,4 @@
-//! What the text looks like, and what is said of the rest.
+//! The layout of the exported text, and the report of omitted settings.
 
 use super::*;
 use crate::document;

@@ -1,4 +1,4 @@
-//! What instances track, how they are told of, and the groups they stand in.
+//! Writes tracked scripts, processes and files, sync groups, and notify settings.
 
 use leasehold_model::{
     Config, Notify, ParamMatch, Script, SyncGroup, TrackFile, TrackProcess, TrackScript, Tracking,
@@ -6,8 +6,10 @@ use leasehold_model::{
 };
 
 use super::global::MAX_SECONDS;
-use super::{UNSPEAKABLE, Writer, words};
+use super::{Writer, words};
 use crate::document::tracks::Tracked;
+use crate::keepalived::keywords;
+use crate::keepalived::keywords::values::Spelled;
 use crate::words::split;
 
 const MAX_PROCESS_DELAY_MS: u32 = 3_600_000;
@@ -16,51 +18,37 @@ impl Writer<'_> {
     pub(super) fn tracked(&mut self) {
         let Config { scripts, processes, files, .. } = self.config;
         for (name, one) in scripts {
-            let head = format!("vrrp_script {}", self.name(name));
-            self.at_named("script", name, |writer| {
-                writer.block(&head, |writer| writer.track_script(one));
-            });
+            self.named_block("vrrp_script", "script", name, |writer| writer.track_script(one));
         }
         for (name, one) in processes {
-            let head = format!("vrrp_track_process {}", self.name(name));
-            self.at_named("process", name, |writer| {
-                writer.block(&head, |writer| writer.track_process(one));
+            self.named_block("vrrp_track_process", "process", name, |writer| {
+                writer.track_process(one)
             });
         }
         for (name, one) in files {
-            let head = format!("track_file {}", self.name(name));
-            self.at_named("file", name, |writer| {
-                writer.block(&head, |writer| writer.track_file(one));
-            });
+            self.named_block("track_file", "file", name, |writer| writer.track_file(one));
         }
-    }
-
-    pub(super) fn at_named(&mut self, list: &str, name: &str, inner: impl FnOnce(&mut Self)) {
-        self.at(list, |writer| writer.at(name, inner));
     }
 
     fn track_script(&mut self, one: &TrackScript) {
         let TrackScript { script, interval_ms, timeout_ms, weight, rise, fall, init_fail } = one;
         let command = Script { user: None, group: None, ..script.clone() };
-        match words::script(&command) {
-            Some(line) if self.fits(&line) => self.line(&format!("script {line}")),
-            // A script without a command can't be: keepalived would ignore what tracks it.
-            Some(_) | None => self.unwritable.push(format!("{:?}", script.command)),
-        }
-        self.script_seconds("interval_ms", "interval", Some(*interval_ms));
-        self.script_seconds("timeout_ms", "timeout", *timeout_ms);
+        self.required("script", words::script(&command), &script.command);
+        self.script_seconds("interval", Some(*interval_ms));
+        self.script_seconds("timeout", *timeout_ms);
         self.weight_line(weight, 0);
-        self.number("rise", (*rise != 1).then_some(rise));
-        self.number("fall", (*fall != 1).then_some(fall));
+        self.optional("rise", (*rise != 1).then_some(rise));
+        self.optional("fall", (*fall != 1).then_some(fall));
         self.user(script);
         self.flag("init_fail", *init_fail);
     }
 
-    fn script_seconds(&mut self, key: &str, word: &str, ms: Option<u32>) {
+    fn script_seconds(&mut self, word: &str, ms: Option<u32>) {
         let Some(ms) = ms else { return };
         let most = MAX_SECONDS * 1000;
         if ms > most {
-            self.leave_out(key, format!("keepalived's longest is {MAX_SECONDS} seconds"));
+            let why = format!("keepalived's longest is {MAX_SECONDS} seconds");
+            self.leave_out(keywords::toml_key(word), why);
         }
         self.line(&format!("{word} {}", words::seconds(ms.min(most))));
     }
@@ -78,7 +66,7 @@ impl Writer<'_> {
         }
     }
 
-    /// `otherwise` is the weight where none is said.
+    /// `otherwise` is the default weight, which must be spelled out before `reverse`.
     fn weight_line(&mut self, one: &Weight, otherwise: i16) {
         if *one == Weight::default() {
             return;
@@ -100,45 +88,35 @@ impl Writer<'_> {
         } = one;
         let parts = split(process).unwrap_or_default();
         let line: Option<Vec<String>> = parts.iter().map(|part| words::word(part)).collect();
-        // One word with blanks is taken for a program and its parameters.
+        // A single word with spaces would be read back as a program and its parameters.
         let alone = matches!(parts.as_slice(), [one] if one.contains(char::is_whitespace));
-        match line.filter(|_| !alone).map(|line| line.join(" ")) {
-            Some(line) if self.fits(&line) => self.line(&format!("process {line}")),
-            Some(_) | None => self.unwritable.push(format!("{process:?}")),
-        }
-        match param_match {
-            ParamMatch::Exact => {}
-            ParamMatch::Initial => self.line("param_match initial"),
-            ParamMatch::Partial => self.line("param_match partial"),
-        }
+        self.required("process", line.filter(|_| !alone).map(|line| line.join(" ")), process);
+        self.optional(
+            "param_match",
+            (*param_match != ParamMatch::Exact).then(|| param_match.word()),
+        );
         self.weight_line(weight, 0);
         match (quorum, quorum_max) {
-            // quorum_max 0 says it.
+            // 1 is the default, and `quorum_max 0` implies a quorum of 0.
             (1, _) | (0, Some(0)) => {}
             (0, _) => self.leave_out("quorum", "keepalived's least is 1"),
             (quorum, _) => self.line(&format!("quorum {quorum}")),
         }
-        self.number("quorum_max", *quorum_max);
-        let delays = [
-            ("fork_delay_ms", "fork_delay", *fork_delay_ms),
-            ("terminate_delay_ms", "terminate_delay", *terminate_delay_ms),
-        ];
-        for (key, word, ms) in delays {
+        self.optional("quorum_max", *quorum_max);
+        for (word, ms) in [("fork_delay", *fork_delay_ms), ("terminate_delay", *terminate_delay_ms)]
+        {
             if ms > MAX_PROCESS_DELAY_MS {
-                self.leave_out(key, "keepalived's longest is an hour");
+                self.leave_out(keywords::toml_key(word), "keepalived's longest is an hour");
             }
             let ms = Some(ms.min(MAX_PROCESS_DELAY_MS)).filter(|ms| *ms != 0);
-            self.number(word, ms.map(words::seconds));
+            self.optional(word, ms.map(words::seconds));
         }
         self.flag("full_command", *full_command);
     }
 
     fn track_file(&mut self, one: &TrackFile) {
         let TrackFile { file, weight, init, overwrite } = one;
-        match words::word(file) {
-            Some(path) if self.fits(&path) => self.line(&format!("file {path}")),
-            Some(_) | None => self.unwritable.push(format!("{file:?}")),
-        }
+        self.required("file", words::word(file), file);
         self.weight_line(weight, 1);
         match (init, overwrite) {
             (Some(value), true) => self.line(&format!("init_file {value} overwrite")),
@@ -150,9 +128,8 @@ impl Writer<'_> {
 
     pub(super) fn sync_groups(&mut self) {
         for (name, group) in &self.config.sync_groups {
-            let head = format!("vrrp_sync_group {}", self.name(name));
-            self.at_named("sync_group", name, |writer| {
-                writer.block(&head, |writer| writer.sync_group(group));
+            self.named_block("vrrp_sync_group", "sync_group", name, |writer| {
+                writer.sync_group(group)
             });
         }
     }
@@ -163,7 +140,7 @@ impl Writer<'_> {
         let instances = group.members.iter().filter_map(|one| self.config.instances.get(one));
         let mut tracked = instances.map(|one| &one.tracking).chain([&group.tracking]);
         if tracked.any(|tracking| !tracking.is_empty()) {
-            // Weights count in a group, which keepalived has to be told.
+            // Leasehold always applies weights in a sync group; keepalived needs this keyword.
             self.line("sync_group_tracking_weight");
         }
         self.tracking(&group.tracking, str::to_owned);
@@ -180,10 +157,10 @@ impl Writer<'_> {
             notify_master_rx_lower_pri: None,
             ..group.notify.clone()
         };
-        self.notify(&known, |_, _| None);
+        self.notify(&known, |_| false);
     }
 
-    /// The four blocks; `own` is this node's name for an interface.
+    /// Writes the `track_*` blocks. `own` maps an interface to its name on this director.
     pub(super) fn tracking(&mut self, tracking: &Tracking, own: impl Fn(&str) -> String) {
         for kind in Tracked::ALL {
             let all = kind.of(tracking);
@@ -225,32 +202,19 @@ impl Writer<'_> {
         self.line(&format!("{word} weight {weight}{}", reverse(one)));
     }
 
-    /// `owner` names the director whose script it is, where it is not everyone's.
-    pub(super) fn notify(
-        &mut self,
-        notify: &Notify,
-        owner: impl Fn(&str, &Script) -> Option<String>,
-    ) {
+    /// `is_own` tells whether a script is set for this director only, which decides the TOML path
+    /// reported if it is left out.
+    pub(super) fn notify(&mut self, notify: &Notify, is_own: impl Fn(&str) -> bool) {
         for (word, script) in notify.scripts() {
             let Some(script) = script else { continue };
-            match owner(word, script) {
-                Some(director) => self.at("director", |writer| {
-                    writer.at(&director, |writer| writer.script(word, word, Some(script)));
-                }),
-                None => self.script(word, word, Some(script)),
+            let write = |writer: &mut Self| writer.script(word, Some(script));
+            match is_own(word) {
+                true => self.at_named("director", self.director, write),
+                false => write(self),
             }
         }
         self.switch("notify_priority_changes", notify.notify_priority_changes);
         self.switch("smtp_alert", notify.smtp_alert);
-    }
-
-    pub(super) fn script(&mut self, key: &str, word: &str, script: Option<&Script>) {
-        let Some(script) = script else { return };
-        let line = words::script(script).map(|line| format!("{word} {line}"));
-        match line.filter(|line| self.fits(line)) {
-            Some(line) => self.line(&line),
-            None => self.leave_out(key, UNSPEAKABLE),
-        }
     }
 }
 

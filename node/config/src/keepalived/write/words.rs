@@ -1,14 +1,15 @@
-//! Texts and times as both keepalived and the importer read them.
+//! Quotes text and formats durations so that keepalived and the importer read the same value.
 //!
-//! keepalived has two grammars of words. Most keywords know `"` alone, with nothing escaped inside.
-//! Scripts and patterns know both quotes and the escapes of C, in quotes or not. What the two read
-//! differently is not written.
+//! keepalived has two quoting rules. Most keywords accept only `"`, without escapes. Scripts and
+//! regular expressions accept both kinds of quote, and C escapes inside or outside them. Text that
+//! has no safe spelling gives `None`.
 
 use leasehold_model::Script;
 
+use crate::keepalived::syntax::escaped_letter;
 use crate::words;
 
-/// A word of most keywords; none where keepalived can't be given it.
+/// Quotes an argument, if necessary, for a keyword that has no escapes.
 pub(super) fn word(text: &str) -> Option<String> {
     if text.contains(|c: char| c.is_control() || c == '"') || substitutes(text) {
         return None;
@@ -21,7 +22,7 @@ pub(super) fn word(text: &str) -> Option<String> {
         return Some(text.to_owned());
     }
     if text.contains('\\') {
-        // In quotes a backslash would be an escape to the importer and none to keepalived.
+        // Inside quotes the importer treats a backslash as an escape, and keepalived does not.
         let bare = |c: char| plain(c) || c == '\\' || c == '$';
         let fits = text.starts_with(first) && text.chars().all(bare) && !text.ends_with('\\');
         return fits.then(|| text.to_owned());
@@ -29,13 +30,13 @@ pub(super) fn word(text: &str) -> Option<String> {
     Some(format!("\"{text}\""))
 }
 
-/// `${_HASH}`, `$_PWD` and the like are keepalived's own; others stay as they are.
+/// Whether keepalived might substitute a built-in variable such as `${_HASH}` or `$_PWD`.
 fn substitutes(text: &str) -> bool {
     text.contains("$_") || text.contains("${_")
 }
 
-/// In double quotes, with escapes, for keywords that know them. A quote inside is written by its
-/// number: the first pass of keepalived 2.2 counts quotes and knows no escape.
+/// Double-quotes an argument for a keyword that has escapes. An inner quote becomes `\042`, because
+/// the first pass of keepalived 2.2 counts quotes without regard to backslashes.
 pub(super) fn escaped(text: &str) -> Option<String> {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -54,8 +55,8 @@ pub(super) fn escaped(text: &str) -> Option<String> {
     Some(out)
 }
 
-/// A command, and who runs it. Single quotes around one that has double quotes read better, where
-/// nothing in it means anything to the passes before.
+/// Formats `COMMAND [USER [GROUP]]`. For readability, a command with double quotes goes in single
+/// quotes, unless it has a character that is special to keepalived's preprocessor.
 pub(super) fn script(script: &Script) -> Option<String> {
     let Script { command, user, group } = script;
     let wanted = words::split(command).ok()?;
@@ -75,8 +76,8 @@ pub(super) fn script(script: &Script) -> Option<String> {
     Some(line)
 }
 
-/// The words that keepalived makes of a command (`alloc_strvec_quoted_escaped`), as far as its
-/// versions agree.
+/// Splits a command like keepalived's `alloc_strvec_quoted_escaped`. Returns `None` for malformed
+/// input and for escapes on which keepalived versions disagree.
 fn split(command: &str) -> Option<Vec<String>> {
     let mut all = Vec::new();
     let mut current: Option<String> = None;
@@ -92,15 +93,7 @@ fn split(command: &str) -> Option<Vec<String>> {
             (_, '\\') => {
                 let escaped = match rest.next()? {
                     'x' | 'c' | '0'..='7' => return None,
-                    'a' => '\u{7}',
-                    'b' => '\u{8}',
-                    'E' => '\u{1b}',
-                    'f' => '\u{c}',
-                    'n' => '\n',
-                    'r' => '\r',
-                    't' => '\t',
-                    'v' => '\u{b}',
-                    other => other,
+                    other => escaped_letter(other),
                 };
                 current.get_or_insert_default().push(escaped);
             }
@@ -112,12 +105,12 @@ fn split(command: &str) -> Option<Vec<String>> {
     quote.is_none().then_some(all)
 }
 
-/// Milliseconds in seconds.
+/// Formats milliseconds as decimal seconds.
 pub(super) fn seconds(ms: u32) -> String {
     decimal(ms, 1_000, 3)
 }
 
-/// Microseconds in seconds.
+/// Formats microseconds as decimal seconds.
 pub(super) fn seconds_of_us(us: u32) -> String {
     decimal(us, 1_000_000, 6)
 }
@@ -173,7 +166,7 @@ mod tests {
             ("/bin/sh -c \"it's {x}\"", Some("\"/bin/sh -c \\042it's {x}\\042\"")),
             ("/bin/sh '\"'", Some("\"/bin/sh '\\042'\"")),
             ("/bin/echo a\\ b", Some("\"/bin/echo a\\\\ b\"")),
-            // To a shell this is an n.
+            // A shell does not read `\n` as a newline; keepalived does.
             ("/bin/echo \\n", None),
             ("/bin/echo '\\n'", None),
         ];

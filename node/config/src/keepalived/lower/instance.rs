@@ -1,0 +1,352 @@
+//! Reads a `vrrp_instance` block.
+
+use std::net::IpAddr;
+
+use leasehold_model::{Auth, AuthType, Instance, Vip, Vmac, VrrpVersion};
+
+use super::value::{any, number, timer};
+use super::vip;
+use super::{Lower, NodeFile, Positions};
+use crate::document::routing::{self, Problem};
+use crate::document::spelling::nearest;
+use crate::keepalived::keywords::values::Spelled;
+use crate::keepalived::keywords::{self, Block};
+use crate::keepalived::report::{At, Pos};
+use crate::keepalived::syntax::{Statement, Word};
+
+/// A `vrrp_instance` (a virtual router) in one director's file.
+#[derive(Debug, Default)]
+pub(crate) struct Router {
+    pub(crate) name: String,
+    pub(crate) at: Pos,
+    pub(crate) master: Option<At<bool>>,
+    pub(crate) interface: Option<At<String>>,
+    pub(crate) virtual_router_id: Option<At<u8>>,
+    pub(crate) priority: Option<At<u8>>,
+    pub(crate) advert_int_ms: Option<At<u32>>,
+    pub(crate) version: Option<At<VrrpVersion>>,
+    pub(crate) authentication: Option<At<Auth>>,
+    pub(crate) nopreempt: Option<Pos>,
+    pub(crate) preempt_delay_ms: Option<At<u32>>,
+    pub(crate) addresses: Vec<At<Vip>>,
+    pub(crate) excluded: Vec<At<Vip>>,
+    /// The source address of this director's adverts.
+    pub(crate) source: Option<At<IpAddr>>,
+    pub(crate) peers: Vec<At<IpAddr>>,
+    pub(crate) settings: Settings,
+    /// The block has an error, so a setting that looks absent may just have failed to parse.
+    pub(crate) broken: bool,
+}
+
+/// The settings that are read directly into the model: adverts, routes, tracking and notify
+/// scripts. All but the notify settings must agree between the files.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// The fields that [`Router`] holds itself are placeholders here until the files are merged.
+    pub(crate) value: Instance,
+    pub(crate) places: Positions,
+    pub(crate) xmit_base: Option<Pos>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { value: Instance::new(1, ""), places: Positions::default(), xmit_base: None }
+    }
+}
+
+impl Router {
+    fn is_v6(&self) -> bool {
+        self.addresses.iter().any(|one| one.value.address.is_ipv6())
+    }
+}
+
+impl Lower<'_> {
+    pub(super) fn router(&mut self, statement: &Statement, file: &NodeFile) -> Option<Router> {
+        let name = self.argument(statement)?;
+        let block = self.block(statement)?;
+        let mut router = Router { name: name.text.clone(), at: name.at, ..Router::default() };
+        let errors = self.report.errors;
+        self.unserved(Block::Instance, block);
+        for one in block {
+            self.router_line(one, &mut router);
+        }
+        router.broken = self.report.errors > errors;
+        self.required(&router);
+        self.version(&mut router, file);
+        self.complete(&mut router, file);
+        Some(router)
+    }
+
+    /// Reads a line into a field of [`Router`], or else into its [`Settings`].
+    fn router_line(&mut self, one: &Statement, router: &mut Router) {
+        match one.name() {
+            "state" => self.state(one, router),
+            "interface" => self.read_into(one, &mut router.interface, "an interface", any),
+            "virtual_router_id" => {
+                self.read_into(one, &mut router.virtual_router_id, "1 to 255", number(1, 255));
+            }
+            "priority" => self.read_into(one, &mut router.priority, "1 to 255", number(1, 255)),
+            "advert_int" => {
+                self.read_into(
+                    one,
+                    &mut router.advert_int_ms,
+                    "0.01 to 255 seconds",
+                    timer(10, 255_000),
+                );
+            }
+            "version" => self.read_into(one, &mut router.version, "2 or 3", VrrpVersion::from_word),
+            "preempt_delay" => {
+                self.read_into(
+                    one,
+                    &mut router.preempt_delay_ms,
+                    "0 to 1000 seconds",
+                    timer(0, 1_000_000),
+                );
+            }
+            "nopreempt" => router.nopreempt = Some(one.keyword.at),
+            "preempt" => router.nopreempt = None,
+            "authentication" => self.authentication(one, router),
+            "virtual_ipaddress" => router.addresses.extend(vip::addresses(self, one)),
+            "virtual_ipaddress_excluded" => router.excluded.extend(vip::addresses(self, one)),
+            "mcast_src_ip" | "unicast_src_ip" => {
+                self.read_into(one, &mut router.source, "an IP address", any);
+            }
+            "unicast_peer" => self.peers(one, router),
+            _ => self.settings_line(one, &mut router.settings),
+        }
+    }
+
+    fn settings_line(&mut self, one: &Statement, settings: &mut Settings) {
+        let Settings { value, places, xmit_base } = settings;
+        self.track_line(one, &mut value.tracking, places);
+        self.notify_line(one, &mut value.notify, places);
+        self.garp_line(one, &mut value.garp, places);
+        let adverts = &mut value.adverts;
+        match one.name() {
+            "mcast_dst_ip" => adverts.mcast_dst_ip = self.value(one, "an IP address", any),
+            "unicast_ttl" => adverts.unicast_ttl = self.value(one, "1 to 255", number(1, 255)),
+            "v3_checksum_as_v2" => adverts.v3_checksum_as_v2 = self.is_on(one),
+            "use_vmac" => value.use_vmac = Some(self.vmac(one)),
+            "vmac_xmit_base" => {
+                *xmit_base = self.flag(one).filter(|flag| flag.value).map(|flag| flag.at);
+            }
+            "dont_track_primary" => value.dont_track_primary = self.is_on(one),
+            "virtual_routes" => {
+                let routes = &mut value.virtual_routes;
+                self.routing_block(one, Block::VirtualRoute, routing::route, routes, places);
+            }
+            "virtual_rules" => {
+                let rules = &mut value.virtual_rules;
+                self.routing_block(one, Block::VirtualRule, routing::rule, rules, places);
+            }
+            _ => return,
+        }
+        places.record(one);
+    }
+
+    fn state(&mut self, one: &Statement, router: &mut Router) {
+        let Some(word) = self.argument(one) else { return };
+        let master = match word.text.as_str() {
+            "MASTER" => true,
+            "BACKUP" => false,
+            other => {
+                let message = format!("{other:?} is no state: BACKUP is meant, as in keepalived");
+                self.report.warn(word.at, message, "MASTER or BACKUP, in capitals");
+                false
+            }
+        };
+        self.set(one, &mut router.master, At { value: master, at: word.at });
+    }
+
+    fn authentication(&mut self, one: &Statement, router: &mut Router) {
+        let Some(block) = self.block(one) else { return };
+        self.unserved(Block::Authentication, block);
+        let mut auth_type = None;
+        let mut auth_pass = None;
+        for one in block {
+            match one.name() {
+                "auth_type" => auth_type = self.argument(one),
+                "auth_pass" => auth_pass = self.argument(one),
+                _ => {}
+            }
+        }
+        let Some(word) = auth_type else {
+            let message = "authentication without auth_type: adverts carry none";
+            return self.report.warn(one.keyword.at, message, "auth_type PASS");
+        };
+        let Some(auth_type) = AuthType::from_word(&word.text) else {
+            let message = format!("{:?} is no auth_type: adverts carry none", word.text);
+            let hint = match nearest(&word.text.to_ascii_uppercase(), &["PASS", "AH"]) {
+                Some(near) => format!("did you mean `{near}`?"),
+                None => "PASS or AH, in capitals".to_owned(),
+            };
+            return self.report.warn(word.at, message, &hint);
+        };
+        let Some(auth_pass) = auth_pass else {
+            let message = "authentication without auth_pass: adverts carry none";
+            return self.report.warn(one.keyword.at, message, "give auth_pass, or no block");
+        };
+        let auth = Auth { auth_type, auth_pass: auth_pass.text.clone() };
+        self.set(one, &mut router.authentication, At { value: auth, at: auth_pass.at });
+    }
+
+    fn required(&mut self, router: &Router) {
+        if router.broken {
+            return;
+        }
+        let name = &router.name;
+        if router.interface.is_none() {
+            let message = format!("vrrp_instance {name} has no interface");
+            self.report.error(router.at, message, "interface eth0");
+        }
+        if router.virtual_router_id.is_none() {
+            let message = format!("vrrp_instance {name} has no virtual_router_id");
+            self.report.error(router.at, message, "virtual_router_id 51");
+        }
+    }
+
+    /// VRRPv2 has neither IPv6 nor fractions of a second. Like keepalived, switch an IPv6 instance
+    /// to VRRPv3, and round `advert_int` if version 2 is set explicitly.
+    fn version(&mut self, router: &mut Router, file: &NodeFile) {
+        let v6 = router.is_v6();
+        if let Some(version) = &router.version
+            && version.value == VrrpVersion::V2
+            && v6
+        {
+            let message = "VRRPv2 has no IPv6: VRRPv3 is meant, as in keepalived";
+            self.report.warn(version.at, message, "version 3");
+            router.version = None;
+        }
+        let version = router.version.as_ref().map(|version| version.value);
+        let version = version.or(file.global.vrrp_version);
+        let Some(every) = &mut router.advert_int_ms else { return };
+        if v6 || every.value.is_multiple_of(1000) {
+            return;
+        }
+        match version {
+            Some(VrrpVersion::V2) => {
+                let whole = (every.value.saturating_add(500) / 1000).max(1);
+                let message = format!("VRRPv2 counts seconds: {whole} is used, as in keepalived");
+                self.report.warn(every.at, message, "version 3 has fractions");
+                every.value = whole * 1000;
+            }
+            Some(VrrpVersion::V3) => {}
+            None => self.report.warn(
+                every.at,
+                "a fraction in advert_int makes adverts VRRPv3; keepalived, at version 2, rounds it",
+                "write whole seconds to stay with VRRPv2",
+            ),
+        }
+    }
+
+    /// Applies the settings that depend on other lines: the global `v3_checksum_as_v2`, and
+    /// `vmac_xmit_base`, which needs `use_vmac`.
+    fn complete(&mut self, router: &mut Router, file: &NodeFile) {
+        let fraction =
+            router.advert_int_ms.as_ref().is_some_and(|every| !every.value.is_multiple_of(1000));
+        let own = router.version.as_ref().map(|version| version.value);
+        let version3 = fraction || own.or(file.global.vrrp_version) == Some(VrrpVersion::V3);
+        let v6 = router.is_v6();
+        let settings = &mut router.settings;
+        if version3 && !v6 && settings.places.find("v3_checksum_as_v2").is_none() {
+            settings.value.adverts.v3_checksum_as_v2 = file.checksum_as_v2;
+        }
+        match (settings.xmit_base, &mut settings.value.use_vmac) {
+            (Some(_), Some(vmac)) => vmac.xmit_base = true,
+            (Some(at), None) => {
+                self.report.warn(at, "without use_vmac this has no effect", "remove it");
+            }
+            (None, _) => {}
+        }
+    }
+
+    /// Reads `unicast_peer`: one address per line. The TTL options after an address are
+    /// unsupported.
+    fn peers(&mut self, one: &Statement, router: &mut Router) {
+        router.settings.places.record(one);
+        for line in self.block(one).unwrap_or_default() {
+            let Ok(peer) = line.keyword.text.parse::<IpAddr>() else {
+                let message = format!("{:?} is no IP address", line.keyword.text);
+                self.report.error(line.keyword.at, message, "one peer per line");
+                continue;
+            };
+            if let Some(option) = line.arguments.first() {
+                let message = format!("{:?} after the peer is not served yet", option.text);
+                self.report.warn(option.at, message, "the cluster checks its own members");
+            }
+            router.peers.push(At { value: peer, at: line.keyword.at });
+        }
+    }
+
+    /// `use_vmac [NAME]`.
+    fn vmac(&mut self, one: &Statement) -> Vmac {
+        self.no_block(one);
+        let mut words = one.arguments.iter();
+        let mut vmac = Vmac::default();
+        while let Some(word) = words.next() {
+            match word.text.as_str() {
+                "name" => vmac.name = words.next().map(|word| word.text.clone()),
+                text if text.contains(':') => {
+                    let message = format!("the MAC address {text} is not served yet");
+                    self.report.warn(word.at, message, "it is 00:00:5e:00:01:VRID");
+                }
+                "netlink_notify_msg" => {}
+                "group" => {
+                    words.next();
+                    self.report.warn(word.at, "group of use_vmac is not served yet", "");
+                }
+                text if vmac.name.is_none() => vmac.name = Some(text.to_owned()),
+                text => {
+                    let message = format!("{text:?} after use_vmac is ignored");
+                    self.report.warn(word.at, message, "use_vmac NAME");
+                }
+            }
+        }
+        vmac
+    }
+
+    /// Appends the lines of `virtual_routes` or `virtual_rules` to `list`.
+    fn routing_block<T>(
+        &mut self,
+        one: &Statement,
+        block: Block,
+        read: impl Fn(&[&str]) -> (Option<T>, Vec<Problem>),
+        list: &mut Vec<T>,
+        places: &mut Positions,
+    ) {
+        for line in self.block(one).unwrap_or_default() {
+            if let Some(item) = self.routing_line(line, block, &read) {
+                places.add(format!("{}.{}", one.name(), list.len()), line.keyword.at);
+                list.push(item);
+            }
+        }
+    }
+
+    /// Parses a route or rule. `read` locates problems by word index, which becomes a position.
+    fn routing_line<T>(
+        &mut self,
+        line: &Statement,
+        block: Block,
+        read: impl Fn(&[&str]) -> (Option<T>, Vec<Problem>),
+    ) -> Option<T> {
+        self.no_block(line);
+        let words: Vec<&Word> = line.words().collect();
+        let texts: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();
+        let (value, problems) = read(&texts);
+        let at = |word: usize| words.get(word).map_or(line.keyword.at, |word| word.at);
+        for problem in problems {
+            match problem {
+                Problem::Wrong { word, message, hint } => {
+                    self.report.error(at(word), message, hint);
+                }
+                Problem::Unserved { word, .. } => {
+                    let name = texts.get(word).copied().unwrap_or_default();
+                    let note = keywords::find(block, name).map_or("", |known| known.note);
+                    let message = format!("`{name}` is not served yet: {note}");
+                    self.report.warn(at(word), message, "");
+                }
+            }
+        }
+        value
+    }
+}

@@ -1,0 +1,197 @@
+//! Interprets the statements of one director's file as typed values with their positions.
+//!
+//! Most modules here read one kind of block. `statement` and `value` are their shared tools, and
+//! `unserved` warns of the keywords that none of them reads.
+
+mod check;
+mod check_http;
+mod check_kinds;
+mod global;
+mod instance;
+mod notify;
+mod real_server;
+mod server_draft;
+mod server_group;
+mod statement;
+mod sync_group;
+mod track;
+mod unserved;
+mod value;
+mod vip;
+mod virtual_server;
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use leasehold_model::{
+    Global, LvsTimeouts, TrackFile, TrackProcess, TrackScript, VirtualServerGroup, Weight,
+};
+
+use crate::document::canonical;
+use crate::document::tracks::Tracked;
+use crate::keepalived::keywords::{self, Block};
+use crate::keepalived::report::{At, Pos, Report};
+use crate::keepalived::syntax::{Statement, Word};
+use notify::SmtpAlerts;
+
+pub(super) use global::LoweredSyncDaemon;
+pub(super) use instance::Router;
+pub(super) use sync_group::LoweredSyncGroup;
+pub(super) use virtual_server::LoweredServer;
+
+/// The contents of one director's keepalived.conf.
+#[derive(Debug, Default)]
+pub(super) struct NodeFile {
+    /// The position of `global_defs`, or of the first statement; for messages about absent
+    /// settings.
+    pub(super) at: Pos,
+    /// The VRRP and alert settings of `global_defs`.
+    pub(super) global: Global,
+    pub(super) places: Positions,
+    /// The default of `v3_checksum_as_v2` for instances.
+    pub(super) checksum_as_v2: bool,
+    /// The default of `notify_priority_changes` for instances and sync groups.
+    pub(super) priority_changes: Option<bool>,
+    smtp_alerts: SmtpAlerts,
+    /// The default of `log_all_failures` for health checks.
+    pub(super) log_all_failures: bool,
+    pub(super) sync_groups: Vec<Named<LoweredSyncGroup>>,
+    pub(super) scripts: Vec<Named<TrackScript>>,
+    pub(super) processes: Vec<Named<TrackProcess>>,
+    pub(super) files: Vec<Named<TrackFile>>,
+    pub(super) router_id: Option<At<String>>,
+    pub(super) mcast_group4: Option<At<Ipv4Addr>>,
+    pub(super) sync: Option<At<LoweredSyncDaemon>>,
+    pub(super) timeouts: Option<At<LvsTimeouts>>,
+    pub(super) routers: Vec<Router>,
+    pub(super) groups: Vec<Named<VirtualServerGroup>>,
+    pub(super) servers: Vec<LoweredServer>,
+}
+
+/// A named top-level block in one file. Blocks of the same name are merged across the files.
+#[derive(Debug)]
+pub(super) struct Named<T> {
+    pub(super) name: String,
+    pub(super) at: Pos,
+    pub(super) value: T,
+    pub(super) places: Positions,
+    /// The block has an error, so its value is incomplete.
+    pub(super) broken: bool,
+}
+
+/// Where a block's settings were written, by TOML key. An item of a list or table has a dotted
+/// key, such as `virtual_routes.0`.
+#[derive(Debug, Default)]
+pub(super) struct Positions(pub(super) Vec<(String, Pos)>);
+
+impl Positions {
+    /// The first line that sets `key`.
+    pub(super) fn find(&self, key: &str) -> Option<Pos> {
+        self.0.iter().find(|(name, _)| name == key).map(|(_, at)| *at)
+    }
+
+    fn add(&mut self, key: impl Into<String>, at: Pos) {
+        self.0.push((key.into(), at));
+    }
+
+    fn record(&mut self, line: &Statement) {
+        self.add(keywords::toml_key(line.name()), line.keyword.at);
+    }
+}
+
+pub(super) fn lower(statements: &[Statement], report: &mut Report) -> NodeFile {
+    let mut lower = Lower { report, weights: BTreeMap::new() };
+    let mut file = NodeFile {
+        at: statements.first().map(|first| first.keyword.at).unwrap_or_default(),
+        ..NodeFile::default()
+    };
+    lower.unserved(Block::Root, statements);
+    for one in statements.iter().filter(|one| one.name() == "global_defs") {
+        if let Some(block) = lower.block(one) {
+            file.at = one.keyword.at;
+            lower.global(block, &mut file);
+        }
+    }
+    lower.tracked(statements, &mut file);
+    let mut firsts: BTreeMap<String, Pos> = BTreeMap::new();
+    for one in statements.iter().filter(|one| one.name() == "vrrp_instance") {
+        if let Some(router) = lower.router(one, &file)
+            && !lower.is_redefined(one, &router.name, router.at, &firsts)
+        {
+            firsts.insert(router.name.clone(), router.at);
+            file.routers.push(router);
+        }
+    }
+    file.sync_groups = lower.named(statements, &["vrrp_sync_group"], Lower::sync_group);
+    lower.inherit_priority_changes(&mut file);
+    lower.resolve_shared_fifos(&mut file);
+    lower.warn_of_group_weights(&file);
+    canonical::global(&mut file.global);
+    file.groups = lower.named(statements, &["virtual_server_group"], Lower::server_group);
+    lower.servers(statements, &mut file);
+    file
+}
+
+struct Lower<'a> {
+    report: &'a mut Report,
+    /// The weight in the definition of each tracked script, process and file.
+    weights: BTreeMap<(Tracked, String), Weight>,
+}
+
+impl Lower<'_> {
+    fn tracked(&mut self, statements: &[Statement], file: &mut NodeFile) {
+        file.scripts = self.named(statements, &["vrrp_script"], Self::track_script);
+        file.processes = self.named(statements, &["vrrp_track_process"], Self::track_process);
+        let names = ["track_file", "vrrp_track_file"];
+        file.files = self.named(statements, &names, Self::track_file);
+        let scripts = file.scripts.iter().map(|one| (Tracked::Script, &one.name, one.value.weight));
+        let processes =
+            file.processes.iter().map(|one| (Tracked::Process, &one.name, one.value.weight));
+        let files = file.files.iter().map(|one| (Tracked::File, &one.name, one.value.weight));
+        for (kind, name, weight) in scripts.chain(processes).chain(files) {
+            self.weights.insert((kind, name.clone()), weight);
+        }
+    }
+
+    /// Reads every top-level `KEYWORD NAME { ... }` with one of `keywords`. `read` gets the name
+    /// and the lines, and returns `None` to have the block ignored.
+    fn named<T>(
+        &mut self,
+        statements: &[Statement],
+        keywords: &[&str],
+        read: impl Fn(&mut Self, &Word, &[Statement], &mut Positions) -> Option<T>,
+    ) -> Vec<Named<T>> {
+        let mut all: Vec<Named<T>> = Vec::new();
+        let mut firsts: BTreeMap<String, Pos> = BTreeMap::new();
+        for one in statements.iter().filter(|one| keywords.contains(&one.name())) {
+            let Some(name) = self.block_name(one) else { continue };
+            let Some(lines) = self.block(one) else { continue };
+            let mut places = Positions::default();
+            let errors = self.report.errors;
+            let value = read(self, name, lines, &mut places);
+            let broken = self.report.errors > errors;
+            if !self.is_redefined(one, &name.text, name.at, &firsts)
+                && let Some(value) = value
+            {
+                firsts.insert(name.text.clone(), name.at);
+                all.push(Named { name: name.text.clone(), at: name.at, value, places, broken });
+            }
+        }
+        all
+    }
+
+    /// Whether `name` is among the earlier definitions `firsts`; reports an error if so.
+    fn is_redefined(
+        &mut self,
+        one: &Statement,
+        name: &str,
+        at: Pos,
+        firsts: &BTreeMap<String, Pos>,
+    ) -> bool {
+        let Some(first) = firsts.get(name) else { return false };
+        let first = self.report.place(*first);
+        let message = format!("{} {name} is defined at {first} already", one.name());
+        self.report.error(at, message, "names are unique: rename one");
+        true
+    }
+}

@@ -1,0 +1,194 @@
+//! Reads the settings for notify scripts, FIFOs and mail.
+
+use leasehold_model::{Alerts, Notify, Script, SmtpServer};
+
+use super::value::{number, timer};
+use super::{Lower, NodeFile, Positions};
+use crate::document::mail;
+use crate::keepalived::syntax::{Statement, Word};
+
+/// The same limit as in TOML.
+const MAX_SMTP_TIMEOUT_MS: u32 = 3_600_000;
+
+/// `smtp_alert`, `smtp_alert_vrrp` and `smtp_alert_checker` as read so far from `global_defs`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SmtpAlerts {
+    all: Option<bool>,
+    vrrp: Option<bool>,
+    checks: Option<bool>,
+}
+
+impl Lower<'_> {
+    /// Reads a notify setting of an instance or sync group; ignores other lines.
+    pub(super) fn notify_line(
+        &mut self,
+        one: &Statement,
+        notify: &mut Notify,
+        places: &mut Positions,
+    ) {
+        match one.name() {
+            "notify" => notify.notify = self.notify_script(one),
+            "notify_master" => notify.notify_master = self.notify_script(one),
+            "notify_backup" => notify.notify_backup = self.notify_script(one),
+            "notify_fault" => notify.notify_fault = self.notify_script(one),
+            "notify_stop" => notify.notify_stop = self.notify_script(one),
+            "notify_deleted" => notify.notify_deleted = self.notify_script(one),
+            "notify_master_rx_lower_pri" => {
+                notify.notify_master_rx_lower_pri = self.notify_script(one);
+            }
+            "notify_priority_changes" => notify.notify_priority_changes = self.switch(one),
+            "smtp_alert" => notify.smtp_alert = self.switch(one),
+            _ => return,
+        }
+        places.record(one);
+    }
+
+    /// Reads `COMMAND [USER [GROUP]]`. In `notify /bin/up now`, keepalived takes `now` for a user
+    /// and not for an argument, so that form gets a warning.
+    fn notify_script(&mut self, one: &Statement) -> Option<Script> {
+        let [command, who @ ..] = one.arguments.as_slice() else { return self.script(one) };
+        let plain = !command.quoted && !command.unescaped().contains(' ');
+        if who.is_empty() || who.len() > 2 || !plain {
+            return self.script(one);
+        }
+        self.no_block(one);
+        let message = format!("{} is the user that runs {}", who[0].text, command.text);
+        let hint = "quotes around a command and its arguments make them one";
+        self.report.warn(who[0].at, message, hint);
+        Some(Script {
+            command: command.unescaped(),
+            user: Some(who[0].text.clone()),
+            group: who.get(1).map(|word| word.text.clone()),
+        })
+    }
+
+    /// Reads a script, FIFO or mail setting of `global_defs`; ignores other lines.
+    pub(super) fn alert_line(
+        &mut self,
+        one: &Statement,
+        alerts: &mut Alerts,
+        places: &mut Positions,
+    ) {
+        match one.name() {
+            "notification_email" => self.recipients(one, alerts, places),
+            "notification_email_from" => {
+                let word = self.argument(one).filter(|word| self.can_be_mailed(word));
+                alerts.notification_email_from = word.map(|word| word.text.clone());
+            }
+            "smtp_server" => alerts.smtp_server = self.smtp_server(one),
+            "smtp_connect_timeout" => {
+                let read = timer(1, MAX_SMTP_TIMEOUT_MS);
+                alerts.smtp_connect_timeout_ms = self.value(one, "0.001 to 3600 seconds", read);
+            }
+            "smtp_helo_name" => alerts.smtp_helo_name = self.text(one),
+            "no_email_faults" => alerts.no_email_faults = self.is_on(one),
+            "script_user" => {
+                if let Some((user, group)) = self.user(one) {
+                    (alerts.script_user, alerts.script_group) = (Some(user), group);
+                }
+            }
+            "notify_fifo" => alerts.notify_fifo = self.text(one),
+            "notify_fifo_script" => alerts.notify_fifo_script = self.notify_script(one),
+            "vrrp_notify_fifo" => alerts.vrrp_notify_fifo = self.text(one),
+            "vrrp_notify_fifo_script" => alerts.vrrp_notify_fifo_script = self.notify_script(one),
+            "lvs_notify_fifo" => alerts.lvs_notify_fifo = self.text(one),
+            "lvs_notify_fifo_script" => alerts.lvs_notify_fifo_script = self.notify_script(one),
+            _ => return,
+        }
+        places.record(one);
+    }
+
+    /// Reads an `smtp_alert*` line of `global_defs`; ignores other lines. `smtp_alert_vrrp` and
+    /// `smtp_alert_checker` override `smtp_alert` in any order (keepalived's
+    /// `vrrp_complete_instance` in `vrrp.c` and `validate_check_config` in `check_data.c`).
+    pub(super) fn smtp_alert_line(&mut self, one: &Statement, file: &mut NodeFile) {
+        let name = one.name();
+        let (slot, settings): (_, &[&str]) = match name {
+            "smtp_alert" => (&mut file.smtp_alerts.all, &["smtp_alert", "smtp_alert_checker"]),
+            "smtp_alert_vrrp" => (&mut file.smtp_alerts.vrrp, &["smtp_alert"]),
+            "smtp_alert_checker" => (&mut file.smtp_alerts.checks, &["smtp_alert_checker"]),
+            _ => return,
+        };
+        *slot = self.switch(one);
+        let SmtpAlerts { all, vrrp, checks } = file.smtp_alerts;
+        file.global.alerts.smtp_alert = vrrp.or(all).unwrap_or(false);
+        file.global.alerts.smtp_alert_checker = checks.or(all);
+        for setting in settings {
+            file.places.add(*setting, one.keyword.at);
+        }
+    }
+
+    /// Resolves FIFOs that share a path like keepalived's `init_global_data` in `global_data.c`. A
+    /// VRRP or LVS FIFO with the path of `notify_fifo` is dropped. If the VRRP and LVS FIFOs share
+    /// a path, only the VRRP script reads it.
+    pub(super) fn resolve_shared_fifos(&mut self, file: &mut NodeFile) {
+        let place = |name: &str| file.places.find(name).unwrap_or(file.at);
+        let Alerts {
+            notify_fifo: all,
+            vrrp_notify_fifo: vrrp,
+            vrrp_notify_fifo_script: vrrp_script,
+            lvs_notify_fifo: lvs,
+            lvs_notify_fifo_script: lvs_script,
+            ..
+        } = &mut file.global.alerts;
+        let narrower = [
+            ("vrrp_notify_fifo", &mut *vrrp, &mut *vrrp_script),
+            ("lvs_notify_fifo", &mut *lvs, &mut *lvs_script),
+        ];
+        for (name, path, script) in narrower {
+            if path.is_some() && path == all {
+                (*path, *script) = (None, None);
+                let message = format!("{name} has the path of notify_fifo, and is left out");
+                let hint = "notify_fifo has all changes; keepalived ignores this one too";
+                self.report.warn(place(name), message, hint);
+            }
+        }
+        if vrrp.is_some() && vrrp == lvs && vrrp_script.is_some() && lvs_script.is_some() {
+            *lvs_script = None;
+            let message = "lvs_notify_fifo_script is left out: its pipe has a reader already";
+            let hint = "two readers of one pipe have half of its lines each";
+            self.report.warn(place("lvs_notify_fifo_script"), message, hint);
+        }
+    }
+
+    fn recipients(&mut self, one: &Statement, alerts: &mut Alerts, places: &mut Positions) {
+        for line in self.block(one).unwrap_or_default() {
+            for word in line.words() {
+                if self.can_be_mailed(word) {
+                    places.add(format!("notification_email.{}", word.text), word.at);
+                    alerts.notification_email.push(word.text.clone());
+                }
+            }
+        }
+        alerts.notification_email.sort();
+        alerts.notification_email.dedup();
+    }
+
+    /// Whether the word is a mail address. A bad one is only a warning: keepalived passes anything
+    /// to its relay, and its own samples have names without a domain.
+    fn can_be_mailed(&mut self, word: &Word) -> bool {
+        let can = mail::is_address(&word.text);
+        if !can {
+            let message = format!("{:?} is no mail address, and is left out", word.text);
+            self.report.warn(word.at, message, "with a domain, for example ops@example.org");
+        }
+        can
+    }
+
+    /// `smtp_server HOST [PORT]`.
+    fn smtp_server(&mut self, one: &Statement) -> Option<SmtpServer> {
+        self.no_block(one);
+        let host = self.first_argument(one, "a host, and a port")?;
+        let port = match one.arguments.get(1) {
+            Some(word) => self.after(host, Some(word), "a port", number(1, u16::MAX))?,
+            None => SmtpServer::PORT,
+        };
+        let server = SmtpServer::new(&host.text, port);
+        if matches!(&server, SmtpServer::Name { host, .. } if !mail::is_host(host)) {
+            let message = format!("smtp_server {:?} is no host", host.text);
+            self.report.error(host.at, message, "a name or an address, and a port");
+            return None;
+        }
+        Some(server)
+    }
+}

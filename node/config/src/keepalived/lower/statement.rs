@@ -1,0 +1,215 @@
+//! Reads the parts of a statement (name, value, block) and reports those that are malformed.
+//!
+//! In all of these, `read` parses a word and `wanted` completes the error message if it fails:
+//! "priority 300 is not `wanted`".
+
+use std::collections::BTreeMap;
+
+use leasehold_model::Script;
+
+use super::Lower;
+use crate::keepalived::keywords;
+use crate::keepalived::report::{At, Pos};
+use crate::keepalived::syntax::{Statement, Word};
+
+impl Lower<'_> {
+    /// Parses the statement's value into `slot`.
+    pub(super) fn read_into<T>(
+        &mut self,
+        one: &Statement,
+        slot: &mut Option<At<T>>,
+        wanted: &str,
+        read: impl FnOnce(&str) -> Option<T>,
+    ) {
+        if let Some(value) = self.located(one, wanted, read) {
+            self.set(one, slot, value);
+        }
+    }
+
+    /// Stores a value, with a warning if it replaces an earlier one.
+    pub(super) fn set<T>(&mut self, one: &Statement, slot: &mut Option<At<T>>, value: At<T>) {
+        if let Some(earlier) = slot.replace(value) {
+            self.warn_overridden(one, earlier.at);
+        }
+    }
+
+    fn warn_overridden(&mut self, one: &Statement, earlier: Pos) {
+        let (name, line) = (&one.keyword.text, earlier.line);
+        let message = format!("{name} was given in line {line} already: this one counts");
+        self.report.warn(one.keyword.at, message, "remove one");
+    }
+
+    /// The argument of a keyword that takes exactly one.
+    pub(super) fn argument<'s>(&mut self, one: &'s Statement) -> Option<&'s Word> {
+        let name = &one.keyword.text;
+        if let Some(extra) = one.arguments.get(1) {
+            let message = format!("{:?} after the value of {name} is ignored", extra.text);
+            self.report.warn(extra.at, message, "one value per line");
+        }
+        if name != "vrrp_instance" {
+            self.no_block(one);
+        }
+        self.first_argument(one, "")
+    }
+
+    /// The first argument; an error with `hint` if there is none.
+    pub(super) fn first_argument<'s>(
+        &mut self,
+        one: &'s Statement,
+        hint: &str,
+    ) -> Option<&'s Word> {
+        if one.arguments.is_empty() {
+            self.report.error(one.keyword.at, format!("{} has no value", one.keyword.text), hint);
+        }
+        one.arguments.first()
+    }
+
+    /// The `NAME` in `KEYWORD NAME { ... }`.
+    pub(super) fn block_name<'s>(&mut self, one: &'s Statement) -> Option<&'s Word> {
+        if let Some(extra) = one.arguments.get(1) {
+            let message = format!("{:?} after the name is ignored", extra.text);
+            self.report.warn(extra.at, message, "one word");
+        }
+        let word = one.arguments.first();
+        if word.is_none() {
+            let message = format!("{} has no name", one.keyword.text);
+            self.report.error(one.keyword.at, message, "");
+        }
+        word
+    }
+
+    pub(super) fn no_block(&mut self, one: &Statement) {
+        if one.block.is_some() {
+            let message = format!("{} takes no {{ }}", one.keyword.text);
+            self.report.error(one.keyword.at, message, "remove the braces");
+        }
+    }
+
+    /// The statement's value with its position.
+    pub(super) fn located<T>(
+        &mut self,
+        one: &Statement,
+        wanted: &str,
+        read: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<At<T>> {
+        let word = self.argument(one)?;
+        Some(At { value: self.after(&one.keyword, Some(word), wanted, read)?, at: word.at })
+    }
+
+    pub(super) fn value<T>(
+        &mut self,
+        one: &Statement,
+        wanted: &str,
+        read: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
+        self.located(one, wanted, read).map(|found| found.value)
+    }
+
+    pub(super) fn text(&mut self, one: &Statement) -> Option<String> {
+        self.argument(one).map(|word| word.text.clone())
+    }
+
+    /// The entry of `choices` that the value names, ignoring case.
+    pub(super) fn choice<T: Copy>(&mut self, one: &Statement, choices: &[(&str, T)]) -> Option<T> {
+        let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+        let read = |text: &str| choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
+        self.value(one, &format!("one of {}", names.join(", ")), read).map(|(_, value)| *value)
+    }
+
+    /// Parses the word that follows `option` on a line, such as the `5` in `ttl 5`.
+    pub(super) fn after<T>(
+        &mut self,
+        option: &Word,
+        value: Option<&Word>,
+        wanted: &str,
+        read: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
+        let Some(word) = value else {
+            self.report.error(option.at, format!("{} has no value", option.text), "");
+            return None;
+        };
+        let value = read(&word.text);
+        if value.is_none() {
+            let message = format!("{} {} is not {wanted}", option.text, word.text);
+            self.report.error(word.at, message, "");
+        }
+        value
+    }
+
+    /// A boolean with its position. The keyword alone means `on`.
+    pub(super) fn flag(&mut self, one: &Statement) -> Option<At<bool>> {
+        if one.arguments.is_empty() && one.block.is_none() {
+            return Some(At { value: true, at: one.keyword.at });
+        }
+        let read = |text: &str| match text {
+            "on" | "true" | "yes" => Some(true),
+            "off" | "false" | "no" => Some(false),
+            _ => None,
+        };
+        self.located(one, "on or off", read)
+    }
+
+    /// A boolean for a setting that is inherited when it is `None`.
+    pub(super) fn switch(&mut self, one: &Statement) -> Option<bool> {
+        self.flag(one).map(|flag| flag.value)
+    }
+
+    pub(super) fn is_on(&mut self, one: &Statement) -> bool {
+        self.switch(one) == Some(true)
+    }
+
+    /// A quoted command may be followed by a user and a group; without quotes every word belongs
+    /// to the command. Escapes are those of C, as keepalived has them in scripts.
+    pub(super) fn script(&mut self, one: &Statement) -> Option<Script> {
+        self.no_block(one);
+        let words: Vec<String> = one.arguments.iter().map(Word::unescaped).collect();
+        let quoted = self.first_argument(one, "the path of a program")?.quoted;
+        let script = |command: &str, user: Option<&String>, group: Option<&String>| Script {
+            command: command.to_owned(),
+            user: user.cloned(),
+            group: group.cloned(),
+        };
+        match words.as_slice() {
+            [command, rest @ ..] if (quoted || command.contains(' ')) && rest.len() <= 2 => {
+                Some(script(command, rest.first(), rest.get(1)))
+            }
+            words => Some(script(&words.join(" "), None, None)),
+        }
+    }
+
+    /// `user USER [GROUP]`.
+    pub(super) fn user(&mut self, one: &Statement) -> Option<(String, Option<String>)> {
+        self.no_block(one);
+        let user = self.first_argument(one, "a user, and a group")?;
+        Some((user.text.clone(), one.arguments.get(1).map(|group| group.text.clone())))
+    }
+
+    /// Warns of each keyword that occurs again in `block`, unless it is `repeatable`.
+    pub(super) fn warn_repeated(&mut self, block: &[Statement], repeatable: &[&str]) {
+        let mut seen: BTreeMap<&str, Pos> = BTreeMap::new();
+        for one in block.iter().filter(|one| !repeatable.contains(&one.name())) {
+            if let Some(earlier) = seen.insert(one.name(), one.keyword.at)
+                && keywords::is_served(one.name())
+            {
+                self.warn_overridden(one, earlier);
+            }
+        }
+    }
+
+    /// Whether an argument is an unfilled placeholder such as `<NETMASK>`; warns if so.
+    pub(super) fn is_placeholder(&mut self, one: &Statement) -> bool {
+        let blank = |word: &&Word| word.text.starts_with('<') && word.text.ends_with('>');
+        let Some(word) = one.arguments.iter().find(blank) else { return false };
+        let message = format!("{} is a placeholder: {} is ignored", word.text, one.keyword.text);
+        self.report.warn(word.at, message, "give a value, or remove the line");
+        true
+    }
+
+    pub(super) fn block<'s>(&mut self, one: &'s Statement) -> Option<&'s [Statement]> {
+        if one.block.is_none() {
+            let name = &one.keyword.text;
+            self.report.error(one.keyword.at, format!("{name} has no {{ }}"), "its `{` is missing");
+        }
+        one.block.as_deref()
+    }
+}

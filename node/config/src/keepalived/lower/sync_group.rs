@@ -1,0 +1,110 @@
+//! Reads a `vrrp_sync_group` block, and applies it to the member instances.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{SyncGroup, Tracking};
+
+use super::{Lower, NodeFile, Positions};
+use crate::document::tracks::Tracked;
+use crate::keepalived::keywords::Block;
+use crate::keepalived::report::Pos;
+use crate::keepalived::syntax::{Statement, Word};
+
+/// A `vrrp_sync_group` in one director's file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LoweredSyncGroup {
+    pub(crate) group: SyncGroup,
+    /// `sync_group_tracking_weight` was given; without it keepalived ignores weights in the group.
+    pub(crate) tracking_weight: bool,
+}
+
+impl Lower<'_> {
+    pub(super) fn sync_group(
+        &mut self,
+        name: &Word,
+        lines: &[Statement],
+        places: &mut Positions,
+    ) -> Option<LoweredSyncGroup> {
+        self.unserved(Block::SyncGroup, lines);
+        self.warn_repeated(lines, &["group"]);
+        let mut lowered = LoweredSyncGroup::default();
+        let group = &mut lowered.group;
+        for line in lines {
+            if line.name() == "sync_group_tracking_weight" {
+                lowered.tracking_weight = true;
+            } else if line.name() == "group" {
+                places.record(line);
+                for one in self.block(line).unwrap_or_default() {
+                    group.members.extend(one.words().map(|word| word.text.clone()));
+                }
+            } else {
+                self.track_line(line, &mut group.tracking, places);
+                self.notify_line(line, &mut group.notify, places);
+            }
+        }
+        group.members.sort();
+        group.members.dedup();
+        if group.members.is_empty() {
+            let message = format!("the sync group {} has no member: it is ignored", name.text);
+            self.report.warn(name.at, message, "group { VI_1 VI_2 }, with their names");
+            return None;
+        }
+        Some(lowered)
+    }
+
+    /// Warns of weights that keepalived ignores and Leasehold applies: those in a sync group
+    /// without `sync_group_tracking_weight`.
+    pub(super) fn warn_of_group_weights(&mut self, file: &NodeFile) {
+        let weighted =
+            file.routers.iter().filter(|one| self.is_weighted(&one.settings.value.tracking));
+        let weighted: Vec<(&str, Pos)> = weighted.map(|one| (one.name.as_str(), one.at)).collect();
+        for group in file.sync_groups.iter().filter(|group| !group.value.tracking_weight) {
+            let name = &group.name;
+            let members: BTreeSet<&str> =
+                group.value.group.members.iter().map(String::as_str).collect();
+            let places = weighted.iter().filter(|(one, _)| members.contains(one));
+            let places = places.map(|(_, at)| *at);
+            let own = self.is_weighted(&group.value.group.tracking).then_some(group.at);
+            if let Some(at) = own.into_iter().chain(places).next() {
+                let message = format!(
+                    "weights count in the sync group {name}: keepalived ignores them without \
+                     sync_group_tracking_weight"
+                );
+                self.report.warn(at, message, "remove them, or write weight 0 for a fault");
+            }
+        }
+    }
+
+    /// Fills in `notify_priority_changes`: an instance inherits it from its sync group, or else
+    /// from `global_defs`.
+    pub(super) fn inherit_priority_changes(&mut self, file: &mut NodeFile) {
+        let NodeFile { routers, sync_groups, priority_changes, .. } = file;
+        let mut of_groups: BTreeMap<&str, Option<bool>> = BTreeMap::new();
+        for group in sync_groups.iter().map(|group| &group.value.group) {
+            for member in &group.members {
+                of_groups.entry(member).or_insert(group.notify.notify_priority_changes);
+            }
+        }
+        for router in routers {
+            let of_group = of_groups.get(router.name.as_str()).copied().flatten();
+            let own = &mut router.settings.value.notify.notify_priority_changes;
+            *own = own.or(of_group).or(*priority_changes);
+        }
+        for group in sync_groups {
+            let own = &mut group.value.group.notify.notify_priority_changes;
+            *own = own.or(*priority_changes);
+        }
+    }
+
+    /// Whether any tracked item has a non-zero weight, and so can change a priority.
+    fn is_weighted(&self, tracking: &Tracking) -> bool {
+        let own = |kind: Tracked, name: &str| {
+            let defined = self.weights.get(&(kind, name.to_owned()))?;
+            Some(defined.weight.unwrap_or(if kind == Tracked::File { 1 } else { 0 }))
+        };
+        Tracked::ALL.into_iter().any(|kind| {
+            let mut all = kind.of(tracking).iter();
+            all.any(|(name, one)| one.weight.or_else(|| own(kind, name)).unwrap_or(0) != 0)
+        })
+    }
+}

@@ -1,0 +1,248 @@
+//! Reads the definitions `vrrp_script`, `vrrp_track_process` and `track_file`, and the `track_*`
+//! blocks that refer to them.
+
+use leasehold_model::{ParamMatch, Script, TrackFile, TrackProcess, TrackScript, Tracking, Weight};
+
+use super::value::{number, shell_join, timer};
+use super::{Lower, Positions};
+use crate::document::canonical;
+use crate::document::tracks::{COUNT, DELAY_MS, INTERVAL_MS, QUORUM, Tracked};
+use crate::keepalived::keywords::Block;
+use crate::keepalived::keywords::values::Spelled;
+use crate::keepalived::syntax::{Statement, Word};
+
+impl Lower<'_> {
+    pub(super) fn track_script(
+        &mut self,
+        name: &Word,
+        lines: &[Statement],
+        places: &mut Positions,
+    ) -> Option<TrackScript> {
+        self.unserved(Block::Script, lines);
+        self.warn_repeated(lines, &[]);
+        let unread = Script { command: String::new(), user: None, group: None };
+        let mut script = TrackScript::new(unread);
+        let mut user = None;
+        let times = timer(*INTERVAL_MS.start(), *INTERVAL_MS.end());
+        let seconds = "0.001 to 86400 seconds";
+        for line in lines {
+            match line.name() {
+                "script" => {
+                    self.warn_unquoted(line);
+                    script.script = self.script(line).unwrap_or(script.script);
+                }
+                "interval" => {
+                    script.interval_ms = self.value(line, seconds, &times).unwrap_or(1000);
+                }
+                "timeout" => script.timeout_ms = self.value(line, seconds, &times),
+                "weight" => script.weight = self.weight_line(line, Tracked::Script),
+                "rise" => script.rise = self.count(line),
+                "fall" => script.fall = self.count(line),
+                "user" => user = self.user(line),
+                "init_fail" => script.init_fail = self.is_on(line),
+                _ => continue,
+            }
+            places.record(line);
+        }
+        if script.script.command.is_empty() {
+            let message = format!("vrrp_script {} has no script", name.text);
+            self.report.error(name.at, message, "script \"/usr/bin/killall -0 haproxy\"");
+        }
+        if let Some((user, group)) = user {
+            (script.script.user, script.script.group) = (Some(user), group);
+        }
+        canonical::track_script(&mut script);
+        Some(script)
+    }
+
+    fn warn_unquoted(&mut self, line: &Statement) {
+        if let [program, argument, ..] = line.arguments.as_slice()
+            && !program.text.contains(' ')
+        {
+            let program = &program.text;
+            let message =
+                format!("{program} has arguments: keepalived leaves them out without quotes");
+            self.report.warn(argument.at, message, "quotes around the whole command");
+        }
+    }
+
+    fn count(&mut self, line: &Statement) -> u32 {
+        let read = number(*COUNT.start(), *COUNT.end());
+        self.value(line, "1 or more", read).unwrap_or(1)
+    }
+
+    pub(super) fn track_process(
+        &mut self,
+        name: &Word,
+        lines: &[Statement],
+        places: &mut Positions,
+    ) -> Option<TrackProcess> {
+        self.unserved(Block::TrackProcess, lines);
+        self.warn_repeated(lines, &[]);
+        let mut process = TrackProcess::new("");
+        for line in lines {
+            match line.name() {
+                "process" => {
+                    self.no_block(line);
+                    let words: Vec<String> = line.arguments.iter().map(Word::unescaped).collect();
+                    process.process = match words.as_slice() {
+                        // `process "nginx -g x"` means the same as without the quotes.
+                        [one] if !one.contains(['"', '\'', '\\']) => one.clone(),
+                        words => shell_join(words),
+                    };
+                    process.full_command |= process.process.contains(' ');
+                }
+                "param_match" => {
+                    process.full_command = true;
+                    process.param_match = self.param_match(line);
+                }
+                "full_command" => process.full_command = self.is_on(line),
+                "weight" => process.weight = self.weight_line(line, Tracked::Process),
+                "quorum" => process.quorum = self.process_count(line),
+                "quorum_max" => process.quorum_max = Some(self.process_count(line)),
+                "delay" => {
+                    let delay = self.delay(line);
+                    (process.fork_delay_ms, process.terminate_delay_ms) = (delay, delay);
+                }
+                "fork_delay" => process.fork_delay_ms = self.delay(line),
+                "terminate_delay" => process.terminate_delay_ms = self.delay(line),
+                _ => continue,
+            }
+            places.record(line);
+        }
+        if process.process.is_empty() {
+            let message = format!("vrrp_track_process {} has no process", name.text);
+            self.report.error(name.at, message, "process haproxy");
+        }
+        if process.quorum_max == Some(0) {
+            process.quorum = 0;
+        }
+        canonical::weight(&mut process.weight, 0);
+        Some(process)
+    }
+
+    fn param_match(&mut self, line: &Statement) -> ParamMatch {
+        if line.arguments.is_empty() {
+            return ParamMatch::Exact;
+        }
+        self.value(line, "initial or partial", ParamMatch::from_word).unwrap_or_default()
+    }
+
+    fn process_count(&mut self, line: &Statement) -> u32 {
+        let read = number(*QUORUM.start(), *QUORUM.end());
+        self.value(line, "0 to 65535", read).unwrap_or(1)
+    }
+
+    fn delay(&mut self, line: &Statement) -> u32 {
+        let read = timer(*DELAY_MS.start(), *DELAY_MS.end());
+        self.value(line, "0 to 86400 seconds", read).unwrap_or(0)
+    }
+
+    pub(super) fn track_file(
+        &mut self,
+        name: &Word,
+        lines: &[Statement],
+        places: &mut Positions,
+    ) -> Option<TrackFile> {
+        self.unserved(Block::TrackFile, lines);
+        self.warn_repeated(lines, &[]);
+        let weight = Weight::default();
+        let mut file = TrackFile { file: String::new(), weight, init: None, overwrite: false };
+        for line in lines {
+            match line.name() {
+                "file" => file.file = self.text(line).unwrap_or_default(),
+                "weight" => file.weight = self.weight_line(line, Tracked::File),
+                "init_file" => self.init_file(line, &mut file),
+                _ => continue,
+            }
+            places.record(line);
+        }
+        if file.file.is_empty() {
+            let message = format!("track_file {} has no file", name.text);
+            self.report.error(name.at, message, "file \"/run/keepalived.priority\"");
+        }
+        canonical::weight(&mut file.weight, 1);
+        Some(file)
+    }
+
+    /// `init_file [VALUE] [overwrite]`; without a value, 0.
+    fn init_file(&mut self, line: &Statement, file: &mut TrackFile) {
+        self.no_block(line);
+        file.init = Some(0);
+        for word in &line.arguments {
+            match word.text.as_str() {
+                "overwrite" => file.overwrite = true,
+                text => match text.parse() {
+                    Ok(value) => file.init = Some(value),
+                    Err(_) => {
+                        let message = format!("init_file {text} is no number");
+                        self.report.error(word.at, message, "init_file 0 overwrite");
+                    }
+                },
+            }
+        }
+    }
+
+    /// Reads a `track_*` block of an instance or sync group; ignores other lines.
+    pub(super) fn track_line(
+        &mut self,
+        one: &Statement,
+        tracking: &mut Tracking,
+        places: &mut Positions,
+    ) {
+        let (kind, slot) = match one.name() {
+            "track_interface" => (Tracked::Interface, &mut tracking.interfaces),
+            "track_script" => (Tracked::Script, &mut tracking.scripts),
+            "track_process" => (Tracked::Process, &mut tracking.processes),
+            "track_file" => (Tracked::File, &mut tracking.files),
+            _ => return,
+        };
+        places.record(one);
+        for line in self.block(one).unwrap_or_default() {
+            self.no_block(line);
+            let defined = self.weights.get(&(kind, line.keyword.text.clone()));
+            let reversed = defined.is_some_and(|weight| weight.reverse);
+            let mut weight = self.weight(&line.arguments, kind, reversed);
+            if kind == Tracked::Interface {
+                canonical::weight(&mut weight, 0);
+            }
+            let name = &line.keyword.text;
+            places.add(format!("{}.{name}", kind.setting()), line.keyword.at);
+            if slot.insert(name.clone(), weight).is_some() {
+                let message = format!("{name} is tracked twice: this line counts");
+                self.report.warn(line.keyword.at, message, "remove one");
+            }
+        }
+    }
+
+    fn weight_line(&mut self, line: &Statement, kind: Tracked) -> Weight {
+        self.no_block(line);
+        let words: Vec<Word> = line.words().cloned().collect();
+        self.weight(&words, kind, false)
+    }
+
+    /// Parses `weight -20 reverse`. If the definition of the tracked item is `reversed`, a new
+    /// weight inherits that unless `noreverse` follows.
+    fn weight(&mut self, words: &[Word], kind: Tracked, reversed: bool) -> Weight {
+        let mut weight = Weight::default();
+        let mut inherits = reversed;
+        let mut words = words.iter();
+        let most = kind.most();
+        while let Some(word) = words.next() {
+            match word.text.as_str() {
+                "weight" => {
+                    let wanted = format!("-{most} to {most}");
+                    weight.weight = self.after(word, words.next(), &wanted, number(-most, most));
+                }
+                "reverse" => weight.reverse = true,
+                "noreverse" => inherits = false,
+                other => {
+                    let message = format!("{other:?} is no option of a {}", kind.setting());
+                    self.report.error(word.at, message, "weight N, and reverse; one name per line");
+                }
+            }
+        }
+        weight.reverse |= inherits && weight.weight.is_some();
+        weight
+    }
+}

@@ -1,0 +1,165 @@
+//! Warns of keywords that have no effect: unknown, unsupported, or in the wrong block.
+
+use std::collections::BTreeMap;
+
+use super::Lower;
+use super::check::{CHECKERS, CONNECTION, is_ignored_in};
+use crate::document::checks::Kind;
+use crate::keepalived::keywords::{self, Block, Status};
+use crate::keepalived::report::Pos;
+use crate::keepalived::syntax::Statement;
+
+impl Lower<'_> {
+    /// Reports a top-level block inside another block. This finds a missing `}` even if a stray one
+    /// further down balances the braces.
+    fn is_misplaced(&mut self, block: Block, one: &Statement) -> bool {
+        let name = one.name();
+        let misplaced = one.block.is_some()
+            && keywords::find(block, name).is_none()
+            && keywords::find(Block::Root, name).is_some();
+        if misplaced {
+            let message = format!("`{name}` stands inside the block of {block}");
+            self.report.error(one.keyword.at, message, "a `}` is missing above it");
+        }
+        misplaced
+    }
+
+    /// Warns of the keywords that are unknown or unsupported in `block`. Each gets one warning, at
+    /// its first line, which lists its other lines.
+    pub(super) fn unserved<'s>(
+        &mut self,
+        block: Block,
+        statements: impl IntoIterator<Item = &'s Statement>,
+    ) {
+        let mut groups: BTreeMap<&str, Vec<Pos>> = BTreeMap::new();
+        for one in statements {
+            if self.is_misplaced(block, one) {
+                continue;
+            }
+            groups.entry(&one.keyword.text).or_default().push(one.keyword.at);
+        }
+        for (name, places) in groups {
+            if self.report.diagnostics.is_full_of_warnings() {
+                // The report is full: one more warning marks it as truncated.
+                return self.report.warn(places[0], "more without effect", "");
+            }
+            let others = other_lines(&places);
+            let (message, hint) = match keywords::find(block, name) {
+                Some(known) if known.status == Status::Served => continue,
+                Some(known) => (format!("{}{others}", known.warning()), None),
+                None => (
+                    format!("unknown keyword `{name}` is ignored{others}"),
+                    keywords::suggest(block, name),
+                ),
+            };
+            self.report.warn(places[0], message, hint.as_deref().unwrap_or_default());
+        }
+    }
+
+    /// Warns of keywords without effect in health checks. `reals` has the lines of all real servers
+    /// in the file, so that a repeated keyword gets a single warning.
+    pub(super) fn unserved_checks<'s>(&mut self, reals: &[&'s Statement]) {
+        let mut common: Vec<&'s Statement> = Vec::new();
+        let mut pages: Vec<&'s Statement> = Vec::new();
+        for (name, kind) in CHECKERS {
+            let Some(kind) = kind else { continue };
+            let checks = reals.iter().filter(|one| one.name() == name);
+            let lines: Vec<&'s Statement> =
+                checks.flat_map(|one| one.block.iter().flatten()).collect();
+            let is_own = |one: &&Statement| {
+                own_block(kind)
+                    .is_some_and(|block| keywords::find(block, &one.keyword.text).is_some())
+            };
+            let (own, rest): (Vec<_>, Vec<_>) = lines.into_iter().partition(is_own);
+            let (idle, rest): (Vec<_>, Vec<_>) = rest
+                .into_iter()
+                .partition(|one| one.name() == "nb_get_retry" || is_ignored_in(kind, one.name()));
+            self.warn_ignored(name, &idle);
+            common.extend(rest);
+            let nested = own.iter().flat_map(|one| one.block.iter().flatten());
+            match kind {
+                Kind::Http => pages.extend(nested),
+                Kind::Smtp => self.unserved_smtp_hosts(nested, &mut common),
+                Kind::Tcp | Kind::Dns | Kind::Udp | Kind::Ping | Kind::Misc | Kind::File => {}
+            }
+            if let Some(block) = own_block(kind) {
+                self.unserved(block, own);
+            }
+        }
+        self.unserved(Block::Checker, common);
+        self.unserved(Block::Url, pages);
+    }
+
+    fn unserved_smtp_hosts<'s>(
+        &mut self,
+        nested: impl Iterator<Item = &'s Statement>,
+        common: &mut Vec<&'s Statement>,
+    ) {
+        let (idle, rest): (Vec<_>, Vec<_>) = nested.partition(|one| {
+            let name = one.name();
+            let known = keywords::find(Block::Checker, name).is_some();
+            known && (!CONNECTION.contains(&name) || name == "connect_timeout")
+        });
+        self.warn_ignored("host", &idle);
+        common.extend(rest);
+    }
+
+    /// Warns of keywords that are valid elsewhere but have no effect in `block`.
+    fn warn_ignored(&mut self, block: &str, lines: &[&Statement]) {
+        let mut seen: Vec<&str> = Vec::new();
+        for one in lines {
+            let name = one.name();
+            if seen.contains(&name) {
+                continue;
+            }
+            seen.push(name);
+            let same = lines.iter().filter(|other| other.name() == name);
+            let places: Vec<Pos> = same.map(|other| other.keyword.at).collect();
+            let others = other_lines(&places);
+            let (why, hint) = match (block, name) {
+                (_, "nb_get_retry") => {
+                    let value = one.arguments.first().map_or("1", |word| word.text.as_str());
+                    (
+                        ", as in keepalived 2: it belongs in HTTP_GET",
+                        format!("retry {value}, if that is meant"),
+                    )
+                }
+                ("host", _) => (": the check has it", "write it in SMTP_CHECK".to_owned()),
+                ("PING_CHECK", _) => (": an echo has no port", "remove it".to_owned()),
+                (_, _) => (", as in keepalived", "remove it".to_owned()),
+            };
+            let message = format!("`{name}` has no effect in {block}{why}{others}");
+            self.report.warn(places[0], message, &hint);
+        }
+    }
+}
+
+/// A suffix such as ` (also in lines 7, 12)` for all positions but the first, cut off if long.
+fn other_lines(places: &[Pos]) -> String {
+    const SHOWN: usize = 8;
+    let mut lines: Vec<u32> = places.iter().map(|at| at.line).collect();
+    lines.dedup();
+    let lines: Vec<String> = lines.iter().skip(1).map(u32::to_string).collect();
+    match lines.len() {
+        0 => String::new(),
+        1 => format!(" (also in line {})", lines[0]),
+        2..=SHOWN => format!(" (also in lines {})", lines.join(", ")),
+        many => {
+            let shown = lines[..SHOWN].join(", ");
+            format!(" (also in lines {shown} and {} more)", many - SHOWN)
+        }
+    }
+}
+
+/// The section of the keyword table that is specific to this kind of check.
+fn own_block(kind: Kind) -> Option<Block> {
+    match kind {
+        Kind::Tcp | Kind::Ping => None,
+        Kind::Http => Some(Block::Http),
+        Kind::Smtp => Some(Block::Smtp),
+        Kind::Dns => Some(Block::Dns),
+        Kind::Udp => Some(Block::Udp),
+        Kind::Misc => Some(Block::Misc),
+        Kind::File => Some(Block::FileCheck),
+    }
+}

@@ -1,0 +1,179 @@
+//! Merges the settings of an instance that may differ between directors: priority, interface,
+//! preemption, unicast peers and notify scripts.
+
+use leasehold_model::{Candidate, Instance, Notify, OWNER};
+
+use super::Merge;
+use super::instance::Member;
+use crate::keepalived::lower::Router;
+use crate::keepalived::report::Pos;
+
+impl Merge<'_> {
+    /// Adds the member's director to the instance, with its priority, interface and source address.
+    pub(super) fn candidate(&mut self, name: &str, member: Member<'_>, instance: &mut Instance) {
+        let priority = member.router.priority();
+        let at = member.router.priority.as_ref().map_or(member.router.at, |one| one.at);
+        let Some(node) = member.node else {
+            if priority == 255 {
+                let message = "priority 255 is for one director; every one gets 254";
+                self.report.warn(at, message, "leasehold import NODE=FILE for each");
+            }
+            instance.priority = Some(priority.min(254));
+            return self.note(&["instance", name, "priority"], at);
+        };
+        let own = member.router.interface.as_ref();
+        let interface = own.filter(|own| own.value != instance.interface);
+        if let Some(own) = own {
+            self.note(&["instance", name, "director", node, "interface"], own.at);
+        }
+        self.note(&["instance", name, "director", node], at);
+        let interface = interface.map(|own| own.value.clone());
+        if let Some(source) = &member.router.source {
+            self.note(&["instance", name, "director", node, "src_ip"], source.at);
+        }
+        let src_ip = member.router.source.map(|source| source.value);
+        let candidate =
+            Candidate { priority: Some(priority), interface, src_ip, ..Candidate::default() };
+        instance.directors.insert(node.to_owned(), candidate);
+    }
+
+    /// Takes the preemption settings from the director with the highest priority, since that is the
+    /// one that would preempt.
+    pub(super) fn preemption(&mut self, members: &[Member<'_>], instance: &mut Instance) {
+        for Member { router, .. } in members {
+            if let Some(at) = router.nopreempt
+                && router.is_master()
+            {
+                let message = "nopreempt does not count with state MASTER, as in keepalived";
+                self.report.warn(at, message, "state BACKUP on every node");
+            }
+            if let Some(at) = router.nopreempt
+                && router.priority() == OWNER
+                && !router.is_master()
+            {
+                let message = "nopreempt does not count with priority 255, as in keepalived";
+                self.report.warn(at, message, "a priority of at most 254");
+            }
+            if let Some(delay) = &router.preempt_delay_ms
+                && router.counted_delay() == 0
+                && delay.value > 0
+            {
+                let with = if router.is_master() { "state MASTER" } else { "nopreempt" };
+                let message = format!("preempt_delay does not count with {with}, as in keepalived");
+                self.report.warn(delay.at, message, "");
+            }
+        }
+        let mut sorted: Vec<&Router> = members.iter().map(|member| member.router).collect();
+        sorted.sort_by_key(|router| std::cmp::Reverse(router.priority()));
+        let top = sorted[0];
+        instance.preempt = top.preempts();
+        instance.preempt_delay_ms = top.counted_delay();
+        let differs = |other: &&&Router| {
+            other.preempts() != top.preempts() || other.counted_delay() != top.counted_delay()
+        };
+        if let Some(other) = sorted.iter().find(differs) {
+            let (first, name) = (self.report.place(top.preemption_at()), &top.name);
+            self.report.warn(
+                other.preemption_at(),
+                format!("{name} has other preemption settings at {first}: those count"),
+                "the node of the highest priority is the one that would preempt",
+            );
+        }
+    }
+
+    /// Builds one `unicast_peer` list from the peers and source addresses of all files, each of
+    /// which lists only the other directors.
+    pub(super) fn peers(&mut self, members: &[Member<'_>], instance: &mut Instance) {
+        let unicast = members.iter().any(|member| !member.router.peers.is_empty());
+        for Member { node, router } in members {
+            if node.is_none()
+                && let Some(source) = &router.source
+            {
+                let message = format!("{} is one node's, and the file is for all", source.value);
+                let hint = "leasehold import NODE=FILE for each keeps it";
+                self.report.warn(source.at, message, hint);
+            }
+            for peer in router.peers.iter().chain(&router.source).filter(|_| unicast) {
+                let text = peer.value.to_string();
+                self.note(&["instance", &router.name, "unicast_peer", &text], peer.at);
+                instance.adverts.unicast_peer.push(peer.value);
+            }
+        }
+        instance.adverts.unicast_peer.sort();
+        instance.adverts.unicast_peer.dedup();
+    }
+
+    /// Puts the notify settings that all files share on the instance, and the others on each
+    /// director.
+    pub(super) fn notify(&mut self, members: &[Member<'_>], instance: &mut Instance) {
+        let notify = |member: &Member<'_>| member.router.settings.value.notify.clone();
+        let mut own: Vec<Notify> = members.iter().map(notify).collect();
+        instance.notify = Notify {
+            notify: common(&mut own, |one| &mut one.notify),
+            notify_master: common(&mut own, |one| &mut one.notify_master),
+            notify_backup: common(&mut own, |one| &mut one.notify_backup),
+            notify_fault: common(&mut own, |one| &mut one.notify_fault),
+            notify_stop: common(&mut own, |one| &mut one.notify_stop),
+            notify_deleted: common(&mut own, |one| &mut one.notify_deleted),
+            notify_master_rx_lower_pri: common(&mut own, |one| &mut one.notify_master_rx_lower_pri),
+            notify_priority_changes: common(&mut own, |one| &mut one.notify_priority_changes),
+            smtp_alert: common(&mut own, |one| &mut one.smtp_alert),
+        };
+        for (Member { node, router }, own) in members.iter().zip(own) {
+            let Some(node) = node else { continue };
+            if let Some(candidate) = instance.directors.get_mut(*node) {
+                candidate.notify = own;
+            }
+            for (setting, at) in &router.settings.places.0 {
+                let path = ["instance", &router.name, "director", node];
+                self.note_setting(&path, setting, *at);
+            }
+        }
+    }
+}
+
+/// If `field` is equal in all entries, clears it in each and returns its value.
+fn common<T: Clone + PartialEq>(
+    all: &mut [Notify],
+    field: impl Fn(&mut Notify) -> &mut Option<T>,
+) -> Option<T> {
+    let (first, others) = all.split_first_mut()?;
+    let value = field(first).clone();
+    if others.iter_mut().any(|other| *field(other) != value) {
+        return None;
+    }
+    for one in all {
+        *field(one) = None;
+    }
+    value
+}
+
+impl Router {
+    fn is_master(&self) -> bool {
+        self.master.as_ref().is_some_and(|master| master.value)
+    }
+
+    /// keepalived honours `nopreempt` only with `state BACKUP`, and never for the address owner
+    /// (priority 255).
+    fn preempts(&self) -> bool {
+        self.nopreempt.is_none() || self.is_master() || self.priority() == OWNER
+    }
+
+    /// keepalived ignores `preempt_delay` with `nopreempt` and with `state MASTER`.
+    fn counted_delay(&self) -> u32 {
+        if !self.preempts() || self.is_master() {
+            return 0;
+        }
+        self.preempt_delay_ms.as_ref().map_or(0, |delay| delay.value)
+    }
+
+    fn preemption_at(&self) -> Pos {
+        let delay = self.preempt_delay_ms.as_ref().map(|delay| delay.at);
+        self.nopreempt.or(delay).unwrap_or(self.at)
+    }
+
+    fn priority(&self) -> u8 {
+        let default = if self.is_master() { OWNER } else { 100 };
+        self.priority.as_ref().map_or(default, |priority| priority.value)
+    }
+}

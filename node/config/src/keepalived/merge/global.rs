@@ -1,0 +1,97 @@
+//! Merges the `global_defs` of all files.
+
+use std::net::Ipv4Addr;
+
+use super::{Files, Merge, SAME, differences};
+use crate::document::write::{alerts_settings, global_settings};
+use crate::keepalived::keywords::values::timeouts_text;
+use crate::keepalived::lower::{LoweredSyncDaemon, NodeFile};
+use crate::keepalived::report::At;
+
+impl Merge<'_> {
+    /// Merges the VRRP and alert settings, which must be equal in every file.
+    pub(super) fn global(&mut self, files: &Files<'_>) {
+        let Some(((_, first), others)) = files.split_first() else { return };
+        let settings = |file: &NodeFile| {
+            let mut all = global_settings(&file.global);
+            all.extend(alerts_settings(&file.global.alerts));
+            all
+        };
+        for (_, other) in others {
+            for (name, mine, theirs) in differences(&settings(first), &settings(other)) {
+                let at = |file: &NodeFile| file.places.find(name).unwrap_or(file.at);
+                self.report_difference(name, &mine, at(first), &theirs, at(other));
+            }
+        }
+        for (setting, at) in &first.places.0 {
+            let of_alerts = alerts_settings(&first.global.alerts);
+            let name = setting.split('.').next().unwrap_or_default();
+            let mut path = vec!["global"];
+            path.extend(of_alerts.iter().any(|(own, _)| *own == name).then_some("alerts"));
+            self.note_setting(&path, setting, *at);
+        }
+        self.config.global = first.global.clone();
+    }
+
+    pub(super) fn router_ids(&mut self, files: &Files<'_>) {
+        for (node, file) in files {
+            let Some(id) = &file.router_id else { continue };
+            match node {
+                Some(node) => {
+                    self.config.global.router_id.insert((*node).to_owned(), id.value.clone());
+                    self.note(&["global", "router_id", node], id.at);
+                }
+                None => self.report.warn(
+                    id.at,
+                    format!("router_id {} names one node, and the file is for all", id.value),
+                    "leasehold import NODE=FILE keeps it",
+                ),
+            }
+        }
+    }
+
+    pub(super) fn mcast_group4(&mut self, files: &Files<'_>) {
+        let all = files.iter().filter_map(|(_, file)| file.mcast_group4);
+        self.config.global.vrrp_mcast_group4 =
+            self.optional("vrrp_mcast_group4", all, Ipv4Addr::to_string);
+    }
+
+    pub(super) fn timeouts(&mut self, files: &Files<'_>) {
+        let all = files.iter().filter_map(|(_, file)| file.timeouts);
+        self.config.global.lvs_timeouts = self.optional("lvs_timeouts", all, timeouts_text);
+    }
+
+    /// Merges a setting that a file may omit. The files that have it must agree.
+    fn optional<T>(
+        &mut self,
+        key: &str,
+        mut all: impl Iterator<Item = At<T>>,
+        show: fn(&T) -> String,
+    ) -> Option<T> {
+        let first = all.next()?;
+        for other in all {
+            self.compare_values(key, &first, &other, show);
+        }
+        self.note(&["global", key], first.at);
+        Some(first.value)
+    }
+
+    pub(super) fn sync_daemon(&mut self, files: &Files<'_>) {
+        let mut all = files.iter().filter_map(|(_, file)| file.sync.as_ref());
+        let Some(first) = all.next() else { return };
+        for other in all.filter(|other| other.value != first.value) {
+            let place = self.report.place(first.at);
+            self.report.error(other.at, format!("lvs_sync_daemon differs from {place}"), SAME);
+        }
+        let At { value: LoweredSyncDaemon { daemon, has_id }, at } = first;
+        let mut daemon = daemon.clone();
+        if let Some(name) = &daemon.instance
+            && !has_id
+        {
+            let instance = self.config.instances.get(name);
+            daemon.id = instance.map_or(0, |instance| instance.virtual_router_id);
+        }
+        self.note(&["global", "lvs_sync_daemon"], *at);
+        self.config.global.lvs_sync_daemon = Some(daemon);
+    }
+}

@@ -1,0 +1,280 @@
+//! Merges the `vrrp_instance` blocks of the same name, and checks that they agree.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use leasehold_model::{Instance, Notify, Vip};
+
+use super::{Files, Merge, absent_nodes, differences, first_indices};
+use crate::document::canonical;
+use crate::document::write::vrrp_settings;
+use crate::keepalived::lower::Router;
+use crate::keepalived::report::{At, Pos};
+
+/// One director's version of an instance.
+#[derive(Clone, Copy)]
+pub(super) struct Member<'a> {
+    pub(super) node: Option<&'a str>,
+    pub(super) router: &'a Router,
+}
+
+impl Merge<'_> {
+    pub(super) fn instances(&mut self, files: &Files<'_>) {
+        let mut members: BTreeMap<&str, Vec<Member<'_>>> = BTreeMap::new();
+        for (node, file) in files {
+            for router in &file.routers {
+                members.entry(&router.name).or_default().push(Member { node: *node, router });
+            }
+        }
+        self.one_name_per_router(&members);
+        for (name, members) in &members {
+            for node in absent_nodes(files, members.iter().map(|member| member.node)) {
+                self.report.warn(
+                    members[0].router.at,
+                    format!("vrrp_instance {name} is not in the file of {node}"),
+                    &format!("{node} becomes a spare: it holds {name} when no other can"),
+                );
+            }
+            self.instance(name, members);
+        }
+        if members.keys().any(|name| !self.config.instances.contains_key(*name)) {
+            // These sections are validated against the instances. With an instance missing, that
+            // would give false errors.
+            for section in ["sync_group", "script", "process", "file", "virtual_server"] {
+                self.places.put_unread(&[section]);
+            }
+        }
+    }
+
+    /// Reports a virtual router that has different names in two files. keepalived pairs routers by
+    /// VRID and ignores their names; Leasehold identifies an instance by name.
+    fn one_name_per_router(&mut self, members: &BTreeMap<&str, Vec<Member<'_>>>) {
+        let mut seen: BTreeMap<(u8, IpAddr), Vec<Member<'_>>> = BTreeMap::new();
+        for member in members.values().flatten() {
+            let Some(vrid) = &member.router.virtual_router_id else { continue };
+            let addresses = member.router.addresses.iter().map(|one| one.value.address);
+            let addresses: BTreeSet<IpAddr> = addresses.collect();
+            let mut twin: Option<Member<'_>> = None;
+            for address in addresses {
+                let others = seen.entry((vrid.value, address)).or_default();
+                twin = twin.or_else(|| others.iter().find(|one| one.is_twin_of(member)).copied());
+                // Two entries per node suffice: at least one differs in name from any later member.
+                if others.iter().filter(|one| one.node == member.node).count() < 2 {
+                    others.push(*member);
+                }
+            }
+            if let Some(twin) = twin {
+                let first = self.report.place(twin.router.at);
+                self.report.error(
+                    member.router.at,
+                    format!(
+                        "vrrp_instance {} is called {} at {first}: both have virtual_router_id {}",
+                        member.router.name, twin.router.name, vrid.value
+                    ),
+                    "give it one name in every file",
+                );
+            }
+        }
+    }
+
+    fn instance(&mut self, name: &str, members: &[Member<'_>]) {
+        let first = members[0].router;
+        let (Some(vrid), Some(interface)) = (&first.virtual_router_id, &first.interface) else {
+            return;
+        };
+        let errors = self.report.errors;
+        for other in &members[1..] {
+            self.compare_routers(first, other.router);
+        }
+        // Skip a faulty instance: validating what is left of it would give false errors.
+        if self.report.errors > errors || members.iter().any(|member| member.router.broken) {
+            return;
+        }
+        let mut instance = Instance {
+            advert_int_ms: first.advert_int_ms.as_ref().map_or(1000, |every| every.value),
+            authentication: first.authentication.as_ref().map(|auth| auth.value.clone()),
+            virtual_router_id: vrid.value,
+            interface: interface.value.clone(),
+            virtual_ipaddress: first.vips(&interface.value, &first.addresses),
+            virtual_ipaddress_excluded: first.vips(&interface.value, &first.excluded),
+            ..first.shared_settings(&interface.value)
+        };
+        self.preemption(members, &mut instance);
+        self.peers(members, &mut instance);
+        for member in members {
+            self.candidate(name, *member, &mut instance);
+        }
+        self.notify(members, &mut instance);
+        canonical::instance(&mut instance);
+        self.note_instance(name, first);
+        self.config.instances.insert(name.to_owned(), instance);
+    }
+
+    /// Reports differences that, under keepalived, would cause two masters or rejected adverts.
+    fn compare_routers(&mut self, first: &Router, other: &Router) {
+        if let (Some(first), Some(other)) = (&first.virtual_router_id, &other.virtual_router_id) {
+            self.compare_values("virtual_router_id", first, other, u8::to_string);
+        }
+        let every =
+            |router: &Router| router.advert_int_ms.unwrap_or(At { value: 1000, at: router.at });
+        let seconds = |ms: &u32| (f64::from(*ms) / 1000.0).to_string();
+        self.compare_values("advert_int", &every(first), &every(other), seconds);
+        let auth = |router: &Router| router.authentication.as_ref().map(|auth| auth.value.clone());
+        if auth(first) != auth(other) {
+            let at = |router: &Router| router.authentication.as_ref().map_or(router.at, |a| a.at);
+            // The password itself stays out of logs.
+            let place = self.report.place(at(first));
+            let message = format!("authentication of {} differs from {place}", first.name);
+            self.report.error(at(other), message, "the same on every node, or none");
+        }
+        self.compare_settings(first, other);
+        let lists = |router: &Router| [router.addresses.clone(), router.excluded.clone()];
+        let words = ["virtual_ipaddress", "virtual_ipaddress_excluded"];
+        for ((word, mine), theirs) in words.iter().zip(lists(first)).zip(lists(other)) {
+            self.compare_vips(word, (first, &mine), (other, &theirs));
+        }
+    }
+
+    /// Compares the advert, routing and tracking settings of an instance.
+    fn compare_settings(&mut self, first: &Router, other: &Router) {
+        let base = first.interface_name();
+        let (mine, theirs) = (first.shared_settings(base), other.shared_settings(base));
+        for (name, mine, theirs) in differences(&vrrp_settings(&mine), &vrrp_settings(&theirs)) {
+            let at = |router: &Router| router.settings.places.find(name).unwrap_or(router.at);
+            self.report_difference(name, &mine, at(first), &theirs, at(other));
+        }
+        if first.peers.is_empty() != other.peers.is_empty() {
+            let at =
+                |router: &Router| router.settings.places.find("unicast_peer").unwrap_or(router.at);
+            let place = self.report.place(at(first));
+            let which = if other.peers.is_empty() { "missing here and given" } else { "missing" };
+            let message = format!("unicast_peer is {which} at {place}");
+            self.report.error(at(other), message, "all nodes by unicast, or all by multicast");
+        }
+    }
+
+    fn compare_vips(
+        &mut self,
+        word: &str,
+        (first, mine): (&Router, &[At<Vip>]),
+        (other, theirs): (&Router, &[At<Vip>]),
+    ) {
+        let base = first.interface_name();
+        let located = |router: &Router, all: &[At<Vip>]| -> Vec<(Vip, Pos)> {
+            router.vips(base, all).into_iter().zip(all.iter().map(|one| one.at)).collect()
+        };
+        let (mine, theirs) = (located(first, mine), located(other, theirs));
+        let by_address = |all: &[(Vip, Pos)]| first_indices(all.iter().map(|(vip, _)| vip.address));
+        let (here, there) = (by_address(&mine), by_address(&theirs));
+        for (vip, at) in &theirs {
+            match here.get(&vip.address).map(|index| &mine[*index]) {
+                None => self.missing_vip(word, vip, *at, first),
+                Some((own, first_at)) if own != vip => {
+                    let place = self.report.place(*first_at);
+                    self.report.error(
+                        *at,
+                        format!(
+                            "{} of {} is written otherwise at {place}",
+                            vip.address, first.name
+                        ),
+                        "the same prefix, label, brd and scope on every node; dev may differ only \
+                         where it is the instance's interface",
+                    );
+                }
+                Some(_) => {}
+            }
+        }
+        for (vip, at) in &mine {
+            if !there.contains_key(&vip.address) {
+                self.missing_vip(word, vip, *at, other);
+            }
+        }
+    }
+
+    fn missing_vip(&mut self, word: &str, vip: &Vip, at: Pos, other: &Router) {
+        let place = self.report.place(other.at);
+        self.report.error(
+            at,
+            format!("{} is missing in vrrp_instance {} at {place}", vip.address, other.name),
+            &format!("the same {word} on every node"),
+        );
+    }
+
+    fn note_instance(&mut self, name: &str, router: &Router) {
+        self.note(&["instance", name], router.at);
+        let fields = [
+            ("virtual_router_id", router.virtual_router_id.as_ref().map(|one| one.at)),
+            ("interface", router.interface.as_ref().map(|one| one.at)),
+            ("advert_int_ms", router.advert_int_ms.as_ref().map(|one| one.at)),
+            ("authentication", router.authentication.as_ref().map(|one| one.at)),
+            ("version", router.version.as_ref().map(|one| one.at)),
+            ("preempt_delay_ms", router.preempt_delay_ms.as_ref().map(|one| one.at)),
+        ];
+        for (field, at) in fields {
+            if let Some(at) = at {
+                self.note(&["instance", name, field], at);
+            }
+        }
+        let lists = [
+            ("virtual_ipaddress", &router.addresses),
+            ("virtual_ipaddress_excluded", &router.excluded),
+        ];
+        for (list, vips) in lists {
+            for (index, vip) in vips.iter().enumerate() {
+                self.note(&["instance", name, list, &index.to_string()], vip.at);
+            }
+        }
+        for (setting, at) in &router.settings.places.0 {
+            self.note_setting(&["instance", name], setting, *at);
+        }
+    }
+}
+
+impl Member<'_> {
+    fn is_twin_of(&self, other: &Self) -> bool {
+        self.node != other.node && self.router.name != other.router.name
+    }
+}
+
+impl Router {
+    /// The settings that must agree between files, with this director's interface renamed to
+    /// `base`.
+    fn shared_settings(&self, base: &str) -> Instance {
+        let own = self.interface_name();
+        let named = |name: &str| if name == own { base.to_owned() } else { name.to_owned() };
+        let mut shared = self.settings.value.clone();
+        shared.notify = Notify::default();
+        shared.adverts.version = self.version.as_ref().map(|version| version.value);
+        let tracked = std::mem::take(&mut shared.tracking.interfaces);
+        shared.tracking.interfaces =
+            tracked.into_iter().map(|(name, weight)| (named(&name), weight)).collect();
+        for route in &mut shared.virtual_routes {
+            route.dev = route.dev.as_deref().map(named);
+        }
+        for rule in &mut shared.virtual_rules {
+            rule.iif = rule.iif.as_deref().map(named);
+            rule.oif = rule.oif.as_deref().map(named);
+        }
+        shared
+    }
+
+    fn interface_name(&self) -> &str {
+        self.interface.as_ref().map_or("", |interface| &interface.value)
+    }
+
+    /// The VIPs with this director's interface renamed to `base`, so that files can be compared:
+    /// the label `ens3:1` becomes `eth0:1`.
+    fn vips(&self, base: &str, all: &[At<Vip>]) -> Vec<Vip> {
+        let own = self.interface_name();
+        let vip = |one: &At<Vip>| {
+            let Vip { address, prefix, dev, label, broadcast, scope } = one.value.clone();
+            let dev = dev.filter(|dev| dev != own);
+            let label = label.map(|label| match label.strip_prefix(own) {
+                Some(rest) if dev.is_none() => format!("{base}{rest}"),
+                Some(_) | None => label,
+            });
+            Vip { address, prefix, dev, label, broadcast, scope }
+        };
+        all.iter().map(vip).collect()
+    }
+}

@@ -1,0 +1,171 @@
+//! Merges the directors' files into one configuration.
+//!
+//! keepalived nodes never compare their files, so a mismatch shows up at run time, for example as
+//! two masters. Here it is an error that names both positions. Only priority, interface, source
+//! address, `router_id` and notify settings are kept per director.
+
+mod bindto;
+mod director;
+mod global;
+mod instance;
+mod virtual_server;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::Config;
+
+use crate::diagnostic::Places;
+use crate::document::write::{
+    Setting, file_settings, process_settings, script_settings, sync_group_settings,
+};
+use crate::keepalived::lower::{LoweredSyncGroup, Named, NodeFile};
+use crate::keepalived::report::{At, Pos, Report};
+
+/// Each file with the name of its director; `None` for a single file that applies to all.
+type Files<'a> = [(Option<&'a str>, NodeFile)];
+
+const SAME: &str = "the same on every node";
+
+/// The merged configuration, and the source position of each setting for later validation errors.
+pub(super) fn merge(files: &Files<'_>, report: &mut Report) -> (Config, Places) {
+    let mut merge = Merge { report, config: Config::default(), places: Places::default() };
+    merge.global(files);
+    merge.router_ids(files);
+    merge.mcast_group4(files);
+    let of_group = |one: &LoweredSyncGroup| sync_group_settings(&one.group);
+    let groups = merge.named(files, "sync_group", |file| &file.sync_groups, by_settings(of_group));
+    merge.config.sync_groups = groups.into_iter().map(|(name, one)| (name, one.group)).collect();
+    merge.config.scripts =
+        merge.named(files, "script", |file| &file.scripts, by_settings(script_settings));
+    merge.config.processes =
+        merge.named(files, "process", |file| &file.processes, by_settings(process_settings));
+    merge.config.files = merge.named(files, "file", |file| &file.files, by_settings(file_settings));
+    merge.instances(files);
+    merge.timeouts(files);
+    merge.sync_daemon(files);
+    merge.config.groups =
+        merge.named(files, "virtual_server_group", |file| &file.groups, Merge::compare_entries);
+    merge.servers(files);
+    (merge.config, merge.places)
+}
+
+struct Merge<'a> {
+    report: &'a mut Report,
+    config: Config,
+    places: Places,
+}
+
+impl Merge<'_> {
+    /// Merges one kind of named block into the TOML table `section`. The first definition of a
+    /// name is kept, and `compare` reports how a later one differs from it.
+    fn named<T: Clone>(
+        &mut self,
+        files: &Files<'_>,
+        section: &str,
+        of: impl Fn(&NodeFile) -> &Vec<Named<T>>,
+        compare: impl Fn(&mut Self, &Named<T>, &Named<T>),
+    ) -> BTreeMap<String, T> {
+        let mut firsts: BTreeMap<&str, &Named<T>> = BTreeMap::new();
+        for one in files.iter().flat_map(|(_, file)| of(file)) {
+            let Some(first) = firsts.get(one.name.as_str()) else {
+                firsts.insert(&one.name, one);
+                continue;
+            };
+            if !first.broken && !one.broken {
+                compare(self, first, one);
+            }
+        }
+        for (name, one) in &firsts {
+            self.note(&[section, name], one.at);
+            for (setting, at) in &one.places.0 {
+                self.note_setting(&[section, name], setting, *at);
+            }
+            if one.broken {
+                self.places.put_unread(&[section, name]);
+            }
+        }
+        firsts.into_iter().map(|(name, one)| (name.to_owned(), one.value.clone())).collect()
+    }
+
+    /// Records a position below the path `before`. `setting` may be dotted, as in
+    /// `virtual_routes.0`.
+    fn note_setting(&mut self, before: &[&str], setting: &str, at: Pos) {
+        let mut path = before.to_vec();
+        match setting.split_once('.') {
+            Some((setting, inner)) => path.extend([setting, inner]),
+            None => path.push(setting),
+        }
+        self.note(&path, at);
+    }
+
+    fn compare_values<T>(
+        &mut self,
+        name: &str,
+        first: &At<T>,
+        other: &At<T>,
+        show: fn(&T) -> String,
+    ) {
+        let (mine, theirs) = (show(&first.value), show(&other.value));
+        if mine != theirs {
+            self.report_difference(name, &mine, first.at, &theirs, other.at);
+        }
+    }
+
+    fn report_difference(&mut self, name: &str, mine: &str, first: Pos, theirs: &str, other: Pos) {
+        let place = self.report.place(first);
+        let message = format!("{name} is {theirs} here and {mine} at {place}");
+        self.report.error(other, message, SAME);
+    }
+
+    /// Records where the setting with this TOML path was written.
+    fn note(&mut self, path: &[&str], at: Pos) {
+        self.places.put(path, self.report.place(at));
+    }
+}
+
+/// Makes a comparison for [`Merge::named`] that reports each of the `settings` that differs.
+fn by_settings<T>(
+    settings: impl Fn(&T) -> Vec<Setting>,
+) -> impl Fn(&mut Merge<'_>, &Named<T>, &Named<T>) {
+    move |merge, first, other| {
+        for (key, mine, theirs) in differences(&settings(&first.value), &settings(&other.value)) {
+            let at = |one: &Named<T>| one.places.find(key).unwrap_or(one.at);
+            let name = format!("{key} of {}", other.name);
+            merge.report_difference(&name, &mine, at(first), &theirs, at(other));
+        }
+    }
+}
+
+/// The key and both values of each setting that differs.
+fn differences(mine: &[Setting], theirs: &[Setting]) -> Vec<(&'static str, String, String)> {
+    let value = |all: &[Setting], name: &str| {
+        let found = all.iter().find(|(own, _)| *own == name).map(|(_, value)| value.clone());
+        // Put a multi-line TOML array on one line.
+        found.map_or("left out".to_owned(), |value| {
+            value.replace("[\n    ", "[").replace(",\n]", "]").replace("\n    ", " ")
+        })
+    };
+    let mut names: Vec<&'static str> = mine.iter().chain(theirs).map(|(name, _)| *name).collect();
+    names.sort_unstable();
+    names.dedup();
+    let pairs = names.into_iter().map(|name| (name, value(mine, name), value(theirs, name)));
+    pairs.filter(|(_, mine, theirs)| mine != theirs).collect()
+}
+
+/// The named directors that are not among `present`.
+fn absent_nodes<'a>(
+    files: &Files<'a>,
+    present: impl Iterator<Item = Option<&'a str>>,
+) -> Vec<&'a str> {
+    let present: BTreeSet<&str> = present.flatten().collect();
+    files.iter().filter_map(|(node, _)| *node).filter(|node| !present.contains(node)).collect()
+}
+
+/// Maps each key to the index of its first occurrence.
+fn first_indices<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
+    let mut indices = BTreeMap::new();
+    for (index, key) in keys.enumerate() {
+        indices.entry(key).or_insert(index);
+    }
+    indices
+}

@@ -1,0 +1,184 @@
+//! Merges the virtual servers of all files. Each keepalived node serves its own list; in Leasehold
+//! every holder of a VIP serves the same one, so the files must agree.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{Entrance, Family, RealServer, VirtualServer, VirtualServerGroup};
+
+use super::bindto;
+use super::{Files, Merge, SAME, absent_nodes, differences, first_indices};
+use crate::document::{
+    self,
+    write::{real_server_settings, server_settings},
+};
+use crate::keepalived::lower::{LoweredServer, Named};
+use crate::keepalived::report::Pos;
+
+impl Merge<'_> {
+    pub(super) fn compare_entries(
+        &mut self,
+        first: &Named<VirtualServerGroup>,
+        other: &Named<VirtualServerGroup>,
+    ) {
+        let sorted = |group: &Named<VirtualServerGroup>| {
+            let mut entries = group.value.entries.clone();
+            entries.sort();
+            entries
+        };
+        if sorted(first) != sorted(other) {
+            let place = self.report.place(first.at);
+            let name = &first.name;
+            let message = format!("virtual_server_group {name} has other entries at {place}");
+            self.report.error(other.at, message, SAME);
+        }
+    }
+
+    pub(super) fn servers(&mut self, files: &Files<'_>) {
+        let mut all: BTreeMap<_, Vec<(Option<&str>, &LoweredServer)>> = BTreeMap::new();
+        for (node, file) in files {
+            for server in &file.servers {
+                all.entry(server.value.key()).or_default().push((*node, server));
+            }
+        }
+        for members in all.values() {
+            let first = members[0].1;
+            if members.iter().any(|(_, server)| server.broken) {
+                continue;
+            }
+            let servers: Vec<&LoweredServer> = members.iter().map(|(_, server)| *server).collect();
+            let values = bindto::without_own_addresses(&servers, self.report);
+            for (other, value) in servers.iter().zip(&values).skip(1) {
+                self.compare_servers((first, &values[0]), (other, value));
+            }
+            for node in absent_nodes(files, members.iter().map(|(node, _)| *node)) {
+                let service = &first.value.service;
+                let message = format!("virtual_server {service} is not in the file of {node}");
+                let hint = format!("{node} serves it too when it holds the VIP");
+                self.report.warn(first.at, message, &hint);
+            }
+            let index = self.config.virtual_servers.len().to_string();
+            self.note(&["virtual_server", &index], first.at);
+            for (path, at) in &first.places {
+                let path = path.iter().map(String::as_str);
+                let path: Vec<&str> = ["virtual_server", &index].into_iter().chain(path).collect();
+                self.note(&path, *at);
+            }
+            let Some(mut server) = values.into_iter().next() else { continue };
+            self.choose_instance(first, &mut server);
+            self.config.virtual_servers.push(server);
+        }
+    }
+
+    /// Chooses the instance whose holder serves a firewall mark, or an address that is no VIP.
+    /// keepalived.conf can't express this, since every keepalived node serves everything. The order
+    /// of preference: the instance of the server's other addresses, the first instance of the same
+    /// family, the first instance.
+    fn choose_instance(&mut self, first: &LoweredServer, server: &mut VirtualServer) {
+        if self.config.instances.len() < 2 {
+            return;
+        }
+        let entrances = document::entrances(&self.config, server);
+        let at_home = self.config.homes().of_entrances(server, &entrances);
+        let homes: BTreeSet<&str> = at_home.iter().copied().flatten().collect();
+        if at_home.iter().all(Option::is_some) || homes.len() > 1 {
+            return;
+        }
+        let family = entrances.first().map(|one| match one {
+            Entrance::Address { address, .. } => Family::of(*address),
+            Entrance::Fwmark { family, .. } => *family,
+        });
+        let mut like = self.config.instances.iter().filter(|(_, one)| {
+            one.virtual_ipaddress.first().map(|vip| Family::of(vip.address)) == family
+        });
+        let any = || self.config.instances.keys().next().map(String::as_str);
+        let like = || like.next().map(|(name, _)| name.as_str());
+        let taken = homes.first().copied().or_else(like).or_else(any);
+        let Some(name) = taken.map(str::to_owned) else { return };
+        let service = &server.service;
+        let message = format!("{service} tells no instance: the holder of {name} serves it");
+        server.instance = Some(name);
+        let hint = "in TOML, instance = \"NAME\" says otherwise";
+        self.report.warn(first.at, message, hint);
+    }
+
+    /// Compares two files' versions of a virtual server. Each pair has the original, for positions,
+    /// and its value without the per-node `bindto`.
+    fn compare_servers(
+        &mut self,
+        (first, mine): (&LoweredServer, &VirtualServer),
+        (other, theirs): (&LoweredServer, &VirtualServer),
+    ) {
+        let (of_first, of_other) = (ServerPositions::of(first), ServerPositions::of(other));
+        for (name, mine, theirs) in differences(&server_settings(mine), &server_settings(theirs)) {
+            self.report_difference(
+                name,
+                &mine,
+                of_first.place(name),
+                &theirs,
+                of_other.place(name),
+            );
+        }
+        let by_address =
+            |one: &VirtualServer| first_indices(one.real_servers.iter().map(|real| real.address));
+        let (here, there) = (by_address(mine), by_address(theirs));
+        for (index, real) in theirs.real_servers.iter().enumerate() {
+            match here.get(&real.address) {
+                None => {
+                    self.missing_real_server(real, of_other.place_of_real(index, "address"), first)
+                }
+                Some(&before) => {
+                    let mine = real_server_settings(&mine.real_servers[before]);
+                    for (name, mine, theirs) in differences(&mine, &real_server_settings(real)) {
+                        let first_at = of_first.place_of_real(before, name);
+                        let here = of_other.place_of_real(index, name);
+                        let name = format!("{name} of {}", real.address);
+                        self.report_difference(&name, &mine, first_at, &theirs, here);
+                    }
+                }
+            }
+        }
+        for (index, real) in mine.real_servers.iter().enumerate() {
+            if !there.contains_key(&real.address) {
+                self.missing_real_server(real, of_first.place_of_real(index, "address"), other);
+            }
+        }
+    }
+
+    fn missing_real_server(&mut self, real: &RealServer, at: Pos, other: &LoweredServer) {
+        let place = self.report.place(other.at);
+        let service = &other.value.service;
+        let message = format!("{} is missing in virtual_server {service} at {place}", real.address);
+        self.report.error(at, message, "the same real servers on every node");
+    }
+}
+
+/// An index of the first position of each setting of a virtual server.
+struct ServerPositions<'a> {
+    at: Pos,
+    places: BTreeMap<&'a [String], Pos>,
+}
+
+impl<'a> ServerPositions<'a> {
+    fn of(server: &'a LoweredServer) -> Self {
+        let mut places = BTreeMap::new();
+        for (path, at) in &server.places {
+            places.entry(path.as_slice()).or_insert(*at);
+        }
+        Self { at: server.at, places }
+    }
+
+    fn find(&self, path: &[&str]) -> Option<Pos> {
+        let path: Vec<String> = path.iter().map(|step| (*step).to_owned()).collect();
+        self.places.get(path.as_slice()).copied()
+    }
+
+    fn place(&self, setting: &str) -> Pos {
+        self.find(&[setting]).unwrap_or(self.at)
+    }
+
+    fn place_of_real(&self, index: usize, setting: &str) -> Pos {
+        let index = index.to_string();
+        let exact = self.find(&["real_server", &index, setting]);
+        exact.or_else(|| self.find(&["real_server", &index, "address"])).unwrap_or(self.at)
+    }
+}
