@@ -1,8 +1,8 @@
-//! The next change of who votes, from what the log wants and who is there to carry it.
+//! Chooses the next Raft membership change from the desired members and the reachable nodes.
 //!
-//! Changes are made one at a time, and each needs a majority of the voters before it and of those
-//! after it. One that lacks that would take the group's leader away until somebody comes back, and
-//! one for a member that does not run would never end: both wait, and the others go on.
+//! Changes are made one at a time, and each needs a majority of both the old and the new voters.
+//! Without that majority a change would leave the cluster leaderless, and the promotion of a node
+//! that is down would never finish. Such changes wait without blocking the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,9 +12,9 @@ use leasehold_model::NodeId;
 /// One change of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// A change that was interrupted needs majorities of both its sets until it is finished.
+    /// Finish an interrupted change; joint consensus needs two majorities until then.
     Settle,
-    /// The node is sent the log from now on.
+    /// Add the node as a learner, which receives the log but does not vote.
     Learn(NodeId),
     Remove(NodeId),
     Demote(NodeId),
@@ -26,21 +26,21 @@ pub enum Step {
 pub enum Wait {
     /// The node does not answer.
     Silent,
-    /// It has yet to receive the log.
+    /// The node has not caught up with the log.
     Behind,
-    /// Of the voters that would remain, these do not answer, and the others are no majority.
+    /// The new voter set would have no majority, because these voters do not answer.
     Quorum(BTreeSet<NodeId>),
 }
 
-/// The membership as it is, and how its members do.
+/// The current membership and the state of replication, as the leader sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// Two while a change is half done.
+    /// One set, or two during joint consensus.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
     pub learners: BTreeSet<NodeId>,
-    /// Who answers the leader; it is one of them itself.
+    /// The nodes that answer the leader, including the leader itself.
     pub answering: BTreeSet<NodeId>,
-    /// Learners that have the log, but for its very end.
+    /// The learners that lack at most the last few log entries.
     pub caught_up: BTreeSet<NodeId>,
 }
 
@@ -52,12 +52,12 @@ pub struct Steps {
 }
 
 impl Standing {
-    /// What leads from here to `wanted`: the members, and whether each is to vote.
+    /// The steps toward `wanted`, which maps each desired member to whether it should vote.
     #[must_use]
     pub fn steps(&self, wanted: &BTreeMap<NodeId, bool>) -> Steps {
         let voters = match self.voter_sets.as_slice() {
             [voters] => voters,
-            // None at all: this node has no log yet.
+            // No voter set: this node has no log yet.
             [] => return Steps::default(),
             _ => return Steps { ready: vec![Step::Settle], waiting: Vec::new() },
         };
@@ -82,7 +82,7 @@ impl Standing {
         all
     }
 
-    /// What would be missing if `node` voted no longer; absent where it can go.
+    /// The unreachable voters, if removing `node` would leave no majority; `None` if it is safe.
     #[must_use]
     pub fn misses(&self, node: NodeId) -> Option<BTreeSet<NodeId>> {
         self.voter_sets.iter().find_map(|set| {
@@ -106,7 +106,7 @@ impl Standing {
         }
     }
 
-    /// Who of `voters` is missing, where the others are no majority.
+    /// The unreachable nodes among `voters`, if the reachable ones are no majority.
     fn no_majority(&self, voters: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let missing: BTreeSet<_> = voters.difference(&self.answering).copied().collect();
         (voters.len() - missing.len() <= voters.len() / 2).then_some(missing)
@@ -114,7 +114,7 @@ impl Standing {
 }
 
 impl Step {
-    /// The node that it is about.
+    /// The node that the step changes.
     #[must_use]
     pub fn node(self) -> Option<NodeId> {
         match self {
@@ -188,7 +188,7 @@ mod tests {
         let steps = now.steps(&wanted([1, 3]));
         assert_eq!(steps.waiting, [(Step::Remove(NodeId(2)), Wait::Quorum(nodes([3])))]);
         assert_eq!(steps.ready, []);
-        // The dead one first, and then the other can go.
+        // Node 2 can leave only after the dead node 3 has been removed.
         let steps = now.steps(&wanted([1]));
         assert_eq!(steps.ready, [Step::Remove(NodeId(3))]);
         let alone = standing(&[1, 2], &[], &[1, 2]);

@@ -1,10 +1,9 @@
-//! What changed at this director, told as keepalived tells it: in one order, each change once.
+//! Turns this director's state into keepalived's notifications, in order and without duplicates.
 //!
-//! A [`Notifier`] is given [`Facts`] whenever they may have changed, and yields
-//! [`Transition`]s. It does not matter how many changes lie between two looks: an instance
-//! always comes to MASTER by way of BACKUP, and to another epoch by way of BACKUP too, so that a
-//! script never misses the epoch that it is to act by. A sync group is told of after its members,
-//! step by step.
+//! The daemon gives the [`Notifier`] fresh [`Facts`] whenever they may have changed, and polls it
+//! for [`Transition`]s. MASTER always follows BACKUP. If a lease was lost and granted again between
+//! two snapshots, scripts see BACKUP and then MASTER, so they always learn the current epoch. At
+//! each step a sync group is reported after its members.
 
 mod facts;
 
@@ -18,14 +17,14 @@ use leasehold_model::Epoch;
 
 pub use facts::{Facts, Held, MemberFacts, UnitFacts};
 
-/// Instances are told of before groups, also by this order.
+/// What a transition is about. Instances sort first because they are reported before groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Instance,
     Group,
 }
 
-/// What a transition says, in keepalived's words.
+/// The state or event of a transition, as keepalived names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     Master,
@@ -33,14 +32,14 @@ pub enum State {
     Fault,
     Stop,
     Deleted,
-    /// Not a change of state: while it was held, an advert of lower priority came.
+    /// An event, not a state: an advert of lower priority arrived while this director was MASTER.
     MasterRxLowerPri,
-    /// Not a change of state: the priority changed.
+    /// An event, not a state: the effective priority changed.
     MasterPriority,
     BackupPriority,
 }
 
-/// One thing to tell.
+/// One notification for scripts, FIFOs, mail and webhooks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transition {
     pub kind: Kind,
@@ -48,14 +47,14 @@ pub struct Transition {
     pub state: State,
     /// The director's effective priority for the instance; 0 for a group.
     pub priority: u8,
-    /// Of the lease that is held, or that was the last one held here; 0: none since the start.
+    /// The epoch of the current or last lease at this director; 0 if it had none since its start.
     pub epoch: Epoch,
-    /// Why, for people.
+    /// A human-readable reason.
     pub cause: String,
 }
 
 impl Kind {
-    /// As scripts and pipes are told.
+    /// The word that scripts and FIFOs receive.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -66,7 +65,7 @@ impl Kind {
 }
 
 impl State {
-    /// As scripts and pipes are told.
+    /// The word that scripts and FIFOs receive.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -83,14 +82,14 @@ impl State {
 }
 
 impl fmt::Display for Transition {
-    /// The line that a pipe gets, without its end.
+    /// The line written to a FIFO, without the newline: `INSTANCE "web" MASTER 100`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, name, state, priority, .. } = self;
         write!(f, "{} \"{name}\" {} {priority}", kind.word(), state.word())
     }
 }
 
-/// Where an instance or a group can stay.
+/// The lasting states, as opposed to the events in [`State`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
     Master,
@@ -108,7 +107,7 @@ impl Standing {
     }
 }
 
-/// What was told last of one instance or group.
+/// The last reported state of an instance or group.
 #[derive(Clone, Debug)]
 struct Told {
     standing: Option<Standing>,
@@ -117,24 +116,24 @@ struct Told {
     tells_deletion: bool,
 }
 
-/// What one unit should be told to be, and why.
+/// The state that a unit is in now, and why.
 struct Target {
     standing: Standing,
     epoch: Epoch,
     cause: String,
 }
 
-/// Remembers what was told.
+/// Compares each snapshot with the last reported states and queues the differences.
 #[derive(Debug, Default)]
 pub struct Notifier {
     told: BTreeMap<(Kind, String), Told>,
-    /// Those that were told STOP: nothing comes after it.
+    /// The instances and groups that were reported as STOP, which is final.
     stopped: BTreeSet<(Kind, String)>,
     queue: VecDeque<Transition>,
 }
 
 impl Notifier {
-    /// Takes in how things are now. Call it as often as you like.
+    /// Queues the transitions that lead to `facts`. An unchanged snapshot queues nothing.
     pub fn handle_facts(&mut self, facts: &Facts) {
         self.tell_deletions(facts);
         for unit in &facts.units {
@@ -152,17 +151,17 @@ impl Notifier {
                 let told = told.clone();
                 self.push(&key, State::MasterRxLowerPri, &told, cause);
             }
-            // It lost the lease before the news came.
+            // This director lost the lease before the advert was handled.
             Some(Standing::Backup | Standing::Fault) | None => {}
         }
     }
 
-    /// The next thing to tell.
+    /// The next notification to deliver.
     pub fn poll_transition(&mut self) -> Option<Transition> {
         self.queue.pop_front()
     }
 
-    /// Whether everything that was ever told of was told STOP, or is gone.
+    /// Whether every instance and group has stopped or been deleted, and the queue is empty.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.told.is_empty() && self.queue.is_empty()
@@ -176,7 +175,7 @@ impl Notifier {
         let gone: Vec<_> = self.told.extract_if(.., |key, _| is_gone(key)).collect();
         for (key, told) in gone {
             if !told.tells_deletion && told.standing == Some(Standing::Fault) {
-                // That has been said.
+                // FAULT was reported already.
                 continue;
             }
             let state = if told.tells_deletion { State::Deleted } else { State::Fault };
@@ -198,7 +197,7 @@ impl Notifier {
         }
         let target = target(unit);
         self.tell_priorities(&keys, &target);
-        // Whoever is to be MASTER is BACKUP first; else the target is one step away.
+        // MASTER is reached through BACKUP; the other states directly.
         let steps: &[Standing] = match target.standing {
             Standing::Master => &[Standing::Backup, Standing::Master],
             Standing::Backup => &[Standing::Backup],
@@ -211,7 +210,8 @@ impl Notifier {
         }
     }
 
-    /// Notes what the configuration and tracking say, and tells of priorities where no state will.
+    /// Updates the stored priorities. A change gets its own notification only if the state stays
+    /// the same, because a state change carries the priority anyway.
     fn tell_priorities(&mut self, keys: &[((Kind, String), MemberFacts)], target: &Target) {
         for (key, member) in keys {
             if self.stopped.contains(key) {
@@ -273,7 +273,8 @@ impl Notifier {
     }
 }
 
-/// An open lease is MASTER, whatever else is wrong: the fault releases it, and then it is FAULT.
+/// A unit is MASTER as long as its lease is held, even with a fault. It becomes FAULT only after
+/// the fault has made the director release the lease.
 fn target(unit: &UnitFacts) -> Target {
     if let Some(held) = &unit.held {
         return Target { standing: Standing::Master, epoch: held.epoch, cause: held.cause.clone() };

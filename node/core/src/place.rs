@@ -1,22 +1,22 @@
-//! What a member does about the address at which the others look for it.
+//! Reconciles the address that a member listens on with the address that the cluster has recorded.
 //!
-//! The address can be changed in two places: on the machine itself, where the daemon listens, and
-//! in the cluster's record, by whoever commands it from another member. Whichever of the two
-//! changed since they last agreed is the newer word.
+//! An operator can change either: the first on the machine itself, the second with a command on any
+//! other member. The one that changed since they were last equal wins; if both did, the record
+//! wins.
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// They agree.
+    /// The addresses are equal.
     Rest,
     /// Have the cluster record where this member listens.
     Tell,
-    /// Listen where the cluster looks for this member.
+    /// Listen on the recorded address.
     Follow(String),
 }
 
-/// `listens` is where this member listens, `recorded` where the cluster looks for it, and `agreed`
-/// the record when the two were last seen to agree, or what this member knew of it at its start.
+/// `listens` is this member's address and `recorded` the cluster's record of it. `agreed` is the
+/// record when the two were last equal, or as this member knew it at startup.
 #[must_use]
 pub fn next(listens: &str, agreed: Option<&str>, recorded: &str) -> Step {
     if listens == recorded {

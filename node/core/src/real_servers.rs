@@ -1,4 +1,4 @@
-//! Who sees a real server up and who down, as far as directors have told.
+//! Finds the real servers on whose health the directors' checks disagree.
 
 #[cfg(test)]
 mod tests;
@@ -8,20 +8,20 @@ use std::fmt;
 use leasehold_model::{Config, Down, RealName};
 use serde::Serialize;
 
-/// One director's part: its name, and what it reported.
+/// A director and its report of failed real servers. Unrelated to the witness role in Raft.
 #[derive(Clone, Debug)]
 pub struct Witness<'a> {
     pub name: &'a str,
-    /// Absent where nothing was heard of it.
+    /// `None` if the director has not reported.
     pub down: Option<Down>,
 }
 
-/// What one director knows of one real server.
+/// The health of one real server according to one director.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sight<'a> {
     Up,
     Down(&'a str),
-    /// It did not say, or has too many that are down to name each.
+    /// The director has not reported, or its list of failed servers is truncated.
     Unknown,
 }
 
@@ -46,7 +46,7 @@ pub struct Disagreement {
     pub up_for: Vec<String>,
 }
 
-/// A director that sees it down.
+/// A director whose checks find the real server down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Doubter {
     pub director: String,
@@ -54,8 +54,8 @@ pub struct Doubter {
     pub why: String,
 }
 
-/// Every disagreement over a real server of the virtual servers that `served` picks by the names
-/// of their instances, in the order of names. `holder` holds these instances.
+/// The disagreements, sorted by real server, within the instances whose names `served` accepts.
+/// `holder` is the director that holds those instances.
 #[must_use]
 pub fn disagreements(
     config: &Config,
@@ -73,7 +73,7 @@ pub fn disagreements(
     disputed.dedup();
     let one = |name: &&RealName| {
         let (server, _) = config.real_server(name)?;
-        // With ha_suspend one who does not hold it does not look.
+        // With `ha_suspend` only the holder runs checks, so there is nothing to compare.
         let here = homes.of_server(server).iter().any(|(_, home)| home.is_some_and(&served));
         if server.ha_suspend || !here {
             return None;
@@ -97,10 +97,11 @@ pub fn disagreements(
     disputed.iter().filter_map(one).collect()
 }
 
-/// Lines of `explain`; a director that has lost its way to all of them would fill the screen.
+/// The most disagreements that `explain` prints. A director that is cut off from all real servers
+/// would otherwise fill the screen.
 const LINES_MAX: usize = 10;
 
-/// What `explain` says of these, a line each, and of those beyond a screen how many there are.
+/// The text for `explain`: one line per disagreement up to a limit, then the number of the rest.
 #[must_use]
 pub fn text(disagreements: &[Disagreement]) -> String {
     let mut text = String::new();

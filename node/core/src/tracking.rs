@@ -1,17 +1,17 @@
-//! What a director makes of what it watches: for each instance, what is added to or taken from
-//! its priority, and whether a fault keeps it from holding the instance at all.
+//! Turns tracked interfaces, scripts, processes and files into a verdict for each instance: a
+//! change of this director's priority, or a fault that forbids it to hold the instance.
 //!
-//! The rules are keepalived's. Where something tracked has a weight, it moves the priority: one
-//! above 0 is added while it is well, one below 0 is taken while it is not, and `reverse` turns
-//! the sign of both. Without a weight it is a fault not to be well (`reverse`: to be well).
-//! A file's number times the weight is added, and a sum of -254 or less is a fault.
+//! The rules are keepalived's:
 //!
-//! Before a script's first result nothing is added or taken for it. Where it has no weight,
-//! keepalived keeps an instance that is starting from coming up until each such script has
-//! ended once, and leaves alone an instance that runs when a new configuration is loaded. So it
-//! is here: an instance stays what it was, and one that was nothing yet waits. With `init_fail`
-//! the script has failed before it has run. Processes not counted and files not read yet are
-//! waited for in the same way.
+//! - Weight 10 adds 10 while the item is healthy; weight -10 subtracts 10 while it is unhealthy.
+//! - With weight 0, an unhealthy item is a fault.
+//! - `reverse` negates the change; with weight 0 it makes a healthy item the fault.
+//! - A file adds its number times its weight; a product of -254 or less is a fault.
+//!
+//! A script does not affect the priority before its first result. If its weight is 0, a new
+//! instance waits for that result, while an instance that already had no fault stays eligible, as
+//! on a keepalived reload. With `init_fail` the script starts as failed instead. A new instance
+//! waits in the same way for the first count of a process and the first read of a file.
 
 mod counting;
 mod reading;
@@ -25,24 +25,24 @@ use leasehold_model::{Config, Instance, OWNER, Tracking, Weight};
 pub use counting::{Quorum, Streak};
 pub use reading::{ProcessName, number, oddity};
 
-/// What is the case at this director.
+/// The current state of everything that this director tracks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Those that exist, are up and have carrier.
+    /// The interfaces that exist, are up and have carrier.
     pub interfaces_up: BTreeSet<String>,
-    /// By the script's name. One that is not here has no result yet.
+    /// By script name. A script without an entry has no result yet.
     pub scripts: BTreeMap<String, Condition>,
     /// The same for processes.
     pub processes: BTreeMap<String, Condition>,
-    /// By the file's name: the number in it, 0 where there is no file. One that is not here was
-    /// not read yet.
+    /// The number in each tracked file, by name; 0 if the file is missing. A file without an entry
+    /// has not been read yet.
     pub files: BTreeMap<String, i64>,
-    /// What is to be said of the texts that these numbers were made of.
+    /// Warnings about the files' contents, by name; see [`oddity`].
     pub odd_files: BTreeMap<String, String>,
 }
 
 impl Facts {
-    /// Whether there is a result of everything that is followed.
+    /// Whether every script, process and file in `followed` has a result.
     #[must_use]
     pub fn are_complete(&self, followed: &Tracking) -> bool {
         let known = |of: &BTreeMap<String, Condition>, name| {
@@ -59,28 +59,28 @@ pub enum Condition {
     #[default]
     Unknown,
     Well,
-    /// And why.
+    /// Unhealthy, with the reason.
     NotWell(String),
 }
 
-/// What tracking says of one instance at one director.
+/// The result of tracking for one instance at one director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     pub priority_delta: i16,
-    /// Why the director must not hold it.
+    /// Why the director must not hold the instance.
     pub fault: Option<String>,
-    /// The fault is only that something is not known yet: nothing to give it up for.
+    /// The only fault is a missing first result, which is no reason to release a lease.
     pub pending: bool,
-    /// What is odd in what is tracked, and has no part in the above.
+    /// A warning about a tracked file's contents, for display only.
     pub remark: Option<String>,
 }
 
-/// Sums of files at or below are faults.
+/// A tracked file is a fault if its number times its weight is this or less.
 const FILE_FAULT: i64 = -254;
 const FILE_MAX: i64 = 253;
 
-/// By instance. `before` is what was said last: an instance that had no fault gets none from a
-/// script that has no result yet.
+/// The verdict for each instance, by name. `before` has the previous verdicts: a missing first
+/// result does not fault an instance that had no fault.
 #[must_use]
 pub fn judge(
     config: &Config,
@@ -102,8 +102,8 @@ pub fn judge(
     verdicts
 }
 
-/// Those scripts, processes and files that some instance follows, and the files that a check of a
-/// real server goes by. Nothing else is run or read.
+/// Everything that an instance, a sync group or a `FILE_CHECK` tracks. Definitions that nothing
+/// refers to are neither run nor read.
 #[must_use]
 pub fn followed(config: &Config) -> Tracking {
     let mut all = Tracking::default();
@@ -123,8 +123,8 @@ pub fn followed(config: &Config) -> Tracking {
     all
 }
 
-/// A sync group's tracking is that of each member. Of what both follow, the group's weight
-/// counts, unless the instance wants it to be a fault.
+/// Adds a sync group's tracking to a member's. If both track an item, the group's weight wins,
+/// unless the instance has weight 0 and so treats a failure as a fault.
 fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracking {
     type Tracked = BTreeMap<String, Weight>;
     let Some(group) = group else { return own.clone() };
@@ -157,19 +157,19 @@ struct Judge<'a> {
     was_fit: bool,
 }
 
-/// What one thing adds, or why it must not be held.
+/// One tracked item's change of priority, or why it forbids holding the instance.
 type Effect = Result<i64, Objection>;
 
 enum Objection {
     Fault(String),
-    /// Nobody knows yet.
+    /// The item has no result yet.
     Pending(String),
 }
 
 impl Judge<'_> {
     fn verdict(&self, tracking: &Tracking) -> Verdict {
         let interfaces = tracking.interfaces.iter().map(|(name, one)| {
-            // The instance's interface, written once more, is the director's own for it.
+            // This director may have its own name for the instance's interface.
             let own = *name == self.instance.interface;
             let name = if own { self.instance.interface_at(self.director) } else { name };
             let up = self.facts.interfaces_up.contains(name);
@@ -201,7 +201,7 @@ impl Judge<'_> {
         });
         let files = tracking.files.iter().filter_map(|(name, one)| {
             let file = self.config.files.get(name)?;
-            // To an owner only a fault means anything, so what has no weight of its own is one.
+            // The address owner's priority is fixed, so its default weight is 0: a fault.
             let default = if self.owner { 0 } else { 1 };
             let number = self.facts.files.get(name).copied();
             Some(self.file(name, number, weight(*one, file.weight, default)))
@@ -256,7 +256,7 @@ impl Judge<'_> {
             return Ok(0);
         }
         let fault = |why: String| Err(Objection::Fault(format!("file {name} {why}")));
-        // Any number may turn out to be a fault.
+        // Wait for an unread file even if it has a weight: its number could be a fault.
         let number = match number {
             Some(number) => number,
             None if self.was_fit => return Ok(0),
@@ -280,7 +280,8 @@ impl Judge<'_> {
     }
 }
 
-/// The tracker's own weight, else that of what it follows. What is reversed once is reversed.
+/// The effective weight and `reverse`. The weight in the `track_*` entry (`own`) overrides that in
+/// the definition (`followed`); `reverse` applies if either sets it.
 fn weight(own: Weight, followed: Weight, default: i16) -> (i64, bool) {
     let weight = own.weight.or(followed.weight).unwrap_or(default);
     (i64::from(weight), own.reverse || followed.reverse)

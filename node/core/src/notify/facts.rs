@@ -1,4 +1,5 @@
-//! How things are at this director, gathered from the configuration and from what it reports.
+//! The notifier's input: this director's current state, built from the configuration and the
+//! director's eligibility report.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use leasehold_model::{
 use super::Kind;
 use crate::placement::{Bar, Director, Lag, Slot, standing};
 
-/// Everything that is to be told of, at one instant.
+/// A snapshot of all instances and sync groups at this director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     pub units: Vec<UnitFacts>,
@@ -17,21 +18,21 @@ pub struct Facts {
     pub stopping: bool,
 }
 
-/// What one lease covers, and whether that is open here, or what it covers is bound here still.
+/// The state of one unit: the sync group or lone instance that a lease covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnitFacts {
-    /// The sync group, if it is one. It has neither priority nor fault of its own.
+    /// The sync group, if the unit is one. A group has no priority or fault of its own.
     pub group: Option<MemberFacts>,
-    /// In the order of the group; one, where it is none.
+    /// The instances, in the group's order; exactly one without a sync group.
     pub members: Vec<MemberFacts>,
     pub held: Option<Held>,
 }
 
-/// A lease that is open here, or was, and whose addresses are still here.
+/// A lease that this director holds, or has lost while its addresses are still bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     pub epoch: Epoch,
-    /// Why it came here.
+    /// Why this director got the lease.
     pub cause: String,
 }
 
@@ -39,12 +40,13 @@ pub struct Held {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberFacts {
     pub name: String,
-    /// What counts, with what tracking adds or takes; 0: a spare.
+    /// The effective priority, including tracking weights; 0 for a spare.
     pub priority: u8,
-    /// Why this director can't hold it.
+    /// Why this director can't hold the instance.
     pub fault: Option<String>,
-    /// It has a `notify_deleted`: without one, whoever is told hears of a fault.
+    /// `notify_deleted` is set. Without it, removal from the configuration is reported as FAULT.
     pub tells_deletion: bool,
+    /// `notify_priority_changes` is on.
     pub tells_priority: bool,
 }
 
@@ -63,8 +65,7 @@ impl UnitFacts {
 }
 
 impl Facts {
-    /// What `config` and `report` say of the director called `director`. `held` tells the open
-    /// lease of the instance of this name.
+    /// Builds the snapshot for `director`. `held` looks up the open lease of an instance by name.
     #[must_use]
     pub fn gather(
         config: &Config,
@@ -129,7 +130,8 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
     unit.members.iter().map(facts).collect()
 }
 
-/// The others are somebody's wish.
+/// Whether this reason for ineligibility is reported as FAULT. The others, such as a drain, leave
+/// the instance in BACKUP.
 fn is_fault(bar: &Bar) -> bool {
     match bar {
         Bar::InterfaceDown(_) | Bar::Fault(_) | Bar::Unable(_) | Bar::NoWay(_) => true,

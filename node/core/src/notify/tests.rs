@@ -1,4 +1,4 @@
-//! The rules of telling, one sentence each.
+//! The notification rules, one per test.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ fn held(epoch: u64) -> Option<Held> {
     Some(Held { epoch: Epoch(epoch), cause: "moved by an operator".to_owned() })
 }
 
-/// One lone instance called `web`, and a notifier that has told of its beginning.
+/// A lone instance `web`, and a notifier that has reported its initial state.
 struct World {
     notifier: Notifier,
     facts: Facts,
@@ -34,7 +34,7 @@ impl World {
         Self { notifier: Notifier::default(), facts: Facts { units, stopping: false } }
     }
 
-    /// What is told of now, as a pipe's lines, each with its epoch.
+    /// The new transitions as FIFO lines, each with its epoch.
     fn look(&mut self) -> Vec<String> {
         self.notifier.handle_facts(&self.facts);
         let told = std::iter::from_fn(|| self.notifier.poll_transition());
@@ -130,7 +130,7 @@ fn a_group_is_told_of_after_its_members_at_every_step() {
     };
     world.web().held = held(7);
     assert_eq!(world.look(), [each("BACKUP", 0), each("MASTER", 7)].concat());
-    // One member's fault is everyone's.
+    // A fault in one member puts the whole group in FAULT.
     world.web().held = None;
     world.web().members[1].fault = Some("eth1 is down".to_owned());
     assert_eq!(world.look(), each("FAULT", 7));
@@ -318,7 +318,7 @@ fn what_somebody_wishes_is_no_fault() {
     assert_eq!(facts.units[0].members[1].fault.as_deref(), Some("fault: script web failed"));
 }
 
-/// What may be at one look: who holds with what epoch, whether there is a fault, who exists.
+/// Random snapshots: the held epoch, a fault, whether the group exists, and the priority.
 fn looks() -> impl Strategy<Value = Vec<(Option<u64>, bool, bool, u8)>> {
     prop::collection::vec(
         (prop::option::of(1..4_u64), any::<bool>(), any::<bool>(), 1..4_u8),
@@ -327,8 +327,8 @@ fn looks() -> impl Strategy<Value = Vec<(Option<u64>, bool, bool, u8)>> {
 }
 
 proptest! {
-    /// The stream alone tells a reader everything: it always ends in the state that is, MASTER
-    /// comes from BACKUP only, no state follows itself, and the group follows its members.
+    /// The notifications end in the actual state, MASTER only follows BACKUP, no state is repeated,
+    /// and a group is reported after its members.
     #[test]
     fn the_stream_agrees_with_the_facts(looks in looks()) {
         let mut world = World::of(vec![]);

@@ -1,4 +1,4 @@
-//! Two documents, setting by setting, in the words that they are written in.
+//! Compares two configurations setting by setting, in their TOML form.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use toml::{Table, Value};
 
 use super::{Change, Setting, What};
 
-/// Every part that differs: the global settings, then section by section, each by name.
+/// The sections that differ: `global` first, then each kind of section sorted by name.
 #[must_use]
 pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
     let (less, more) = differing(before, after);
@@ -33,7 +33,8 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
     all
 }
 
-/// What the two do not have alike: to write the rest out would cost as much as all of it.
+/// Both configurations without the sections that are equal, so that a small change to a large
+/// configuration serializes little.
 fn differing(before: &Config, after: &Config) -> (Config, Config) {
     let of = |one: &Config, other: &Config| Config {
         global: if one.global == other.global { Global::default() } else { one.global.clone() },
@@ -92,7 +93,7 @@ fn what(was: bool, is: bool) -> What {
     }
 }
 
-/// A virtual server, with the table that it is written as. They are written in their order.
+/// Pairs each virtual server with its TOML table; the writer keeps them in the same order.
 fn servers<'a>(
     config: &'a Config,
     written: &'a Table,
@@ -168,7 +169,7 @@ fn settings(old: &Table, new: &Table) -> Vec<Setting> {
     all
 }
 
-/// By name.
+/// Appends the differing keys in sorted order, recursing into tables.
 fn collect(all: &mut Vec<Setting>, within: &str, old: &Table, new: &Table) {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     for key in names {
@@ -190,7 +191,7 @@ fn collect(all: &mut Vec<Setting>, within: &str, old: &Table, new: &Table) {
     }
 }
 
-/// Item by item where items came and went, and as a whole where their order changed.
+/// Reports added and removed items singly, or the whole list if the other items were reordered.
 fn list(all: &mut Vec<Setting>, name: &str, was: &[Value], is: &[Value]) {
     let gone = was.iter().filter(|one| !is.contains(one));
     let came = is.iter().filter(|one| !was.contains(one));
@@ -205,7 +206,7 @@ fn list(all: &mut Vec<Setting>, name: &str, was: &[Value], is: &[Value]) {
     all.extend(came.map(|one| Setting { name: name(), before: None, after: Some(show(one)) }));
 }
 
-/// On one line, a string without its quotes.
+/// Formats a value on one line; strings have no quotes.
 fn show(value: &Value) -> String {
     match value {
         Value::String(text) => text.escape_debug().to_string(),
@@ -226,7 +227,7 @@ fn show(value: &Value) -> String {
     }
 }
 
-/// A VIP in few words: `192.0.2.1/24 dev eth1`.
+/// Formats a VIP as `192.0.2.1/24 dev eth1`.
 fn address(table: &Table) -> String {
     let of = |key: &str| table.get(key).map(show).unwrap_or_default();
     let more = table.iter().filter(|(key, _)| !["address", "prefix"].contains(&key.as_str()));

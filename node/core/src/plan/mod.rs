@@ -1,9 +1,8 @@
-//! What another document would change, and what would move for it, told before it is done.
+//! The dry run of `apply`: which settings would change, and which instances would move.
 //!
-//! [`changes`] compares the two documents setting by setting, in the words of the TOML that they
-//! are written in, so that nothing that `apply` would change can be missing here. [`moves`] asks
-//! [`placement`](crate::placement) where everything would come to rest if directors stayed as
-//! they report themselves now; what nobody can know before, it does not say.
+//! [`changes`] compares the two configurations in their TOML form, so that no setting can be
+//! overlooked. [`moves()`] runs [`placement`](crate::placement) on the new configuration, assuming
+//! that the directors' reports stay as they are.
 
 mod compare;
 mod moves;
@@ -18,28 +17,28 @@ use serde::{Deserialize, Serialize};
 pub use compare::changes;
 pub use moves::{Outlook, moves};
 
-/// The whole answer to a dry run. [`std::fmt::Display`] says it to people.
+/// The result of a dry run. [`std::fmt::Display`] formats it for the terminal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     pub changes: Vec<Change>,
     pub moves: Vec<Move>,
-    /// There would be others after these: only so many are foreseen.
+    /// `moves` is incomplete: the prediction reached its round limit.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub more_moves: bool,
 }
 
-/// A part of the document that differs.
+/// A section of the configuration that is added, removed or changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// As the document calls it: `global`, `instance`, `virtual_server`, `real_server`, ...
+    /// The TOML section: `global`, `instance`, `virtual_server`, `real_server`, ...
     pub kind: String,
-    /// Empty for what there is one of.
+    /// Empty for `global`.
     pub name: String,
     pub what: What,
-    /// By name. Of what is added or removed, all that is written of it.
+    /// The differing settings, sorted by name; all settings of an added or removed section.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub settings: Vec<Setting>,
-    /// Of a virtual server.
+    /// The changed real servers, if the section is a virtual server.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub real_servers: Vec<Change>,
 }
@@ -52,21 +51,21 @@ pub enum What {
     Changed,
 }
 
-/// One setting, or one item of a list: then only one side is there.
+/// A changed setting. For an added or removed setting or list item, one side is `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting {
-    /// With the tables that it is in: `director.ds1.priority`.
+    /// The dotted key within the section, such as `director.ds1.priority`.
     pub name: String,
     pub before: Option<String>,
     pub after: Option<String>,
 }
 
-/// An instance that would not stay where it is, or a VIP that would change its instance.
+/// An instance or a VIP that would get another holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub subject: Subject,
     pub name: String,
-    /// Directors. Absent: nobody.
+    /// The names of the old and the new director; `None` for no holder.
     pub from: Option<String>,
     pub to: Option<String>,
     pub why: String,
@@ -79,7 +78,7 @@ pub enum Subject {
     Vip,
 }
 
-/// What putting `after` in the place of `before` would do.
+/// Predicts the effect of replacing the configuration `before` with `after`.
 #[must_use]
 pub fn plan(before: &Config, after: &Config, outlook: &Outlook<'_>) -> Plan {
     let (moves, more_moves) = moves(before, after, outlook);

@@ -1,4 +1,5 @@
-//! Where everything would come to rest, if directors stayed as they report themselves now.
+//! Predicts which director would hold each instance after a configuration change, assuming that the
+//! directors' reports stay as they are.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,32 +9,32 @@ use leasehold_model::{BootNanos, Cause, Config, GroupId, NodeId};
 use super::{Move, Subject};
 use crate::placement::{Decision, Director, Placer, Slot, standing};
 
-/// Rounds of placement that are looked ahead. It settles in fewer, as a rule in one or two; what
-/// spreads a great many instances evenly takes a round for each, and is cut short.
+/// The most placement rounds to simulate. One or two are usual, but balancing moves one instance
+/// per round and can reach this limit.
 pub(super) const ROUNDS: usize = 64;
 
-/// What the leader knows.
+/// The leader's view of the cluster, from which the prediction starts.
 #[derive(Clone, Copy, Debug)]
 pub struct Outlook<'a> {
     pub directors: &'a [Director<'a>],
     /// The leases as they would be right after the change.
     pub slots: &'a [Slot<'a>],
     pub leader: NodeId,
-    /// Who holds each instance before it.
+    /// The holder of each instance before the change.
     pub held: &'a BTreeMap<String, NodeId>,
 }
 
-/// Where a group comes to rest.
+/// The state of a lease group once placement has settled.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rest {
     holder: Option<NodeId>,
-    /// Of the last decision, and by when it is taken.
+    /// The cause and simulated time of the last placement decision.
     decided: Option<(Cause, BootNanos)>,
 }
 
-/// Every instance that would have another holder than it has, each by name; then every VIP that
-/// would pass from one director to another because it changes its instance. And whether that is
-/// not all of it, since nothing had come to rest after as many rounds as are looked ahead.
+/// The instances that would change holder, sorted by name, followed by the VIPs that would change
+/// director because they move to another instance. The flag is true if the list is incomplete
+/// because placement did not settle within the round limit.
 #[must_use]
 pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Move>, bool) {
     let (rests, more) = settle(outlook);
@@ -73,14 +74,15 @@ fn name_of(directors: &[Director<'_>], node: NodeId) -> String {
     known.map_or_else(|| format!("node {node}"), |one| one.name.to_owned())
 }
 
-/// Lets placement decide again and again, as if each decision were carried out at once; and
-/// whether it would go on.
+/// Runs placement until it settles, applying each decision at once. The flag is true if the round
+/// limit was reached first.
 fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
     let heard =
         |node: NodeId| outlook.directors.iter().any(|one| one.node == node && one.report.is_some());
     let mut slots = outlook.slots.to_vec();
     for slot in &mut slots {
-        // Under way already; and who is silent loses it, whatever is applied.
+        // Regardless of the change, pending handovers complete and silent holders lose their
+        // leases.
         slot.holder = slot.handover.take().or(slot.holder);
         slot.over |= slot.holder.is_none_or(|holder| !heard(holder));
     }
@@ -108,8 +110,8 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
             now = later.unwrap_or(now);
         }
     };
-    // Placement leaves an instance where it is while nobody would do better; a holder that can't
-    // serve it gives it up by itself.
+    // Placement leaves an instance with an ineligible holder if no other director can take it, but
+    // that holder releases the lease by itself.
     let serves = |slot: &Slot<'_>, node: NodeId| {
         let director = outlook.directors.iter().find(|one| one.node == node);
         director.is_some_and(|one| standing(one, slot).eligible())
@@ -155,7 +157,7 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: 
     }
 }
 
-/// Addresses that change instance, and with it the director.
+/// The VIPs that move to another instance, and thereby to another director.
 fn vips(
     before: &Config,
     after: &Config,

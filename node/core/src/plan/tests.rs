@@ -1,4 +1,4 @@
-//! Plans of documents that are read as an operator writes them.
+//! Plans for pairs of TOML configurations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -97,7 +97,7 @@ fn another_order_of_addresses_is_a_change() {
     assert!(text(WEB, &after).contains(swapped), "{}", text(WEB, &after));
 }
 
-/// Two directors, the second one drained or of higher priority as the test wants it.
+/// Two directors; a test may drain the second or give it a higher priority.
 struct Site {
     up: Eligibility,
     drained: bool,
@@ -122,7 +122,7 @@ impl Site {
         vec![director(1, "ds1", false), director(2, "ds2", self.drained)]
     }
 
-    /// What would move from `held`, where groups have the numbers given.
+    /// The predicted moves, starting from the holders in `held`.
     fn moves(
         &self,
         before: &Config,
@@ -245,7 +245,7 @@ fn a_plan_is_the_same_after_it_was_sent() {
     );
 }
 
-/// So many instances of equal priority, the first director holds them all.
+/// The plan for `count` instances of equal priority, all held by the first director.
 fn crowd(count: u8) -> Plan {
     let names: Vec<String> = (1..=count).map(|nth| format!("web{nth:03}")).collect();
     let instance = |(name, nth): (&String, u8)| {

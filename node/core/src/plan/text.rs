@@ -1,4 +1,4 @@
-//! A plan as people read it: `+` comes, `-` goes, `~` changes.
+//! Formats a plan for the terminal: `+` added, `-` removed, `~` changed.
 
 use std::fmt;
 
@@ -52,7 +52,7 @@ fn part(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
         write!(f, " {name}")?;
     }
     match what {
-        // All of it is the document's to tell; what it serves is what matters here.
+        // Show only the VIPs or the number of real servers, not every setting.
         What::Added | What::Removed => {
             let vips = settings.iter().filter(|one| one.name.starts_with("virtual_ipaddress"));
             let vips: Vec<_> = vips

@@ -19,7 +19,7 @@ fn address(text: &str) -> Service {
     Service::Address(text.parse().unwrap())
 }
 
-/// With an instance for each of the two virtual servers.
+/// Two virtual servers, each with its own instance.
 fn site() -> Config {
     let mut config = Config {
         virtual_servers: vec![

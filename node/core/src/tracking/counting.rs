@@ -1,11 +1,11 @@
-//! From single observations to a condition that holds: results in a row, and numbers that last.
+//! Debounces tracked scripts and processes, so that a brief change does not move an instance.
 
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, TrackProcess};
 
-/// A script's results, of which `rise` successes in a row make it well, and `fall` failures in a
-/// row not well. The first result of all counts at once, either way.
+/// The health of a script: `rise` consecutive successes make it healthy, `fall` consecutive
+/// failures unhealthy. The very first result decides at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Streak {
     state: State,
@@ -24,13 +24,13 @@ enum State {
 }
 
 impl Streak {
-    /// One that has failed before it has run: `init_fail`.
+    /// The initial state with `init_fail`: unhealthy before the first run.
     #[must_use]
     pub fn failed() -> Self {
         Self { state: State::NotWell { successes: 0 } }
     }
 
-    /// Says whether it turned well or not well by it.
+    /// Records a result and returns whether the health changed.
     pub fn handle_result(&mut self, good: bool, rise: u32, fall: u32) -> bool {
         let before = self.well();
         self.state = match (self.state, good) {
@@ -48,7 +48,7 @@ impl Streak {
         self.well() != before
     }
 
-    /// Absent: there was no result yet.
+    /// Whether the script is healthy; `None` before its first result.
     #[must_use]
     pub fn well(&self) -> Option<bool> {
         match self.state {
@@ -59,11 +59,11 @@ impl Streak {
     }
 }
 
-/// How many processes run, against how many should. A change counts once it has lasted: after
-/// the number rose, `fork_delay`; after it fell, `terminate_delay`.
+/// Whether the number of matching processes is between `quorum` and `quorum_max`. A change takes
+/// effect after `fork_delay` if the number rose, and after `terminate_delay` if it fell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
-    /// Absent: never counted. The first number counts at once.
+    /// `None` before the first count, which takes effect without delay.
     known: Option<Known>,
 }
 
@@ -71,7 +71,7 @@ pub struct Quorum {
 struct Known {
     well: bool,
     level: Level,
-    /// When the other condition counts.
+    /// When `well` flips, unless the count goes back first.
     due: Option<BootNanos>,
 }
 
@@ -124,7 +124,7 @@ impl Quorum {
 
 fn level(count: u32, process: &TrackProcess) -> Level {
     let most = process.quorum_max.unwrap_or(u32::MAX);
-    // A maximum of 0 means that it must not run, whatever the quorum's default is.
+    // `quorum_max` 0 means that the process must not run, even though `quorum` defaults to 1.
     let least = process.quorum.min(most);
     match count {
         count if count < least => Level::Few,

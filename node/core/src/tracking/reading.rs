@@ -1,12 +1,12 @@
-//! What files and the process table say, as keepalived reads them.
+//! Parses tracked files and matches tracked processes the way keepalived does.
 
 use leasehold_model::{ParamMatch, TrackProcess};
 
-/// The kernel keeps this much of a program's name (`TASK_COMM_LEN` less its end).
+/// The length to which the kernel truncates a process name: `TASK_COMM_LEN` without the NUL.
 const COMM_BYTES: usize = 15;
 
-/// The number that a text begins with, as strtol(3) with base 0 reads it: `0x10` is 16, `010` is
-/// 8, and where there is none it is 0. None where it is beyond 32 bits: then the last one holds.
+/// Parses the leading number like strtol(3) with base 0: `0x10` is 16, `010` is 8, `abc` is 0.
+/// Returns `None` beyond 32 bits; the caller then keeps the file's previous value.
 #[must_use]
 pub fn number(text: &str) -> Option<i64> {
     let text = text.trim_start();
@@ -31,7 +31,7 @@ pub fn number(text: &str) -> Option<i64> {
     i32::try_from(value).ok().map(i64::from)
 }
 
-/// What is to be said of a text that [`number`] takes for another number than it looks like.
+/// A warning for the operator if the text is not a number or is too large for [`number`].
 #[must_use]
 pub fn oddity(text: &str) -> Option<String> {
     let text = text.trim();
@@ -44,18 +44,18 @@ pub fn oddity(text: &str) -> Option<String> {
     far.then(|| format!("{line:?} is beyond 32 bits, and the number before it counts"))
 }
 
-/// Which processes one `process` means.
+/// Matches running processes against a `vrrp_track_process`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessName {
     name: String,
     parameters: Vec<String>,
     param_match: ParamMatch,
-    /// The command line is compared, not the kernel's name for it.
+    /// Compare the command line instead of the kernel's process name (`comm`).
     full: bool,
 }
 
 impl ProcessName {
-    /// `words` are those of [`TrackProcess::process`]; None where there are none.
+    /// `words` is [`TrackProcess::process`] split into words. Returns `None` if it is empty.
     #[must_use]
     pub fn new(process: &TrackProcess, words: &[String]) -> Option<Self> {
         let (name, parameters) = words.split_first()?;
@@ -63,13 +63,13 @@ impl ProcessName {
             ParamMatch::Exact => !parameters.is_empty(),
             ParamMatch::Initial | ParamMatch::Partial => true,
         };
-        // The kernel's names have no slash.
+        // A path can only match the command line: `comm` is a base name.
         let full = process.full_command || asks_parameters || name.contains('/');
         let param_match = process.param_match;
         Some(Self { name: name.clone(), parameters: parameters.to_vec(), param_match, full })
     }
 
-    /// Whether the command line is asked for at all: reading it costs more.
+    /// Whether matching needs the command line, which costs more to read than `comm`.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.full

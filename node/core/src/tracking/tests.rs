@@ -1,4 +1,4 @@
-//! keepalived's rules of tracking, one sentence each.
+//! keepalived's tracking rules, one per test.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn one<T>(name: &str, value: T) -> BTreeMap<String, T> {
     BTreeMap::from([(name.to_owned(), value)])
 }
 
-/// One instance, VI_1, that follows these.
+/// A configuration with one instance, `VI_1`, that has this tracking.
 fn config(tracking: Tracking) -> Config {
     let mut instance = Instance::new(51, "eth0");
     instance.tracking = tracking;
@@ -53,10 +53,11 @@ fn not_well() -> Condition {
     Condition::NotWell("exited with 1".to_owned())
 }
 
-/// What it adds, and whether it is a fault.
+/// The change of priority, and whether there is a fault.
 type Counted = (i16, bool);
 
-/// What keepalived's `initialise_*_priorities` do: (weight, well) and (weight, not well).
+/// A weight and its effects when healthy and unhealthy, from keepalived's
+/// `initialise_*_priorities`.
 const EFFECTS: [(Weight, Counted, Counted); 7] = [
     (Weight { weight: None, reverse: false }, (0, false), (0, true)),
     (Weight { weight: Some(0), reverse: false }, (0, false), (0, true)),
@@ -141,7 +142,7 @@ fn before_its_first_result_a_script_adds_nothing_and_an_instance_stays_what_it_w
         assert_eq!(verdict(&config(tracked(of(weight))), &none), (0, false), "{weight}");
     }
     let config = config(tracked(of(0)));
-    // One that starts waits, and goes on waiting.
+    // A new instance waits for the script's first result.
     let first = judge(&config, "ds1", &none, &BTreeMap::new());
     let waits = Some("script chk has no result yet");
     assert_eq!(first["VI_1"].fault.as_deref(), waits);
@@ -151,7 +152,7 @@ fn before_its_first_result_a_script_adds_nothing_and_an_instance_stays_what_it_w
     let well = Facts { scripts: one("chk", Condition::Well), ..Facts::default() };
     let third = judge(&config, "ds1", &well, &second);
     assert_eq!(third["VI_1"].fault, None);
-    // One that was held when the script came stays held.
+    // An instance that had no fault when the script was added stays eligible.
     assert_eq!(judge(&config, "ds1", &none, &third)["VI_1"].fault, None);
 }
 
@@ -186,7 +187,7 @@ fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
     let why = "tracked interface eth2 is down or missing; process lb has 0 processes, not 1";
     assert_eq!(found.fault.as_deref(), Some(why));
     assert!(!found.pending);
-    // What is followed and nowhere defined is nothing.
+    // A tracked name without a definition is ignored.
     config.scripts.clear();
     config.processes.clear();
     config.files.clear();
@@ -227,7 +228,7 @@ fn a_sync_groups_tracking_is_that_of_each_member() {
     config.sync_groups = one("G", SyncGroup { members, tracking, ..SyncGroup::default() });
     let facts = Facts { scripts: one("chk", not_well()), ..Facts::default() };
     let found = judge(&config, "ds1", &facts, &BTreeMap::new());
-    // The group's weight, once.
+    // The group's weight applies, and only once.
     assert_eq!(found["VI_1"].priority_delta, -9);
     assert_eq!(found["VI_2"].priority_delta, -9);
     assert!(found["VI_1"].fault.is_some() && found["VI_2"].fault.is_some());
@@ -241,7 +242,7 @@ fn a_sync_groups_tracking_is_that_of_each_member() {
     assert!(followed.scripts.contains_key("chk") && followed.files.is_empty());
 }
 
-/// keepalived's own counter, which runs from 0 to rise + fall - 1: from `rise` up it is well.
+/// keepalived's counter, which runs from 0 to rise + fall - 1 and is healthy from `rise` up.
 struct Counter {
     result: i64,
     first: bool,
@@ -331,13 +332,13 @@ fn a_quorum_is_won_and_lost_when_the_delay_is_over() {
     assert_eq!(quorum.well(), Some(false), "the first count is no change");
     quorum.handle_count(2, &process, at(10));
     assert_eq!((quorum.well(), quorum.poll_timeout()), (Some(false), Some(at(110))));
-    // More of the same does not begin the delay anew.
+    // Another count within the same range does not restart the delay.
     quorum.handle_count(3, &process, at(60));
     quorum.handle_timeout(at(109));
     assert_eq!(quorum.well(), Some(false));
     quorum.handle_timeout(at(110));
     assert_eq!((quorum.well(), quorum.poll_timeout()), (Some(true), None));
-    // Too many, by a fork; back again before it counted.
+    // A fork exceeds the maximum, but ends before the delay is over.
     quorum.handle_count(4, &process, at(200));
     assert_eq!(quorum.poll_timeout(), Some(at(300)));
     quorum.handle_count(3, &process, at(250));
