@@ -1,4 +1,4 @@
-//! Why a VIP is where it is.
+//! The reasons for which a lease moves to a director.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub enum Cause {
     Created,
     /// No renewal reached the leader for the whole of the ttl.
     Expired,
-    /// The holder's daemon died and its guard said so.
+    /// The holder's daemon died, and its guard process released the lease.
     DaemonDied,
     /// The holder was told to stop.
     Stopped,
@@ -20,11 +20,11 @@ pub enum Cause {
     Moved,
     /// `leasehold drain`.
     Drained,
-    /// A director of higher priority was there for long enough.
+    /// A director of higher priority was eligible for the preemption delay.
     Preempted,
     /// Directors of equal priority share instances evenly.
     Balanced,
-    /// A router from outside the cluster speaks for it, and the configuration says to yield.
+    /// A VRRP router outside the cluster is master, and `foreign_master` is `yield`.
     Yielded,
     /// The holder lost an interface or could not program the kernel.
     Unserviceable,

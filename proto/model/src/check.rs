@@ -1,4 +1,4 @@
-//! How a real server is found to be up: keepalived's checkers.
+//! Health checks of real servers: keepalived's checkers.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,39 +7,39 @@ use serde::{Deserialize, Serialize};
 use crate::track::Weight;
 use crate::virtual_server::{Script, is_not, is_one, is_zero, one};
 
-/// One checker of one real server.
+/// One health check of one real server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Check {
     pub kind: CheckKind,
-    /// Whom it asks. Absent: the real server's address and port.
+    /// The address to probe. Default: the real server's address and port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connect: Option<SocketAddr>,
     #[serde(default, skip_serializing_if = "Source::is_any")]
     pub source: Source,
     /// Milliseconds from one check to the next.
     pub delay_loop_ms: u32,
-    /// For the connection, and for each answer on it.
+    /// The timeout for connecting, and for each response.
     pub connect_timeout_ms: u32,
     /// Failures in a row, after the first, before the real server counts as down.
     pub retry: u32,
     pub delay_before_retry_ms: u32,
-    /// The first check comes at a random time within it. Absent: at once.
+    /// The first check starts after a random delay of up to this. Default: no delay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warmup_ms: Option<u32>,
     /// Successes in a row before a real server that is down counts as up; 1 or more.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub rise: u32,
-    /// It counts as failed until it has passed.
+    /// The check counts as failed until its first success.
     #[serde(default, skip_serializing_if = "is_not")]
     pub alpha: bool,
-    /// Each failure is logged, not only those that change something.
+    /// Log every failure, not only those that change the server's state.
     #[serde(default, skip_serializing_if = "is_not")]
     pub log_all_failures: bool,
 }
 
 impl Check {
-    /// One with keepalived's times for its kind.
+    /// A check with keepalived's default timers for its kind.
     #[must_use]
     pub fn new(kind: CheckKind) -> Self {
         let (retry, delay_before_retry_ms) = match &kind {
@@ -65,7 +65,7 @@ impl Check {
 }
 
 impl CheckKind {
-    /// The file that it goes by, if it is a `FILE_CHECK`.
+    /// The settings of a `FILE_CHECK`; `None` for other kinds.
     #[must_use]
     pub fn file(&self) -> Option<&FileCheck> {
         match self {
@@ -81,7 +81,7 @@ impl CheckKind {
     }
 }
 
-/// Where the questions of a check come from.
+/// The local end of a check's socket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Source {
@@ -91,13 +91,13 @@ pub struct Source {
     pub bind_port: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bind_if: Option<String>,
-    /// The mark of its packets, for rules of routing and of packet filters.
+    /// The firewall mark of the check's packets, for policy routing and packet filters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fwmark: Option<u32>,
 }
 
 impl Source {
-    /// Whether it says nothing: the routes decide.
+    /// Whether no option is set, so that routing chooses the source.
     #[must_use]
     pub fn is_any(&self) -> bool {
         *self == Self::default()
@@ -109,17 +109,17 @@ impl Source {
 pub enum CheckKind {
     /// `TCP_CHECK`: the connection is accepted.
     Tcp,
-    /// `HTTP_GET` and `SSL_GET`: every page is answered as it should be.
+    /// `HTTP_GET` and `SSL_GET`: every URL gives the expected response.
     Http(HttpCheck),
-    /// `SMTP_CHECK`: each host greets, and takes HELO and QUIT.
+    /// `SMTP_CHECK`: each host sends a greeting and accepts HELO and QUIT.
     Smtp(SmtpCheck),
-    /// `DNS_CHECK`: a question is answered without an error.
+    /// `DNS_CHECK`: a query is answered without an error.
     Dns(DnsCheck),
     /// `UDP_CHECK`: a datagram is answered, or at least not refused.
     Udp(UdpCheck),
     /// `PING_CHECK`: an ICMP echo comes back.
     Ping,
-    /// `MISC_CHECK`: a program ends well.
+    /// `MISC_CHECK`: a program exits successfully.
     Misc(MiscCheck),
     /// `FILE_CHECK`: the number in a file that is tracked (`vrrp_track_file`).
     File(FileCheck),
@@ -128,11 +128,11 @@ pub enum CheckKind {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpCheck {
-    /// Asked in this order, each over a connection of its own.
+    /// Requested in this order, each over its own connection.
     pub urls: Vec<Url>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: HttpVersion,
-    /// Present: over TLS, as `SSL_GET`.
+    /// If set, the check uses TLS (`SSL_GET`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsCheck>,
 }
@@ -161,34 +161,34 @@ pub struct TlsCheck {
     pub trust: Trust,
 }
 
-/// The name that the server is asked for in the handshake.
+/// The server name sent in the TLS handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sni {
     /// None is sent.
     #[default]
     Off,
-    /// The page's virtual host (`enable_sni`).
+    /// The URL's virtual host (`enable_sni`).
     Virtualhost,
     /// `sni_name`.
     Name(String),
 }
 
-/// What the server's certificate must be.
+/// How the server's certificate is verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trust {
-    /// Any will do, also an expired one: as keepalived.
+    /// Any certificate is accepted, even an expired one, as in keepalived.
     #[default]
     Any,
-    /// Valid now, for the name of the handshake or else the address, by an authority that this
-    /// machine trusts.
+    /// The certificate must be valid for the SNI name, or without one for the address, and issued
+    /// by a CA in the system's trust store.
     System,
-    /// The same, by an authority in this PEM file.
+    /// Like `System`, with the CAs in this PEM file.
     File(String),
 }
 
-/// One page, and the answer that is wanted.
+/// A URL to request, and the expected response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Url {
@@ -198,10 +198,10 @@ pub struct Url {
     pub status_code: Vec<(u16, u16)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
-    /// Of the body.
+    /// The expected hash of the response body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
-    /// Of the body.
+    /// A pattern to look for in the response body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regex: Option<Pattern>,
 }
@@ -214,13 +214,13 @@ pub enum Digest {
     Sha256([u8; 32]),
 }
 
-/// What a body must match, or must not.
+/// A regular expression that a response body must match, or must not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pattern {
-    /// With its options inside, as `(?i)`.
+    /// Options are inline flags, such as `(?i)`.
     pub regex: String,
-    /// `regex_no_match`: the page is good where it does not match.
+    /// `regex_no_match`: the check passes if the body does not match.
     #[serde(default, skip_serializing_if = "is_not")]
     pub no_match: bool,
     /// The match begins at this byte or later.
@@ -235,7 +235,7 @@ pub struct Pattern {
 #[serde(deny_unknown_fields)]
 pub struct SmtpCheck {
     pub helo_name: String,
-    /// Each must answer. Empty: the one that the check connects to.
+    /// Every host must answer. If empty, the check's own destination is probed.
     #[serde(default, rename = "host", skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<SmtpHost>,
 }
@@ -256,7 +256,7 @@ pub struct DnsCheck {
     pub name: String,
 }
 
-/// What a name server can be asked for, as keepalived's `type`.
+/// The DNS record type to query: keepalived's `type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum RecordType {
@@ -277,16 +277,16 @@ pub enum RecordType {
 pub struct UdpCheck {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub payload: Vec<u8>,
-    /// Absent: silence is well, and only an ICMP error is not.
+    /// If `None`, no reply is needed and only an ICMP error fails the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reply: Option<UdpReply>,
 }
 
-/// The reply that is waited for.
+/// The reply that a UDP check requires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UdpReply {
-    /// How it begins; an absent nibble may be any. Two nibbles are a byte.
+    /// The expected prefix, one hexadecimal digit per entry; `None` matches any digit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub begins: Vec<Option<u8>>,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -298,10 +298,11 @@ pub struct UdpReply {
 #[serde(deny_unknown_fields)]
 pub struct MiscCheck {
     pub script: Script,
-    /// Absent: as `delay_loop_ms`.
+    /// Default: the check's `delay_loop_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u32>,
-    /// An exit status from 2 to 255 is well, and sets the weight to itself less 2.
+    /// An exit status from 2 to 255 also passes, and sets the server's weight to the status minus
+    /// 2.
     #[serde(default, skip_serializing_if = "is_not")]
     pub dynamic: bool,
 }
@@ -311,7 +312,8 @@ pub struct MiscCheck {
 pub struct FileCheck {
     /// The name of a `track_file`.
     pub track_file: String,
-    /// The number times this is added to the real server's weight. 0: down unless the number is 0.
+    /// The file's number times this is added to the real server's weight. With weight 0, any number
+    /// but 0 fails the check.
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
 }

@@ -1,4 +1,4 @@
-//! The configuration that the group replicates: what the operator wrote, checked and typed.
+//! The cluster configuration that Raft replicates, validated and typed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,7 +13,7 @@ use crate::virtual_server::{Family, VirtualServer, VirtualServerGroup};
 use crate::vrrp::{Adverts, Garp, Vmac, VrrpVersion};
 use crate::zoned::Zoned;
 
-/// The whole of it. Canonical: two configurations that mean the same are equal.
+/// The whole configuration. It is canonical: two configurations that mean the same are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
@@ -36,34 +36,34 @@ pub struct Config {
     /// By group name.
     #[serde(rename = "virtual_server_group", skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, VirtualServerGroup>,
-    /// In the order of [`VirtualServer::key`], which no two share.
+    /// Sorted by [`VirtualServer::key`], which is unique.
     #[serde(rename = "virtual_server", skip_serializing_if = "Vec::is_empty")]
     pub virtual_servers: Vec<VirtualServer>,
 }
 
-/// Settings of no single instance.
+/// Cluster-wide settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Global {
     /// keepalived's `router_id`, per director: a name for humans, in logs and mail.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub router_id: BTreeMap<String, String>,
-    /// Where VRRPv2 and IPv4 VRRPv3 adverts go; 224.0.0.18 where absent (RFC 9568, 5.1.1.2).
+    /// The multicast group of IPv4 adverts. Default: 224.0.0.18 (RFC 9568, 5.1.1.2).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vrrp_mcast_group4: Option<Ipv4Addr>,
-    /// Where IPv6 adverts go; ff02::12 where absent (RFC 9568, 5.1.2.2).
+    /// The multicast group of IPv6 adverts. Default: ff02::12 (RFC 9568, 5.1.2.2).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vrrp_mcast_group6: Option<Ipv6Addr>,
-    /// The version of instances that name none.
+    /// The default VRRP version of instances.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vrrp_version: Option<VrrpVersion>,
-    /// What instances do that say nothing.
+    /// The default gratuitous ARP settings of instances.
     #[serde(skip_serializing_if = "is_default")]
     pub garp: Garp,
-    /// Between two announcements out of one interface, in microseconds.
+    /// The pause between gratuitous ARP messages on one interface, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub garp_interval_us: Option<u32>,
-    /// The same for IPv6.
+    /// The same for IPv6 neighbour advertisements.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gna_interval_us: Option<u32>,
     #[serde(skip_serializing_if = "is_default")]
@@ -75,7 +75,7 @@ pub struct Global {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lvs_timeouts: Option<LvsTimeouts>,
     /// How long a real server that left the configuration keeps its connections, in
-    /// milliseconds. Absent: a minute.
+    /// milliseconds. Default: a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain_timeout_ms: Option<u32>,
 }
@@ -86,10 +86,10 @@ pub struct Global {
 pub struct Instance {
     /// 1 to 255 (RFC 9568, 5.2.3).
     pub virtual_router_id: u8,
-    /// Where the VIPs live, unless a VIP or a director names another.
+    /// The interface that the VIPs are bound to, unless a VIP or a director overrides it.
     pub interface: String,
-    /// Priority of directors that `director` does not name, 1 to 254. Absent: a spare, below
-    /// every priority that is given.
+    /// The priority, 1 to 254, of directors that have none of their own. If `None` they are spares,
+    /// which rank below every director with a priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Time between adverts, in milliseconds: 10 to 40950 for VRRPv3 (RFC 9568, 5.2.7), whole
@@ -122,34 +122,34 @@ pub struct Instance {
     pub use_vmac: Option<Vmac>,
     #[serde(default, skip_serializing_if = "Tracking::is_empty")]
     pub tracking: Tracking,
-    /// The instance's own interface may be down.
+    /// Do not treat it as a fault when the instance's own interface is down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dont_track_primary: bool,
-    /// Routers on the instance's interface. A director that none of them answers does not hold it
-    /// where one answers another.
+    /// Gateways on the instance's interface. A director that reaches none of them does not hold the
+    /// instance as long as another director reaches one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub track_gateway: Vec<IpAddr>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub notify: Notify,
-    /// What one director has of its own, by its name.
+    /// Per-director overrides, by director name.
     #[serde(default, rename = "director", skip_serializing_if = "BTreeMap::is_empty")]
     pub directors: BTreeMap<String, Candidate>,
 }
 
-/// One director's part in one instance.
+/// One director's overrides of an instance's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Candidate {
-    /// 1 to 255; absent: the instance's.
+    /// 1 to 255. Default: the instance's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// This director's name for the instance's interface; absent: the instance's.
+    /// This director's name for the instance's interface. Default: the instance's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// Where its adverts come from; absent: the interface's first address that is no VIP.
+    /// The source address of adverts. Default: the interface's first address that is not a VIP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub src_ip: Option<IpAddr>,
-    /// What this director runs instead of the instance's: see [`Instance::notify_at`].
+    /// Overrides the instance's notify settings; see [`Instance::notify_at`].
     #[serde(skip_serializing_if = "is_default")]
     pub notify: Notify,
 }
@@ -161,7 +161,7 @@ pub struct Vip {
     pub address: IpAddr,
     /// 32 or 128 where the file gives none.
     pub prefix: u8,
-    /// Absent: the instance's interface.
+    /// Default: the instance's interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dev: Option<String>,
     /// IPv4 only; at most 15 bytes, begins with the interface's name.
@@ -174,7 +174,7 @@ pub struct Vip {
     pub scope: Scope,
 }
 
-/// How far an address reaches (`rt_scope_t`).
+/// The scope of an address or route (`rt_scope_t`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
@@ -218,7 +218,7 @@ pub struct Unit<'a> {
 }
 
 impl Config {
-    /// Sync groups first, then lone instances, each by name.
+    /// All units: sync groups first, then lone instances, each sorted by name.
     #[must_use]
     pub fn units(&self) -> Vec<Unit<'_>> {
         let mut grouped = BTreeSet::new();
@@ -246,7 +246,7 @@ impl Config {
 }
 
 impl Instance {
-    /// One without addresses, and otherwise as it is where the file says nothing.
+    /// An instance with default settings and no addresses.
     #[must_use]
     pub fn new(virtual_router_id: u8, interface: &str) -> Self {
         Self {
@@ -277,8 +277,8 @@ impl Instance {
     pub fn interface_of<'a>(&'a self, vip: &'a Vip, director: &str) -> &'a str {
         let own = self.directors.get(director).and_then(|one| one.interface.as_deref());
         match (vip.dev.as_deref(), own) {
-            // A VIP's `dev` is the instance's interface written twice, as a rule; then a
-            // director that names its own interface means the VIP too.
+            // `dev` usually just repeats the instance's interface. The director's override of that
+            // interface then applies to the VIP too.
             (Some(dev), Some(own)) if dev == self.interface => own,
             (Some(dev), _) => dev,
             (None, Some(own)) => own,
@@ -286,21 +286,20 @@ impl Instance {
         }
     }
 
-    /// `vip` on the link that it is meant for, by the names that the director called `director` has
-    /// for interfaces.
+    /// `vip` with its zone, derived from the interface's name on `director`.
     #[must_use]
     pub fn zoned_at(&self, vip: &Vip, director: &str) -> Zoned {
         Zoned::new(vip.address, self.interface_of(vip, director))
     }
 
-    /// The same by the names that the configuration has for interfaces.
+    /// `vip` with its zone, derived from the interface's name without per-director overrides.
     #[must_use]
     pub fn zoned(&self, vip: &Vip) -> Zoned {
         Zoned::new(vip.address, vip.dev.as_deref().unwrap_or(&self.interface))
     }
 
-    /// The label of `vip` at the director called `director`: what follows the interface's name in
-    /// the configuration follows the director's own name for it there.
+    /// The label of `vip` on `director`: `eth0:1` becomes `ens3:1` if that director calls the
+    /// interface `ens3`.
     #[must_use]
     pub fn label_of(&self, vip: &Vip, director: &str) -> Option<String> {
         let label = vip.label.as_deref()?;
@@ -315,27 +314,27 @@ impl Instance {
         self.virtual_ipaddress.iter().chain(&self.virtual_ipaddress_excluded)
     }
 
-    /// The interface that adverts of the director called `director` leave by.
+    /// The instance's interface on `director`, from which it sends adverts.
     #[must_use]
     pub fn interface_at<'a>(&'a self, director: &str) -> &'a str {
         let own = self.directors.get(director).and_then(|one| one.interface.as_deref());
         own.unwrap_or(&self.interface)
     }
 
-    /// What the director called `director` runs: its own, and where it has none, the instance's.
+    /// The notify settings of `director`: its overrides, completed from the instance's.
     #[must_use]
     pub fn notify_at(&self, director: &str) -> Notify {
         let own = self.directors.get(director).map(|one| one.notify.clone()).unwrap_or_default();
         own.or(&self.notify)
     }
 
-    /// That of its adverts and of the addresses which these list: one instance has one.
+    /// The address family of the adverts and of all VIPs that they list.
     #[must_use]
     pub fn family(&self) -> Family {
         self.virtual_ipaddress.first().map_or(Family::Inet, |vip| Family::of(vip.address))
     }
 
-    /// What its macvlan is called where nothing else is said.
+    /// The default name of the `use_vmac` macvlan interface.
     #[must_use]
     pub fn default_vmac_name(&self) -> String {
         let prefix = match self.family() {
@@ -345,7 +344,7 @@ impl Instance {
         format!("{prefix}.{}", self.virtual_router_id)
     }
 
-    /// The version of its adverts: IPv6 and fractions of a second are VRRPv3's.
+    /// The VRRP version of the adverts. IPv6 or a fractional `advert_int` forces version 3.
     #[must_use]
     pub fn version(&self, global: &Global) -> VrrpVersion {
         if self.family() == Family::Inet6 || !self.advert_int_ms.is_multiple_of(1000) {

@@ -1,4 +1,4 @@
-//! What the kernel tells a virtual server's packets by, and whose holder serves it.
+//! Expands a virtual server into kernel services, and finds the instance that each belongs to.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -6,14 +6,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use crate::config::Config;
 use crate::virtual_server::{Family, Fwmark, GroupEntry, Service, VirtualServer};
 
-/// One thing that the kernel tells a virtual server's packets by.
+/// What the kernel matches a service's packets by: a destination or a firewall mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entrance {
     Address { address: IpAddr, port: u16 },
     Fwmark { mark: u32, family: Family },
 }
 
-/// The instance of every virtual address.
+/// An index from each VIP to its instance, the VIP's "home".
 #[derive(Clone, Debug)]
 pub struct Homes<'a> {
     config: &'a Config,
@@ -43,7 +43,7 @@ impl Config {
         }
     }
 
-    /// Who is at home where.
+    /// Builds the index from VIPs to instances.
     #[must_use]
     pub fn homes(&self) -> Homes<'_> {
         let vips = self
@@ -69,7 +69,8 @@ impl<'a> Homes<'a> {
         entrances.into_iter().zip(homes).collect()
     }
 
-    /// The instance whose holder serves each of a virtual server's `entrances`.
+    /// The instance whose holder serves each of the `entrances`: the server's `instance` setting,
+    /// or else the instance that has the address, or else the only instance.
     #[must_use]
     pub fn of_entrances(
         &self,
@@ -83,7 +84,7 @@ impl<'a> Homes<'a> {
             Entrance::Address { address, .. } => self.of(*address),
             Entrance::Fwmark { .. } => None,
         };
-        // The marks of a group belong where its addresses do.
+        // A group's firewall marks go with the instance of its first VIP.
         let of_group = entrances.iter().find_map(at_home);
         let only = match config.instances.len() {
             1 => config.instances.keys().next().map(String::as_str),
@@ -98,7 +99,7 @@ impl<'a> Homes<'a> {
     }
 }
 
-/// From the first address to the last; none where they differ in family.
+/// The addresses from `first` to `last` inclusive; empty if their families differ.
 fn addresses(first: IpAddr, last: IpAddr) -> impl Iterator<Item = IpAddr> {
     let (v4, v6) = match (first, last) {
         (IpAddr::V4(first), IpAddr::V4(last)) => (Some(first.to_bits()..=last.to_bits()), None),

@@ -1,4 +1,4 @@
-//! Numbers that name things. None of them is ever reused.
+//! Numeric identifiers. None is ever reused.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The words every layer shares: identifiers, instants and the cluster's configuration.
+//! The types that every layer shares: identifiers, instants and the cluster's configuration.
 //!
 //! Nothing here does I/O, reads a clock or knows how anything is encoded on the wire.
 

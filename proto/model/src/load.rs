@@ -1,14 +1,14 @@
-//! Settings of load balancing that belong to no single virtual server.
+//! Cluster-wide load balancing settings.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// What forwards packets to real servers.
+/// The kernel subsystem that forwards packets to real servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dataplane {
-    /// IPVS where the kernel has it, nftables where it has not.
+    /// IPVS if the kernel has it, otherwise nftables.
     #[default]
     Auto,
     Ipvs,
@@ -22,38 +22,38 @@ impl Dataplane {
     }
 }
 
-/// The kernel's copying of connections to the other directors (`lvs_sync_daemon`).
+/// IPVS connection synchronization between directors (`lvs_sync_daemon`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SyncDaemon {
     pub interface: String,
-    /// Whose holder sends. Absent: whoever holds anything.
+    /// The instance whose holder sends its connections. Default: the holder of any instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
-    /// Directors with another number do not listen.
+    /// The sync id; receivers ignore messages with another id.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub id: u8,
-    /// Bytes of a message. Absent: what the interface takes.
+    /// The maximum message size in bytes. Default: derived from the interface's MTU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maxlen: Option<u16>,
-    /// Absent: 8848.
+    /// Default: 8848.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// Absent: 1.
+    /// Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<u8>,
-    /// Absent: 224.0.0.81.
+    /// Default: 224.0.0.81.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<IpAddr>,
 }
 
-/// How long IPVS remembers an idle connection, in seconds; absent: as it is (`lvs_timeouts`).
+/// The IPVS idle timeouts in seconds (`lvs_timeouts`). `None` keeps the kernel's value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LvsTimeouts {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp: Option<u32>,
-    /// After the connection was closed.
+    /// The timeout of a TCP connection after a FIN.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tcpfin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]

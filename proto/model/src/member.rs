@@ -1,4 +1,4 @@
-//! What a member is, and what it says of itself with each renewal.
+//! A member's role, and the report on itself that it sends to the leader with each lease renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,31 +31,32 @@ impl fmt::Display for Role {
     }
 }
 
-/// Who else speaks for a virtual router of ours, as one director hears it.
+/// What a director has heard from VRRP routers outside the cluster that use an instance's VRID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Foreigner {
-    /// Where from, and with what priority.
+    /// The source address and priority of the foreign master.
     pub master: Option<(IpAddr, u8)>,
-    /// It would yield, and has not listened for long enough to know to whom.
+    /// The instance is set to yield, and the director has not listened long enough to know whether
+    /// there is a foreign master.
     pub listens: bool,
 }
 
-/// The real servers that one director's checks find down. It travels with every renewal, so it
-/// names a bounded number of them, however many there are.
+/// The real servers that one director's checks find down. The list is truncated because it is sent
+/// with every renewal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Down {
-    /// With the reason, in short.
+    /// The failed real servers, each with a short reason.
     #[serde(with = "pairs")]
     pub named: Arc<BTreeMap<RealName, String>>,
-    /// How many are down besides.
+    /// The number of failed real servers that did not fit in `named`.
     #[serde(default)]
     pub unnamed: u32,
 }
 
 impl Down {
-    /// Real servers that a report names.
+    /// The most entries in `named`.
     pub const NAMED_MAX: usize = 32;
-    /// Bytes of a reason.
+    /// The longest reason, in bytes.
     pub const REASON_MAX: usize = 80;
 }
 
@@ -67,51 +68,51 @@ pub struct Eligibility {
     /// What tracking adds to or takes from the configured priority, per instance.
     #[serde(default)]
     pub priority_delta: BTreeMap<String, i16>,
-    /// Instances that something tracked keeps it from holding, with the reason.
+    /// The instances that the director must not hold because of a tracking fault, with the reason.
     #[serde(default)]
     pub faults: BTreeMap<String, String>,
-    /// What is odd in what it tracks for an instance, and changes nothing else.
+    /// Warnings about tracked items, per instance; for display only.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remarks: BTreeMap<String, String>,
-    /// The latest configuration of which everything that is tracked has a result. Absent: not
-    /// known, as from an earlier version.
+    /// The latest revision for which every tracked item has a result. `None` if unknown, as in a
+    /// report from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tracked: Option<Revision>,
-    /// Instances whose virtual router somebody speaks for that is no director.
+    /// VRRP routers outside the cluster, per instance.
     #[serde(default)]
     pub foreigners: BTreeMap<String, Foreigner>,
-    /// Instances it took over and could not serve, with the reason. Not offered to it again
-    /// until it withdraws the complaint.
+    /// The instances that the director took over and failed to serve, with the reason. The leader
+    /// does not grant them to it again while they are listed.
     #[serde(default)]
     pub unable: BTreeMap<String, String>,
-    /// Instances that it has not bound yet as they are: not to be taken from a holder that serves them
-    /// well before it has tried.
+    /// The instances that the director has not yet test-bound in their current form. It must not
+    /// take these from a healthy holder.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub untried: BTreeSet<String>,
-    /// Instances whose addresses it can serve, and not all of their virtual servers, with the
-    /// reason. Offered to it where nobody does better.
+    /// The instances whose VIPs the director can bind but whose virtual servers it can't all
+    /// program, with the reason. It gets them only if no other director does better.
     #[serde(default)]
     pub impaired: BTreeMap<String, String>,
-    /// Addresses that its machine has for good, VIPs or not: the first few. As VIPs they would be in
-    /// the way of that machine, or it of them.
+    /// The first few permanent addresses of the director's machine. Using one as a VIP would cause
+    /// an address conflict.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub own_addresses: BTreeSet<IpAddr>,
-    /// Its kernel has IPVS, or can load it. Absent: not known.
+    /// Whether the kernel has IPVS or can load it; `None` if unknown.
     #[serde(default)]
     pub ipvs: Option<bool>,
-    /// What its checks find down. Absent: not known, as from one that has only just started.
+    /// The real servers that fail the director's checks; `None` if unknown, as just after a start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub down: Option<Down>,
-    /// Absent: nobody looks, as a witness and earlier versions do not.
+    /// Whether the director can reach clients. `None` from witnesses and older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ways: Option<Ways>,
-    /// Its disk has no room for another configuration, and what to do about it. Absent: it has.
+    /// Advice for the operator if the disk has no room for another configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full: Option<String>,
-    /// Members that have not answered it since it last looked for a leader.
+    /// The peers that have not answered since this member last searched for a leader.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: BTreeSet<NodeId>,
-    /// Members did not reach it when it last led.
+    /// Peers could not connect to this member the last time it was the leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub avoids_leading: bool,
     /// True from the moment the daemon was told to stop.

@@ -1,4 +1,4 @@
-//! Who is told of an instance's changes, and how.
+//! Notification settings: scripts, FIFOs, mail and webhooks.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::virtual_server::Script;
 
-/// What an instance or a sync group runs when its state changes at a director.
+/// The notifications that a director sends when an instance or sync group changes state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Notify {
-    /// On every change, after the one for that state.
+    /// Runs on every state change, after the script for the specific state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify: Option<Script>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -23,22 +23,22 @@ pub struct Notify {
     pub notify_stop: Option<Script>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify_deleted: Option<Script>,
-    /// While it is held, an advert of lower priority came from outside the cluster.
+    /// Runs when the holder receives an advert of lower priority from outside the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify_master_rx_lower_pri: Option<Script>,
-    /// Also changes of the priority are told.
+    /// Also notify when the effective priority changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify_priority_changes: Option<bool>,
-    /// Absent: as the cluster's.
+    /// Send mail on state changes. Default: [`Alerts::smtp_alert`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub smtp_alert: Option<bool>,
 }
 
-/// A script, and the word that names it.
+/// A script with its keyword.
 type Named<T> = (&'static str, T);
 
 impl Notify {
-    /// Every script's place.
+    /// All script fields with their keywords.
     #[must_use]
     pub fn scripts(&self) -> [Named<&Option<Script>>; 7] {
         [
@@ -52,7 +52,7 @@ impl Notify {
         ]
     }
 
-    /// The same, in the same order, to be changed.
+    /// The fields of [`Self::scripts`], mutable and in the same order.
     pub fn scripts_mut(&mut self) -> [&mut Option<Script>; 7] {
         [
             &mut self.notify,
@@ -65,7 +65,7 @@ impl Notify {
         ]
     }
 
-    /// What it says, and where it says nothing, what `other` says.
+    /// Fills the unset fields from `other`.
     #[must_use]
     pub fn or(mut self, other: &Self) -> Self {
         for (own, (_, other)) in self.scripts_mut().into_iter().zip(other.scripts()) {
@@ -80,11 +80,11 @@ impl Notify {
     }
 }
 
-/// The cluster's own ways to tell.
+/// Cluster-wide notification settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Alerts {
-    /// Who scripts run as. Absent: `keepalived_script`, or else nobody.
+    /// The user that scripts run as. Default: `keepalived_script` if it exists, otherwise `nobody`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script_user: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,12 +95,12 @@ pub struct Alerts {
     /// Started with the pipe's path as its last argument.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify_fifo_script: Option<Script>,
-    /// The same, of instances and groups alone.
+    /// Like `notify_fifo`, for instances and sync groups only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vrrp_notify_fifo: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vrrp_notify_fifo_script: Option<Script>,
-    /// The same, of real servers and quorums alone.
+    /// Like `notify_fifo`, for real servers and quorums only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lvs_notify_fifo: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,22 +111,22 @@ pub struct Alerts {
     pub notification_email_from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub smtp_server: Option<SmtpServer>,
-    /// Absent: 30000.
+    /// Default: 30000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub smtp_connect_timeout_ms: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub smtp_helo_name: Option<String>,
-    /// What instances and groups do that say nothing.
+    /// The default of `smtp_alert` for instances and sync groups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub smtp_alert: bool,
-    /// What real servers and virtual servers do that say nothing. Absent: mail of real servers, and
-    /// none of virtual servers.
+    /// The default of `smtp_alert` for real and virtual servers. If `None`, it is on for real
+    /// servers and off for virtual servers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub smtp_alert_checker: Option<bool>,
-    /// Not those of a fault.
+    /// Send no mail about the FAULT state.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_email_faults: bool,
-    /// Each gets a POST of every change, in JSON.
+    /// URLs that receive every change as a JSON POST.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub webhook: Vec<String>,
 }
@@ -140,7 +140,7 @@ pub enum SmtpServer {
 }
 
 impl SmtpServer {
-    /// SMTP's own (RFC 5321, 4.5.4.2).
+    /// The standard SMTP port (RFC 5321, 4.5.4.2).
     pub const PORT: u16 = 25;
 
     #[must_use]

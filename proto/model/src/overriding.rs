@@ -1,4 +1,5 @@
-//! What an operator says of a real server, over the configuration and over every check.
+//! An operator's overrides of real servers, which take precedence over the configuration and the
+//! health checks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +11,7 @@ use crate::check::FileCheck;
 use crate::config::Config;
 use crate::virtual_server::{Protocol, RealServer, Service, VirtualServer};
 
-/// One real server of one virtual server, as the configuration tells it from others.
+/// Identifies one real server of one virtual server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RealName {
@@ -22,15 +23,15 @@ pub struct RealName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Override {
-    /// No new connection; those that there are go on.
+    /// Send no new connections to the server; existing ones continue.
     Drain,
-    /// As one that is down.
+    /// Treat the server as down.
     Disable,
     /// This weight instead of any other.
     Weight(u16),
 }
 
-/// What is said of each real server that something is said of.
+/// The active overrides, by real server.
 pub type Overrides = BTreeMap<RealName, Override>;
 
 impl RealName {
@@ -40,7 +41,7 @@ impl RealName {
         Self { service, protocol, address }
     }
 
-    /// Its virtual server, as `status` writes it and `rs` reads it.
+    /// The name of the virtual server; see [`VirtualServer::name`].
     #[must_use]
     pub fn virtual_server(&self) -> String {
         self.service.name(self.protocol)
@@ -58,13 +59,13 @@ impl VirtualServer {
 }
 
 impl Config {
-    /// What the checks of real servers go by, where that is a file.
+    /// The `FILE_CHECK`s of all real servers.
     pub fn file_checks(&self) -> impl Iterator<Item = &FileCheck> {
         let reals = self.virtual_servers.iter().flat_map(|server| &server.real_servers);
         reals.flat_map(|real| &real.checks).filter_map(|check| check.kind.file())
     }
 
-    /// The virtual server of this name and its real server, where both are there.
+    /// Looks up a real server and its virtual server.
     #[must_use]
     pub fn real_server(&self, name: &RealName) -> Option<(&VirtualServer, &RealServer)> {
         let is = |one: &&VirtualServer| one.service == name.service && one.key().1 == name.protocol;
@@ -75,7 +76,7 @@ impl Config {
 }
 
 impl Service {
-    /// [`VirtualServer::name`], of one that is known by its key alone.
+    /// [`VirtualServer::name`] for a caller that has only the service and protocol.
     #[must_use]
     pub fn name(&self, protocol: Protocol) -> String {
         let name = match self {

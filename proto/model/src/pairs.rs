@@ -1,4 +1,4 @@
-//! A map whose keys are no texts, written as a list of pairs: JSON has no other keys.
+//! Serializes a map as a list of pairs, because JSON allows only strings as keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

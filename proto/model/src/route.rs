@@ -1,4 +1,4 @@
-//! Routes and rules that come and go with an instance.
+//! The routes and policy rules that a director installs while it holds an instance.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Route {
-    /// Absent: the default route.
+    /// `None` for the default route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<Network>,
     pub kind: RouteKind,
@@ -60,7 +60,7 @@ pub struct Rule {
     pub table: u32,
 }
 
-/// Addresses of one prefix.
+/// An IP network, such as `192.0.2.0/24`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Network {
     pub address: IpAddr,

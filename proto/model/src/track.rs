@@ -1,4 +1,4 @@
-//! What a director watches to know how fit it is to hold an instance.
+//! The interfaces, scripts, processes and files that a director tracks to adjust its priority.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::virtual_server::Script;
 
-/// What an instance or a sync group follows, by name. Each has a weight: without one (0), a
-/// failure is a fault, and the instance goes elsewhere.
+/// The items that an instance or sync group tracks, by name. With weight 0, a failed item is a
+/// fault and the instance moves to another director.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tracking {
@@ -31,45 +31,45 @@ impl Tracking {
     }
 }
 
-/// What one tracked thing does to the priority.
+/// The effect of a tracked item on the priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Weight {
-    /// Above 0: added while it is well. Below: taken while it is not. 0: not well is a fault.
-    /// Absent: what the script, process or file itself is given.
+    /// A positive weight is added while the item is healthy, a negative one while it is unhealthy.
+    /// With 0, an unhealthy item is a fault. Default: the weight in the item's definition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<i16>,
-    /// The sign of what it adds or takes is turned. Without a weight: to be well is the fault.
+    /// Negates the change of priority. With weight 0, a healthy item is the fault.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reverse: bool,
 }
 
-/// `vrrp_script`: well while it exits with 0.
+/// `vrrp_script`: a command that is healthy while it exits with 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TrackScript {
     pub script: Script,
-    /// Between one start and the next, in milliseconds.
+    /// The time from one start to the next, in milliseconds.
     #[serde(default = "second")]
     pub interval_ms: u32,
-    /// When it is killed, which counts as a failure. Absent: the interval.
+    /// After this time the script is killed and counts as failed. Default: the interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u32>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
-    /// Successes in a row that make it well.
+    /// The consecutive successes needed to become healthy.
     #[serde(default = "one")]
     pub rise: u32,
-    /// Failures in a row that make it not well.
+    /// The consecutive failures needed to become unhealthy.
     #[serde(default = "one")]
     pub fall: u32,
-    /// Before its first result it is not well.
+    /// The script counts as failed before its first result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub init_fail: bool,
 }
 
 impl TrackScript {
-    /// As it is where nothing more is said.
+    /// A tracked script with default settings.
     #[must_use]
     pub fn new(script: Script) -> Self {
         Self {
@@ -84,7 +84,7 @@ impl TrackScript {
     }
 }
 
-/// `vrrp_track_process`: well while enough processes of a name run.
+/// `vrrp_track_process`: healthy while enough matching processes run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TrackProcess {
@@ -92,27 +92,27 @@ pub struct TrackProcess {
     pub process: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub param_match: ParamMatch,
-    /// The whole command line is compared, not the name that the kernel has.
+    /// Compare the command line instead of the kernel's process name (`comm`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub full_command: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
-    /// How many are enough.
+    /// The fewest matching processes that count as healthy.
     #[serde(default = "one")]
     pub quorum: u32,
-    /// How many are too many.
+    /// The most matching processes that count as healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_max: Option<u32>,
-    /// How long there have to be enough before it is well, in milliseconds.
+    /// How long a rise in the number of processes must last to take effect, in milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fork_delay_ms: u32,
-    /// How long there have to be too few before it is not.
+    /// The same for a fall in the number of processes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub terminate_delay_ms: u32,
 }
 
 impl TrackProcess {
-    /// As it is where nothing more is said.
+    /// A tracked process with default settings.
     #[must_use]
     pub fn new(process: &str) -> Self {
         Self {
@@ -132,12 +132,13 @@ impl TrackProcess {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ParamMatch {
-    /// Not at all, or where some are given, each.
+    /// The parameters must be equal. If none are configured, any match.
     #[default]
     Exact,
-    /// Those given are the first, and the last of them begins the process's.
+    /// Like `Partial`, but the last configured parameter may be a prefix: `-c /etc` matches
+    /// `-c /etc/a.conf -d`.
     Initial,
-    /// Those given are the first.
+    /// The process may have further parameters: `-c a.conf` matches `-c a.conf -d`.
     Partial,
 }
 
@@ -146,18 +147,19 @@ pub enum ParamMatch {
 #[serde(deny_unknown_fields)]
 pub struct TrackFile {
     pub file: String,
-    /// Absent: 1. A sum of -254 or less is a fault, and so is a number other than 0 with weight 0.
+    /// Default: 1. A product of -254 or less is a fault. With weight 0, any number but 0 is a
+    /// fault.
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
-    /// Written where the file does not exist at the start.
+    /// The number to write at startup if the file does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub init: Option<i32>,
-    /// Written at the start also where it exists.
+    /// Write `init` even if the file exists.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
 }
 
-/// Instances that one lease covers.
+/// Instances that move together, because one lease covers them all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SyncGroup {

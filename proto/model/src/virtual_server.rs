@@ -12,37 +12,38 @@ use crate::check::Check;
 #[serde(deny_unknown_fields)]
 pub struct VirtualServer {
     pub service: Service,
-    /// Of no meaning to a firewall mark, nor to the marks of a group.
+    /// Ignored for firewall marks, including those in a group.
     #[serde(default)]
     pub protocol: Protocol,
-    /// Whose holder serves it. Absent: the instance that has the address, or the only one.
+    /// The instance whose holder serves this. Default: the instance that has the address, or the
+    /// only instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
     #[serde(default)]
     pub lb_algo: Scheduler,
-    /// How packets reach real servers that do not say.
+    /// The default forwarding method of the real servers.
     #[serde(default)]
     pub lb_kind: Forward,
     #[serde(default, skip_serializing_if = "SchedulerFlags::is_none")]
     pub flags: SchedulerFlags,
-    /// Each packet is scheduled alone, and no connection is remembered. UDP only.
+    /// One-packet scheduling: each datagram is scheduled separately. UDP only.
     #[serde(default, skip_serializing_if = "is_not")]
     pub ops: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<Persistence>,
-    /// Host header of checks that name none.
+    /// The default `Host` header of HTTP checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
     /// A real server is down until a check of it has passed.
     #[serde(default, skip_serializing_if = "is_not")]
     pub alpha: bool,
-    /// `notify_down` and `quorum_down` run also when the service is given up.
+    /// Also run `notify_down` and `quorum_down` when a director stops serving the virtual server.
     #[serde(default, skip_serializing_if = "is_not")]
     pub omega: bool,
     /// A real server that fails keeps its entry, with weight 0.
     #[serde(default, skip_serializing_if = "is_not")]
     pub inhibit_on_failure: bool,
-    /// Weight that must be up for the service to be up; 1 or more.
+    /// The total weight of healthy real servers that the service needs; 1 or more.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub quorum: u32,
     /// The quorum is gained at `quorum + hysteresis` and lost below `quorum - hysteresis`.
@@ -52,13 +53,13 @@ pub struct VirtualServer {
     pub quorum_up: Option<Script>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_down: Option<Script>,
-    /// Its checks pause at a director that does not hold the VIP (`ha_suspend`).
+    /// Pause the health checks on directors that do not hold the VIP.
     #[serde(default, skip_serializing_if = "is_not")]
     pub ha_suspend: bool,
-    /// Mail when the quorum is gained or lost. Absent: as [`crate::Alerts::smtp_alert_checker`].
+    /// Mail when the quorum is gained or lost. Default: [`crate::Alerts::smtp_alert_checker`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smtp_alert: Option<bool>,
-    /// Keeps a real server down that comes and goes.
+    /// Keeps flapping real servers down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damping: Option<Damping>,
     /// Serves in place of all real servers while the quorum is lost.
@@ -69,23 +70,22 @@ pub struct VirtualServer {
     pub real_servers: Vec<RealServer>,
 }
 
-/// When a real server that comes and goes is kept down.
+/// Flap damping: keeps a real server down if it fails too often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Damping {
-    /// Failures (from up to down) that are borne within `window_ms`: one more is too many. 1 or
-    /// more.
+    /// The number of up-to-down transitions tolerated within `window_ms`; 1 or more.
     pub flaps: u32,
     pub window_ms: u32,
-    /// After the last failure it stays down for at least so long.
+    /// The minimum time that a damped server stays down after its last failure.
     pub hold_ms: u32,
 }
 
-/// What tells a virtual server's packets from others.
+/// Selects the packets that belong to a virtual server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Service {
-    /// Port 0 is every port, which takes persistence.
+    /// Port 0 matches every port, and requires persistence.
     Address(SocketAddr),
     Fwmark(Fwmark),
     /// A `virtual_server_group`, by its name.
@@ -109,7 +109,7 @@ pub enum Family {
     Inet6,
 }
 
-/// Several addresses and marks that one virtual server serves alike.
+/// Addresses and firewall marks that share one virtual server's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VirtualServerGroup {
@@ -159,7 +159,7 @@ pub enum Scheduler {
     Twos,
 }
 
-/// Three bits whose meaning is the scheduler's. `sh` and `mh`: 1 is fallback, 2 is port.
+/// Scheduler-specific flags. For `sh` and `mh`, flag 1 is `fallback` and flag 2 is `port`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SchedulerFlags {
@@ -205,16 +205,16 @@ pub enum TunnelChecksum {
     Remcsum,
 }
 
-/// A client that came once comes to the same real server again.
+/// Session affinity: a returning client goes to the same real server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Persistence {
-    /// Seconds since its last connection ended; 1 or more.
+    /// How long the affinity outlasts the client's last connection, in seconds; 1 or more.
     pub timeout_s: u32,
-    /// Clients that share a prefix of this length count as one. Absent: each address alone.
+    /// Clients that share a prefix of this length count as one. Default: each address alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub granularity: Option<u8>,
-    /// `sip`: by the call's identifier instead of the client's address.
+    /// `sip` keys the affinity on the SIP Call-ID instead of the client's address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<String>,
 }
@@ -223,15 +223,15 @@ pub struct Persistence {
 #[serde(deny_unknown_fields)]
 pub struct SorryServer {
     pub address: SocketAddr,
-    /// Absent: the virtual server's.
+    /// Default: the virtual server's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
-    /// It keeps its entry, with weight 0, while it does not serve.
+    /// Keep the sorry server in the kernel's table, with weight 0, while it is not needed.
     #[serde(default, skip_serializing_if = "is_not")]
     pub inhibit: bool,
 }
 
-/// A program to run, as a line of words.
+/// A command line, and the user and group to run it as.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Script {
@@ -250,13 +250,13 @@ pub struct RealServer {
     /// 0 to 65535; 0 takes no new connection.
     #[serde(default = "weight_one", skip_serializing_if = "is_weight_one")]
     pub weight: u16,
-    /// Absent: the virtual server's.
+    /// Default: the virtual server's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
-    /// Connections above which it takes no new one; 0: no limit.
+    /// Above this number of connections the server gets no new ones; 0: no limit.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub uthreshold: u32,
-    /// Connections below which it takes new ones again; 0: three quarters of `uthreshold`.
+    /// Below this number the server gets new connections again; 0: three quarters of `uthreshold`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub lthreshold: u32,
     #[serde(default, skip_serializing_if = "is_not")]
@@ -269,10 +269,10 @@ pub struct RealServer {
     pub notify_up: Option<Script>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notify_down: Option<Script>,
-    /// Mail when it comes or goes. Absent: as [`crate::Alerts::smtp_alert_checker`].
+    /// Mail when the server goes up or down. Default: [`crate::Alerts::smtp_alert_checker`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smtp_alert: Option<bool>,
-    /// All must pass for it to be up. None: it is up.
+    /// The server is up if all checks pass, or if it has none.
     #[serde(default, rename = "check", skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<Check>,
 }
@@ -295,7 +295,7 @@ impl Scheduler {
         Self::Twos,
     ];
 
-    /// The kernel's name of it.
+    /// The scheduler's name in the kernel.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -345,7 +345,7 @@ impl SchedulerFlags {
 }
 
 impl RealServer {
-    /// One of weight 1 that is never checked.
+    /// A real server with weight 1 and no checks.
     #[must_use]
     pub fn new(address: SocketAddr) -> Self {
         Self {
@@ -366,7 +366,7 @@ impl RealServer {
 }
 
 impl VirtualServer {
-    /// One with every setting at its default.
+    /// A virtual server with default settings.
     #[must_use]
     pub fn new(service: Service, protocol: Protocol) -> Self {
         Self {
@@ -394,7 +394,8 @@ impl VirtualServer {
         }
     }
 
-    /// What no two virtual servers may share.
+    /// The unique key of a virtual server. A firewall mark has no protocol and always uses TCP
+    /// here.
     #[must_use]
     pub fn key(&self) -> (Service, Protocol) {
         let protocol = match self.service {
@@ -405,7 +406,7 @@ impl VirtualServer {
     }
 }
 
-/// As keepalived writes it behind `virtual_server`.
+/// The arguments of `virtual_server` in keepalived.conf.
 impl fmt::Display for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

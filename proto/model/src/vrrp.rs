@@ -17,20 +17,20 @@ pub enum VrrpVersion {
     V3,
 }
 
-/// Where adverts go, and what is made of those that others send.
+/// How an instance sends VRRP adverts, and how it reacts to those from outside the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Adverts {
-    /// Absent: 2, or 3 where the family or the interval asks for it.
+    /// Default: the global `vrrp_version`, or 2. IPv6 or a fractional interval forces 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<VrrpVersion>,
-    /// Absent: the cluster's group for the family.
+    /// Default: the global multicast group of the address family.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mcast_dst_ip: Option<IpAddr>,
-    /// Not empty: adverts go to each of these that is not the sender's, and nowhere else.
+    /// If not empty, adverts are unicast to these addresses, except the sender's own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unicast_peer: Vec<IpAddr>,
-    /// Absent: 255 (RFC 9568, 5.1.1.3).
+    /// Default: 255 (RFC 9568, 5.1.1.3).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unicast_ttl: Option<u8>,
     /// The checksum of VRRPv3 over IPv4 leaves out the pseudo-header.
@@ -40,14 +40,14 @@ pub struct Adverts {
     pub foreign_master: ForeignMaster,
 }
 
-/// What to do about a virtual router of our number that is not ours.
+/// The reaction to a VRRP router outside the cluster that uses the instance's VRID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ForeignMaster {
-    /// Say so, and go on.
+    /// Warn, and keep the instance.
     #[default]
     Warn,
-    /// Behave to it as a VRRP router does: hold nothing while one of higher priority is heard.
+    /// Act like a VRRP router: give up the instance while a master of higher priority is heard.
     Yield,
 }
 
@@ -67,7 +67,7 @@ pub struct Garp {
     /// Announcements of each address in a burst.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_repeat: Option<u32>,
-    /// Seconds between announcements while it is held; 0: none.
+    /// Seconds between the holder's periodic announcements; 0 disables them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_refresh_s: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,7 +80,7 @@ pub struct Garp {
 }
 
 impl Garp {
-    /// What it says, and where it says nothing, what `other` says.
+    /// Fills the unset fields from `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self {
@@ -98,10 +98,10 @@ impl Garp {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Vmac {
-    /// The macvlan's name. Absent: `vrrp.VRID`, or `vrrp6.VRID` for IPv6.
+    /// The macvlan's name. Default: `vrrp.VRID`, or `vrrp6.VRID` for IPv6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Adverts go out of the interface below, with its own MAC address.
+    /// Send adverts from the underlying interface, with that interface's MAC address.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub xmit_base: bool,
 }

@@ -1,4 +1,4 @@
-//! What a director says of its ways to the clients of VIPs, for the leader to compare.
+//! A director's report on whether it can reach the clients of the VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,34 +6,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Network, NodeId, Revision};
 
-/// One director's view. What counts against it is only what others do not say of themselves.
+/// One director's connectivity. The leader compares the reports: a problem counts against a
+/// director only if other directors do not have it too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ways {
-    /// It has only just started, and does not know its routes yet.
+    /// The director has just started and has not examined its routes yet.
     #[serde(default)]
     pub looking: bool,
-    /// It has looked at this configuration, or a later one.
+    /// The report reflects this revision of the configuration, or a later one.
     #[serde(default)]
     pub revision: Revision,
     #[serde(default)]
     pub lacks: Vec<Lack>,
-    /// By interface, where it has listened for long enough.
+    /// By interface; only those on which the director has listened long enough.
     #[serde(default)]
     pub hearing: BTreeMap<String, Hearing>,
 }
 
-/// What a director lacks to answer the clients of VIPs in one network.
+/// A missing address or route, or a firewall rule, that keeps a director from answering the clients
+/// of the VIPs in one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lack {
-    /// Where these VIPs are, and in which network.
+    /// The interface and network of the affected VIPs.
     pub interface: String,
     pub network: Network,
-    /// No client gets an answer.
+    /// The problem affects all clients, not just some.
     pub cut_off: bool,
-    /// It is about the firewall, not about routes. The two are compared apart.
+    /// The cause is the firewall, not routing. The leader compares the two kinds separately.
     #[serde(default)]
     pub firewall: bool,
-    /// The configuration under which it was first seen.
+    /// The revision under which the problem was first seen.
     #[serde(default)]
     pub since: Revision,
     /// What is missing.
@@ -48,24 +50,24 @@ impl Lack {
         Self { interface, network, cut_off, firewall: false, since, why }
     }
 
-    /// Whether both are about the same thing, whatever the directors call their interfaces.
+    /// Whether both describe the same problem. Interface names may differ between directors.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
         (self.network, self.firewall) == (other.network, other.firewall)
     }
 }
 
-/// Which directors one of them hears on a link that VIPs are on. Each greets the others there, so
-/// that silence means something on a quiet network too. One that is in neither set was never heard,
-/// or has only just fallen silent or come back.
+/// The directors that this one hears on a link with VIPs. Directors send each other greetings
+/// there, so silence indicates a fault even on an idle network. A director in neither set was never
+/// heard, or has only just fallen silent or returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hearing {
-    /// Their greetings arrive.
+    /// The directors whose greetings arrive.
     pub directors: BTreeSet<NodeId>,
-    /// They were heard before, and are not any more.
+    /// The directors whose greetings have stopped.
     #[serde(default)]
     pub lost: BTreeSet<NodeId>,
-    /// No greeting has ever arrived there.
+    /// No greeting has ever arrived on this link.
     #[serde(default)]
     pub never: bool,
 }

@@ -1,15 +1,15 @@
-//! Addresses that only one link knows.
+//! Addresses with a zone, which tells equal link-local addresses on different links apart.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// An address, and where each link may have its own, as with `fe80::1`, the link.
+/// An address and, if it is IPv6 link-local, its link.
 ///
-/// Networks often give their router one link-local address on every VLAN. RFC 4007 calls what tells
-/// these apart a zone; here it is a number made of the interface's name, and 0 for an address that
-/// is the same on all links.
+/// Routers often have the same link-local address, such as `fe80::1`, on every VLAN. RFC 4007
+/// distinguishes these by a zone. Here the zone is a hash of the interface's name, or 0 for any
+/// other address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Zoned {
     pub address: IpAddr,
@@ -31,7 +31,7 @@ impl fmt::Display for Zoned {
     }
 }
 
-/// `fe80::/64`, which RFC 4291 leaves of `fe80::/10`.
+/// Whether the address is in `fe80::/64`, the only part of `fe80::/10` that RFC 4291 uses.
 fn is_of_a_link(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.segments()[..4] == [0xfe80, 0, 0, 0])
 }
