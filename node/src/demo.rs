@@ -9,7 +9,7 @@ use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, Trial, try_fault};
 use leasehold_lab::peers::web::{self, Web};
 use leasehold_lab::{Host, Lan, until};
 
-use crate::cli::out;
+use crate::out;
 
 const INSTANCE: &str = "VI_1";
 const VIP: &str = "192.168.1.100";

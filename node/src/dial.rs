@@ -4,13 +4,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use hyper_util::rt::TokioIo;
 use leasehold_dataplane::Sources;
+use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::plan::{Bound, SourceTable};
 use leasehold_model::NodeId;
 use leasehold_raft::identity::Identity;
 use leasehold_raft::network::{ChannelError, Channels, Way, over};
 use tokio::net::{TcpStream, lookup_host};
-use tonic::transport::{Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 /// For name lookup, TCP and TLS together.
@@ -19,6 +22,18 @@ const ESTABLISHED_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) struct Dialer {
     pub(crate) identity: Arc<Identity>,
     pub(crate) sources: Sources,
+}
+
+impl Dialer {
+    /// Connects to a member now, for a few calls. `limit` is for TCP, at each address of the host.
+    pub(crate) async fn open(
+        &self,
+        node: NodeId,
+        address: &str,
+        limit: Duration,
+    ) -> anyhow::Result<Channel> {
+        open(self.identity.endpoint(node, address)?, self.sources.clone(), limit).await
+    }
 }
 
 impl Channels for Dialer {
@@ -39,12 +54,35 @@ impl Channels for Dialer {
     }
 }
 
+/// Connects to a member from a command, which knows VIPs only by their short lifetimes.
+pub(crate) async fn from_command(endpoint: Endpoint) -> anyhow::Result<Channel> {
+    let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
+    open(endpoint, read_sources(|address| !address.own).await, limit).await
+}
+
+/// The source addresses for a process other than the daemon. If the kernel does not list its
+/// addresses, it picks the source itself.
+pub(crate) async fn read_sources(is_vip: impl Fn(&Bound) -> bool) -> Sources {
+    let sources = Sources::default();
+    if let Ok(actual) = async { Addresses::open()?.read().await }.await {
+        let vips = actual.iter().filter(|one| is_vip(one));
+        sources.set(SourceTable::new(vips.map(|one| (one.address, &one.interface)), &actual));
+    }
+    sources
+}
+
+/// The innermost error. The outer ones of a connection only say "transport error".
+pub(crate) fn cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), cause)
+}
+
+async fn open(endpoint: Endpoint, sources: Sources, limit: Duration) -> anyhow::Result<Channel> {
+    let connector = service_fn(move |uri| dial(sources.clone(), uri, limit));
+    endpoint.connect_with_connector(connector).await.map_err(|error| anyhow!(cause(&error)))
+}
+
 /// Tries each address of the host for `limit`.
-pub(crate) async fn dial(
-    sources: Sources,
-    uri: Uri,
-    limit: Duration,
-) -> io::Result<TokioIo<TcpStream>> {
+async fn dial(sources: Sources, uri: Uri, limit: Duration) -> io::Result<TokioIo<TcpStream>> {
     let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
     let mut failure = io::Error::other(format!("{authority} has no address"));
     for address in lookup_host(authority).await? {

@@ -1,29 +1,43 @@
 //! `leasehold`: the daemon, its guard and every command, in one binary.
+//!
+//! The modules stand in ranks, highest first, with an empty line between two ranks. A module uses
+//! only those of lower ranks: `tests/tests/tidy.rs` reads this list and checks it.
 
-mod api;
 mod cli;
+
 mod daemon;
 mod demo;
-mod dial;
 mod doctor;
-mod guard;
-mod guard_message;
+
+mod api;
+
 mod health;
-mod log;
+mod lease;
+mod reach;
+
+mod cluster;
+mod guard;
+mod kernel;
 mod notify;
-mod paced;
-mod place;
-mod priority;
-mod script;
-mod spoken;
+mod services;
 mod tracking;
+mod vrrp;
+
+mod script;
+mod thread;
+
+mod adverts;
+mod dial;
+mod log;
+mod out;
+mod own_address;
+mod paced;
+mod paths;
+mod priority;
+mod remainders;
 mod utc;
 mod wake;
 
-use std::process::ExitCode;
-
-use leasehold_node_lease::Group;
-
-fn main() -> ExitCode {
+fn main() -> std::process::ExitCode {
     cli::main()
 }

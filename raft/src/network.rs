@@ -7,7 +7,7 @@ mod server;
 mod wire;
 
 pub(crate) use ask::{Place, whom_do_you_follow};
-pub use channels::{ChannelError, Channels, Way, over, tuned};
+pub use channels::{ChannelError, Channels, Connections, Way, over, tuned};
 pub(crate) use channels::{Lane, Peers};
 pub(crate) use client::Network;
 pub(crate) use server::Served;

@@ -112,6 +112,19 @@ fn crates_use_lower_layers_only() {
 }
 
 #[test]
+fn the_daemons_modules_use_lower_ranks_only() {
+    let (main, folder) = (read("node/src", "main.rs"), root().join("node/src"));
+    let mut files = Vec::new();
+    collect(&folder, &mut files);
+    let mut faults = Vec::new();
+    for file in files {
+        let path = file.strip_prefix(&folder).expect("found below it").display().to_string();
+        faults.extend(module_faults(&main, &path, &read("node/src", &path)));
+    }
+    report(&faults);
+}
+
+#[test]
 fn cores_are_pure() {
     let mut faults = Vec::new();
     for (folder, manifest) in members() {
@@ -190,6 +203,28 @@ fn layer_faults(folder: &str, manifest: &Table) -> Vec<String> {
             })
         })
         .collect()
+}
+
+/// `main` declares the modules in paragraphs, the highest rank first. `path` is below `node/src`.
+fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
+    let depth =
+        |name: &str| main.split("\n\n").position(|rank| rank.contains(&format!("mod {name};")));
+    let own = first_word(path);
+    // So many of these lead from this file to the crate's root.
+    let levels = path.trim_end_matches("/mod.rs").split('/').count();
+    let text = text.replace(&format!("\nuse {}", "super::".repeat(levels)), "\nuse crate::");
+    let used = text.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
+        Some(list) => list.split(';').take(1).flat_map(|list| list.split(',')).collect(),
+        None => vec![rest],
+    });
+    used.map(first_word)
+        .filter(|used| *used != own && depth(used).is_some() && depth(used) <= depth(own))
+        .map(|used| format!("node/src/{path}: {own} may not use {used}: see the ranks in main.rs"))
+        .collect()
+}
+
+fn first_word(text: &str) -> &str {
+    text.trim_start().split(|one: char| !one.is_alphanumeric() && one != '_').next().unwrap_or("")
 }
 
 fn impure(used: &[String]) -> impl Iterator<Item = &String> {
@@ -317,6 +352,16 @@ mod judged {
         let text =
             "package.name = \"leasehold-raft\"\ndependencies.leasehold-model.workspace = true";
         assert_eq!(layer_faults("x", &manifest(text)), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_module_that_uses_its_own_rank_or_a_higher_one_is_found() {
+        let main = "mod cli;\n\nmod api;\nmod guard;\n\nmod log;";
+        let faults = |path, text| module_faults(main, path, text).len();
+        assert_eq!(faults("api/x.rs", "use crate::log; use crate::api::y;\nuse super::cli;"), 0);
+        assert_eq!(faults("api/x.rs", "crate::cli::cause(&error)"), 1);
+        assert_eq!(faults("api/x.rs", "use crate::{cli, guard::Settings, log};"), 2);
+        assert_eq!(faults("api/mod.rs", "\nuse super::cli;"), 1);
     }
 
     #[test]

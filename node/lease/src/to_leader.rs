@@ -1,6 +1,6 @@
 //! Calls to whoever leads: over the network, or across this process where this node does.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, NodeId};
@@ -9,7 +9,7 @@ use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{LeaseName, ProposeRequest, RenewRequest};
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::group::Leadership;
-use leasehold_raft::network::{Channels, Way, tuned};
+use leasehold_raft::network::{Channels, Connections, Way, tuned};
 use leasehold_raft::state::{Cause, Command};
 use tokio::sync::watch;
 
@@ -22,14 +22,11 @@ use crate::service::pair;
 pub struct ToLeader {
     node: NodeId,
     governor: Handle,
-    channels: Arc<dyn Channels>,
+    connections: Arc<Connections>,
     leadership: watch::Receiver<Leadership>,
     group: Group,
     /// An answer that comes later than this is of no use: another renewal was sent meanwhile.
     limit: Duration,
-    /// A connection that gives no sign of life for so long is given up.
-    silence: Duration,
-    cached: Arc<Mutex<Option<(NodeId, String, Way)>>>,
 }
 
 impl ToLeader {
@@ -39,15 +36,14 @@ impl ToLeader {
         channels: Arc<dyn Channels>,
         limit: Duration,
     ) -> Self {
+        let silence = group.silence();
         Self {
             node: group.node(),
             governor,
-            channels,
+            connections: Arc::new(Connections::new(channels, move |one| tuned(one, silence))),
             leadership: group.leadership(),
             group: group.clone(),
             limit,
-            silence: group.silence(),
-            cached: Arc::default(),
         }
     }
 
@@ -56,7 +52,7 @@ impl ToLeader {
         let answer = tokio::time::timeout(self.limit, self.send_renewal(renewal)).await;
         if answer.is_err() {
             // The connection may be what hangs: the next renewal makes a new one.
-            *self.cached.lock().ok()? = None;
+            self.connections.forget(|_| true);
         }
         answer.ok()?
     }
@@ -103,20 +99,9 @@ impl ToLeader {
     }
 
     fn channel(&self, leader: &Leadership) -> Option<Way> {
-        let (node, address) = (leader.leader?, leader.leader_address.clone()?);
-        // Nothing panics while the lock is held.
-        let mut cached = self.cached.lock().ok()?;
-        let address = self.channels.place(node, &address);
-        if let Some((known, at, channel)) = cached.as_ref()
-            && *known == node
-            && *at == address
-        {
-            return Some(channel.clone());
-        }
-        let endpoint = self.channels.endpoint(node, &address).ok()?;
-        let channel = self.channels.connect(node, tuned(endpoint, self.silence));
-        *cached = Some((node, address, channel.clone()));
-        Some(channel)
+        let (node, address) = (leader.leader?, leader.leader_address.as_ref()?);
+        self.connections.forget(|peer| peer != node);
+        self.connections.to(node, address).ok()
     }
 }
 

@@ -1,11 +1,10 @@
 //! Letting a machine with a token in.
 
-use crate::Group;
-use leasehold_raft::Peer;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_model::NodeId;
+use leasehold_node_lease::Group;
 use leasehold_proto::peer::admission_server::Admission;
 use leasehold_proto::peer::{JoinRequest, JoinResponse};
 use leasehold_raft::identity::{
@@ -126,9 +125,4 @@ impl AdmissionService {
             Err(_) => Err(Status::failed_precondition("the token is unknown, or was used before")),
         }
     }
-}
-
-/// What Raft's membership keeps of a member.
-pub(crate) fn peer(member: &leasehold_raft::state::Member) -> Peer {
-    Peer { name: member.name.clone(), address: member.address.clone() }
 }

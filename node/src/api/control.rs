@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{NodeId, Revision, Role};
+use leasehold_node_lease::Group;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::control_server::Control;
@@ -25,9 +26,8 @@ use tonic::{Request, Response, Status};
 use super::author::Authors;
 use super::peers::Peers;
 use super::status::View;
-use super::{forwarded, heard, kernel_table, overrides, place, watch, written};
-use crate::Group;
-use crate::daemon::membership;
+use super::{forwarded, heard, kernel_table, member_address, overrides, watch, written};
+use crate::cluster::membership;
 
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -158,11 +158,13 @@ impl Control for ControlService {
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Done>, Status> {
         let DrainRequest { node: name, drain } = request.into_inner();
         let node = named(&self.state(), &name)?;
-        heard(self.group.propose(Command::Drain { node, drained: drain }).await)?;
+        let entry = heard(self.group.propose(Command::Drain { node, drained: drain }).await)?;
         if !drain {
             return Ok(done(format!("{name} may hold instances again")));
         }
-        let empty = |state: &Arc<State>| state.held_by(node).is_empty();
+        // A follower that lags may not know yet what the node holds.
+        let empty =
+            |state: &Arc<State>| state.applied >= entry.index && state.held_by(node).is_empty();
         let why = || format!("{name} is drained, and still holds what no other director can");
         self.wait(empty, why).await?;
         Ok(done(format!("{name} holds nothing and will be given nothing")))
@@ -263,7 +265,7 @@ impl Control for ControlService {
                 )))
             }
             Change::Address | Change::Unspecified => {
-                Err(Status::invalid_argument(place::UNSPECIFIED))
+                Err(Status::invalid_argument(member_address::UNSPECIFIED))
             }
         }
     }

@@ -6,16 +6,16 @@ mod aside;
 pub(crate) mod author;
 mod backends;
 pub(crate) mod control;
+mod disk_space;
 mod door;
 mod forwarded;
 mod interfaces;
 mod kernel_table;
+mod member_address;
 mod overrides;
 pub(crate) mod peers;
-mod place;
 mod revise;
 mod revisions;
-mod room;
 pub(crate) mod serve;
 pub(crate) mod standard;
 pub(crate) mod status;
@@ -26,8 +26,6 @@ mod written;
 use leasehold_raft::group::ProposeError;
 use leasehold_raft::state::Outcome;
 use tonic::Status;
-
-pub(crate) use virtual_servers::Loads;
 
 /// What a client hears of a proposal: the refusal in its own words, or whether to try again.
 pub(crate) fn heard(

@@ -1,14 +1,13 @@
 //! The connections by which operators' calls are forwarded: one to each member, for all callers.
 
-use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use leasehold_model::NodeId;
 use leasehold_proto::control::control_client::ControlClient;
-use leasehold_raft::network::{Channels, Way, tuned};
+use leasehold_raft::network::{Channels, Connections, Way, tuned};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
@@ -24,14 +23,16 @@ const SILENCE: Duration = Duration::from_secs(5);
 const PROBED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Peers {
-    channels: Arc<dyn Channels>,
+    connections: Connections,
     connects_within: Duration,
-    open: Mutex<BTreeMap<NodeId, (String, Way)>>,
 }
 
 impl Peers {
     pub(crate) fn new(channels: Arc<dyn Channels>, connects_within: Duration) -> Arc<Self> {
-        Arc::new(Self { channels, connects_within, open: Mutex::default() })
+        let connections = Connections::new(channels, move |endpoint| {
+            tuned(endpoint, SILENCE).connect_timeout(connects_within).timeout(ANSWERS_WITHIN)
+        });
+        Arc::new(Self { connections, connects_within })
     }
 
     /// A client of `node`, which has just answered. Without that proof, a change sent to a dead leader
@@ -41,34 +42,21 @@ impl Peers {
         node: NodeId,
         address: &str,
     ) -> anyhow::Result<ControlClient<Way>> {
-        let way = self.way(node, address)?;
+        let way = self.connections.to(node, address)?;
         let mut health = HealthClient::new(way.clone());
         let limit = PROBED_WITHIN + self.connects_within;
         let answer = tokio::time::timeout(limit, health.check(HealthCheckRequest::default())).await;
         if answer.is_err() {
             // The connection may be what hangs. Calls that are on it keep it.
-            self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+            self.connections.forget(|peer| peer == node);
         }
         // A refusal has no source. It is an answer too, and the call itself will report it.
         if let Err(status) = answer.context("it is too busy, or cut off")?
             && status.source().is_some()
         {
-            bail!("{}", crate::cli::cause(&status));
+            bail!("{}", crate::dial::cause(&status));
         }
         let client = ControlClient::new(way).max_decoding_message_size(MESSAGE_LIMIT);
         Ok(client.max_encoding_message_size(MESSAGE_LIMIT))
-    }
-
-    fn way(&self, node: NodeId, address: &str) -> anyhow::Result<Way> {
-        let address = self.channels.place(node, address);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, way)) = open.get(&node).filter(|(at, _)| *at == address) {
-            return Ok(way.clone());
-        }
-        let endpoint = tuned(self.channels.endpoint(node, &address)?, SILENCE);
-        let endpoint = endpoint.connect_timeout(self.connects_within).timeout(ANSWERS_WITHIN);
-        let way = self.channels.connect(node, endpoint);
-        open.insert(node, (address, way.clone()));
-        Ok(way)
     }
 }

@@ -14,7 +14,7 @@ use tonic::{Response, Status};
 
 use super::control::ControlService;
 use super::revisions::HISTORY_ELSE;
-use super::{addresses, backends, forwarded, heard, interfaces, overrides, room};
+use super::{addresses, backends, disk_space, forwarded, heard, interfaces, overrides};
 use crate::utc::utc;
 
 /// A document that was found to be in order, and what is to be noted with it.
@@ -125,7 +125,7 @@ impl ControlService {
         let Wanted { config, if_revision, author, message } = wanted;
         let reports = self.view.governor.reports();
         let report = |node| reports.get(node).map(|one| &one.eligibility);
-        if let Some(why) = room::refuse(&self.state(), report) {
+        if let Some(why) = disk_space::refuse(&self.state(), report) {
             return Err(Status::resource_exhausted(why));
         }
         let warnings = self.warnings(&config);

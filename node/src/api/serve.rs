@@ -1,10 +1,10 @@
 //! Where the services are reached: the node's TLS port and its unix socket.
 
-use crate::Group;
 use std::sync::Arc;
 
 use anyhow::Context;
 use leasehold_model::NodeId;
+use leasehold_node_lease::Group;
 use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::Group;
 use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
-use leasehold_model::{Eligibility, GroupId, NodeId, Role};
+use leasehold_model::{Down, Eligibility, GroupId, NodeId, Role};
 use leasehold_node_core::leader::Situation;
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::placement;
 use leasehold_node_core::real_servers::{self, Witness};
+use leasehold_node_lease::Group;
 use leasehold_node_lease::governor;
 use leasehold_raft::group::Leadership;
 use leasehold_raft::state::{Lease, State};
@@ -19,10 +20,10 @@ use tonic::Status;
 
 use super::control::no_instance;
 use super::virtual_servers;
-use crate::daemon::director::Seen;
-use crate::daemon::lateness::Lateness;
-use crate::daemon::place;
-use crate::daemon::vrrp_view::InstanceView;
+use crate::cluster::address;
+use crate::lease::Lateness;
+use crate::services::Loads;
+use crate::vrrp::{InstanceView, VrrpView};
 
 /// What this node can say of the cluster and of itself.
 #[derive(Clone)]
@@ -32,8 +33,12 @@ pub(crate) struct View {
     pub(crate) governor: governor::Handle,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) lateness: watch::Receiver<Lateness>,
-    pub(crate) seen: Seen,
-    pub(crate) place: place::Handle,
+    pub(crate) health: watch::Receiver<Health>,
+    pub(crate) down: watch::Receiver<Option<Down>>,
+    pub(crate) loads: watch::Receiver<Loads>,
+    pub(crate) vrrp: watch::Receiver<VrrpView>,
+    pub(crate) eligibility: watch::Receiver<Eligibility>,
+    pub(crate) address: address::Handle,
 }
 
 impl View {
@@ -59,7 +64,7 @@ impl View {
             })
             .collect();
         // Copies: nobody waits for this to be written out.
-        let vrrp = self.seen.vrrp.borrow().clone();
+        let vrrp = self.vrrp.borrow().clone();
         let instances: Vec<_> = state
             .instances()
             .map(|(name, group, instance, lease)| {
@@ -77,8 +82,8 @@ impl View {
                 })
             })
             .collect();
-        let health = self.seen.health.borrow().clone();
-        let loads = self.seen.loads.borrow().clone();
+        let health = self.health.borrow().clone();
+        let loads = self.loads.borrow().clone();
         let servers = virtual_servers::describe(&virtual_servers::Facts {
             config: &state.config,
             overrides: &state.overrides,
@@ -87,7 +92,7 @@ impl View {
             witnesses: &witnesses,
         });
         let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
-        let Eligibility { ways, full, .. } = self.seen.eligibility.borrow().clone();
+        let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
         json!({
             "cluster": {
                 "id": state.cluster, "leader": last_leader.filter(|_| self.group.has_leader()),
@@ -98,7 +103,7 @@ impl View {
                 "id": self.node, "removed": *self.group.removed().borrow(),
                 "unreached": self.is_unreached(&leadership),
                 "lease_thread_late": self.lateness.borrow().json(),
-                "notice": self.place.notice(), "disk_full": full,
+                "notice": self.address.notice(), "disk_full": full,
                 "lacks": ways.map(|ways| placement::complaints(&ways, name)),
             },
             "nodes": nodes, "instances": instances, "virtual_servers": servers,
@@ -113,7 +118,7 @@ impl View {
         let directors = state.members.iter().filter(|(_, one)| one.role == Role::Director);
         let witness = |(id, member): (&NodeId, &'a leasehold_raft::state::Member)| {
             let down = if *id == self.node {
-                self.seen.down.borrow().clone()
+                self.down.borrow().clone()
             } else {
                 reports.get(*id).and_then(|one| one.eligibility.down.clone())
             };

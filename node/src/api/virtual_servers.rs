@@ -1,17 +1,13 @@
 //! The virtual servers of the status document.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use leasehold_dataplane::service::{Existing, Health, Key, Load};
+use leasehold_dataplane::service::{Health, Key, Load};
 use leasehold_model::{
     Config, Forward, Homes, Overrides, RealName, RealServer, Service, TunnelKind, VirtualServer,
 };
 use leasehold_node_core::real_servers::{Sight, Witness, sight};
 use serde_json::{Value, json};
 
-/// What the kernel of this node had at the last look. Empty where it holds nothing.
-pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
+use crate::services::Loads;
 
 /// What there is to say of virtual servers, and who says it.
 pub(super) struct Facts<'a> {

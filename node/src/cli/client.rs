@@ -13,6 +13,7 @@ use tower::service_fn;
 
 use super::args::Arguments;
 use crate::api::serve::MESSAGE_LIMIT;
+use crate::dial::cause;
 
 pub(super) struct Target {
     data_dir: PathBuf,
@@ -108,13 +109,4 @@ fn words(status: &tonic::Status) -> String {
 
 fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error {
     anyhow!("{address} does not answer as a node of this certificate's cluster: {}", cause(error))
-}
-
-/// The innermost reason: the outer ones say only that connecting failed.
-pub(crate) fn cause(error: &dyn std::error::Error) -> String {
-    let mut inner = error;
-    while let Some(source) = inner.source() {
-        inner = source;
-    }
-    inner.to_string()
 }

@@ -9,9 +9,9 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_raft::identity::Directory;
 
 use super::args::Close;
-use super::out;
-use crate::daemon::{JOURNALS, PINS, pin_dir, remainders, services_journal};
-use crate::guard;
+use crate::out;
+use crate::paths::{JOURNALS, PINS, pin_dir, services_journal};
+use crate::{guard, remainders};
 
 pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {

@@ -12,7 +12,8 @@ use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, Expor
 use super::args::{Apply, Export, Import};
 use super::client::Target;
 use super::include::Disk;
-use super::{out, revisions};
+use super::revisions;
+use crate::out;
 
 pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let text = read(&args.file)?;

@@ -9,9 +9,9 @@ use leasehold_raft::identity::Identity;
 
 use super::args::Doctor;
 use super::client::Target;
-use super::out;
-use crate::daemon::{PINS, pin_dir};
 use crate::doctor::{self, Finding, Told};
+use crate::out;
+use crate::paths::{PINS, pin_dir};
 
 pub(super) fn doctor(target: &Target, args: &Doctor) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {

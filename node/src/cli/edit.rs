@@ -11,8 +11,9 @@ use tonic::Code;
 
 use super::args::{Global, Instance, Vs};
 use super::client::{Answer, Target};
+use super::config;
 use super::words::{Kind, Said, misused};
-use super::{config, out};
+use crate::out;
 
 /// Each time another change came first. One of several that try at once always succeeds.
 const TRIES: usize = 32;

@@ -9,8 +9,10 @@ use leasehold_raft::identity::{Token, complete_join, found, prepare_join};
 use leasehold_raft::lease::Timing;
 
 use super::args::{Init, Join};
-use super::client::{Target, cause};
-use super::{out, place};
+use super::client::Target;
+use super::member_address;
+use crate::dial::cause;
+use crate::out;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
@@ -28,7 +30,7 @@ pub(super) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
 
 pub(super) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
     let token: Token = args.token.parse().context("--token")?;
-    if place::rejoin(target, args, &token)? {
+    if member_address::rejoin(target, args, &token)? {
         return Ok(());
     }
     let data_dir = target.data_dir();

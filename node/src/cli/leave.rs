@@ -15,8 +15,9 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::client::Target;
+use super::close;
 use super::recover::is_mount_point;
-use super::{close, out};
+use crate::out;
 
 /// A daemon that hands over, and tells scripts and mail of it, has ended by then.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);

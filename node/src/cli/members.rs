@@ -9,7 +9,8 @@ use leasehold_raft::identity::Identity;
 
 use super::args::{Member, Role, Token};
 use super::client::Target;
-use super::{out, place, show};
+use super::{member_address, show};
+use crate::out;
 
 pub(super) fn token(target: &Target, command: &Token) -> anyhow::Result<()> {
     let Token::Create { role, expires } = command;
@@ -25,7 +26,7 @@ pub(super) fn token(target: &Target, command: &Token) -> anyhow::Result<()> {
 pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
     let (node, change) = match command {
         Member::List { json } => return show::members(target, *json),
-        Member::Address { node, address } => return place::change(target, node, address),
+        Member::Address { node, address } => return member_address::change(target, node, address),
         Member::Certificate { name } => {
             let (_, identity) = Identity::read(target.data_dir())?;
             let issued = identity.authority()?.issue_client(name).context("issuing")?;

@@ -12,9 +12,8 @@ mod found;
 mod include;
 mod ipvs;
 mod leave;
+mod member_address;
 mod members;
-pub(crate) mod out;
-mod place;
 mod realserver;
 mod recover;
 mod revisions;
@@ -27,8 +26,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+use crate::out;
 use args::{Arguments, Command};
-pub(crate) use client::cause;
 
 pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();

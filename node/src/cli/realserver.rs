@@ -8,7 +8,7 @@ use leasehold_dataplane::real::{Done, Mode, Use, things};
 use leasehold_dataplane::realserver::{RealServers, default_routes};
 
 use super::args::{RealServer, RealServerMode, RealServerOptions};
-use super::out;
+use crate::out;
 
 /// What is remembered here is the kernel's state, which ends with the boot.
 const STATE: &str = "/run/leasehold/realserver";

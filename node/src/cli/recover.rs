@@ -20,9 +20,11 @@ use leasehold_raft::identity::{Directory, Identity, Settings, check_address, fou
 use leasehold_raft::state::{Member, State};
 use leasehold_raft::store::{self, Survey};
 
-use super::out;
-use crate::daemon::{pin_dir, remainders};
-use crate::{guard, place};
+use crate::dial;
+use crate::out;
+use crate::paths::pin_dir;
+use crate::remainders;
+use crate::{guard, own_address};
 
 /// A member that is up answers a handshake within this.
 const HANDSHAKE: Duration = Duration::from_secs(2);
@@ -49,7 +51,7 @@ fn node_and_address(argument: &str) -> Result<(String, String), String> {
 
 pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
     if !args.address.is_empty() {
-        return super::place::renumber(data_dir, &args.address);
+        return super::member_address::renumber(data_dir, &args.address);
     }
     if !nix::unistd::geteuid().is_root() {
         bail!("recover needs root: it takes down the fence of the lost cluster");
@@ -58,7 +60,7 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
     let listen = args.listen.as_ref().unwrap_or(&directory.settings().listen).clone();
     if args.listen.is_some() {
         check_address(&listen)?;
-        place::check_here(&listen)?;
+        own_address::check_here(&listen)?;
     }
     // A path that ends in `..` has no name to put another beside.
     let data_dir = &data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
@@ -118,7 +120,7 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a
 async fn refuse_living(identity: &Arc<Identity>, others: &Others<'_>) -> anyhow::Result<()> {
     for (id, member) in others {
         let endpoint = identity.endpoint(*id, &member.address)?;
-        if let Ok(Ok(_)) = tokio::time::timeout(HANDSHAKE, endpoint.connect()).await {
+        if let Ok(Ok(_)) = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await {
             bail!(
                 "{} answers at {}: if a majority can still be had, start it instead; if not, stop \
                  the daemon of {} first",
@@ -150,7 +152,7 @@ fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
 
 /// Whoever lost the quorum because all have other addresses has lost nobody.
 fn explain_place(listen: &str, state: &State) {
-    if let Some(gone) = place::lacks(listen) {
+    if let Some(gone) = own_address::lacks(listen) {
         let all: Vec<_> =
             state.members.values().map(|one| format!("{}=HOST:PORT", one.name)).collect();
         out::note(&format!(

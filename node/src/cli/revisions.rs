@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::client::Target;
-use super::out;
 use super::show::align;
+use crate::out;
 use crate::utc::utc;
 
 /// Documents that have next to nothing in common are compared more coarsely after this.

@@ -5,7 +5,8 @@ use leasehold_proto::control::override_real_server_request::Word;
 
 use super::args::Rs;
 use super::client::Target;
-use super::{edit, out, words};
+use super::{edit, words};
+use crate::out;
 
 pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
     let (words, word, weight) = match command {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::args::{Explain, Status};
 use super::client::Target;
-use super::out;
+use crate::out;
 
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 

@@ -1,8 +1,6 @@
 //! Bringing the daemon up. What can be refused is refused before anything is held.
 
-use crate::Group;
-use crate::paced::paced;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -11,39 +9,21 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Sources, links};
 use leasehold_model::{Eligibility, Role, Ways};
-use leasehold_node_core::member::{self, Desired, Fencing, OpenLeases};
-use leasehold_node_lease::{LeaseService, ToLeader, governor, holding};
+use leasehold_node_core::member::Fencing;
+use leasehold_node_lease::Group;
 use leasehold_raft::group::GroupSettings;
-use leasehold_raft::identity::{self, Directory, Identity, Refusals};
+use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::store;
-use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::director;
-use super::guard_line;
-use super::introduction;
-use super::lateness::Lateness;
-use super::lease_thread::{self, Machine};
-use super::lifetime;
-use super::listen;
-use super::membership;
-use super::place;
-use super::remainders;
-use super::room;
-use super::stop::{self, Running, Serving};
-use super::suspend::Suspends;
-use crate::api::admission::{AT_ONCE, AdmissionService};
-use crate::api::author::Authors;
-use crate::api::control::ControlService;
-use crate::api::peers::Peers;
-use crate::api::serve::{self, Services};
-use crate::api::standard;
-use crate::api::status::View;
-use crate::api::watch::{WATCHERS, Watching};
+use super::assemble::{Parts, assemble};
+use super::stop;
+use crate::cluster::listen;
 use crate::dial::Dialer;
-use crate::guard;
+use crate::kernel::lifetime;
+use crate::paths::pin_dir;
+use crate::{guard, remainders};
 
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
@@ -59,9 +39,6 @@ pub(crate) enum FenceKind {
     Bpf,
     AddressLifetime,
 }
-
-/// Orders that may wait for the lease thread.
-const ORDERS: usize = 4096;
 
 pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
@@ -82,7 +59,6 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         clear_remainders(&directory, &timing, settings.fence).await?;
     }
     let store = open_store(&mut directory)?;
-    let incarnation = directory.settings().incarnation;
     let listener = listen::bind(&directory.settings().listen)?;
     let socket = directory.listen_for_clients()?;
     // Last of what can be refused, and before anything that could take a lease up.
@@ -106,20 +82,9 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         dialer.clone(),
     )
     .await?;
-    let parts = Parts {
-        fitness: first_report(role).await?,
-        dialer,
-        settings: directory.settings().clone(),
-        directory,
-        timing,
-        role,
-        fencing,
-        fence,
-        incarnation,
-        group,
-        listener,
-        socket,
-    };
+    let first_report = first_report(role).await?;
+    let parts =
+        Parts { first_report, dialer, directory, timing, fencing, fence, group, listener, socket };
     let running = assemble(parts, &settings.operators)?;
     // As a task: the thread that is here now would be woken at each change of openraft's metrics.
     tokio::spawn(stop::until_told(running)).await.context("what waits for the daemon's end")?
@@ -128,7 +93,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
 async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
     Ok(match role {
         Role::Director => Eligibility {
-            // Heard before it is known, it would be a director without interfaces.
+            // The leader must not take a director that has not looked yet for one without links.
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
             ways: Some(Ways { looking: true, ..Ways::default() }),
             ..Eligibility::default()
@@ -156,187 +121,6 @@ async fn clear_remainders(
     }
 }
 
-struct Parts {
-    /// What this node says of itself at first.
-    fitness: Eligibility,
-    dialer: Arc<Dialer>,
-    directory: Directory,
-    settings: identity::Settings,
-    timing: Timing,
-    role: Role,
-    fencing: Fencing,
-    fence: Option<(Fence, Gate)>,
-    incarnation: u64,
-    group: Group,
-    listener: TcpListener,
-    socket: UnixListener,
-}
-
-/// Starts what a member does for the group, witnesses too.
-fn take_part(group: &Group, settings: &identity::Settings, timing: Timing) -> governor::Handle {
-    tokio::spawn(membership::follow(group.clone(), timing));
-    tokio::spawn(introduction::run(group.clone(), settings.clone(), settings.incarnation));
-    tokio::spawn(group.clone().stay_reachable(timing));
-    governor::spawn(group.clone(), timing)
-}
-
-/// Starts the tasks and threads.
-fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
-    let Parts { directory, settings, timing, role, fencing, incarnation, group, .. } = parts;
-    let (identity, node) = (directory.identity(), directory.identity().node());
-    let governor = take_part(&group, &settings, timing);
-
-    let (orders, order_queue) = mpsc::channel(ORDERS);
-    let (desired, wanted) = watch::channel(Desired::default());
-    let (programmed, done) = watch::channel(0);
-    let (open, open_leases) = watch::channel(OpenLeases::new());
-    let (lateness, so_late) = watch::channel(Lateness::default());
-    let (farewells, last_words) = watch::channel(Arc::default());
-    let (eligibility, reported) = watch::channel(parts.fitness);
-    room::watch(&directory.store(), eligibility.clone())?;
-    let pin_dir = parts.fence.is_some().then(|| pin_dir(&identity));
-    let (line, child) = guard(&directory, &timing, pin_dir.clone())?;
-    let (place, listeners) = place::spawn(directory, group.clone(), parts.listener)?;
-    let name = settings.name.clone();
-    let machine = Machine {
-        settings: member::Settings { node, name, incarnation, timing, fencing },
-        fence: parts.fence,
-        guard: line,
-        farewells: last_words,
-        desired,
-        open,
-        lateness,
-        suspends: Suspends::new(),
-    };
-    let inputs = holding::Inputs {
-        state: group.state(),
-        leadership: group.leadership(),
-        eligibility: reported,
-        orders: order_queue,
-        programmed: done,
-        to_leader: ToLeader::new(governor.clone(), &group, parts.dialer.clone(), timing.ttl),
-    };
-    let lease = thread("lease", move || lease_thread::run(machine, inputs))?;
-    let wired = director::Parts {
-        identity,
-        name: settings.name.clone(),
-        state: paced(group.state()),
-        leadership: group.leadership(),
-        desired: wanted,
-        programmed,
-        open: open_leases.clone(),
-        eligibility: eligibility.clone(),
-        orders: orders.clone(),
-        farewells,
-        pin_dir,
-        ttl: timing.ttl,
-        sources: parts.dialer.sources.clone(),
-        incarnation,
-    };
-    let director = director::start_as(role, wired)?;
-    let view = View {
-        node,
-        group: group.clone(),
-        governor,
-        open: open_leases,
-        lateness: so_late,
-        seen: director.seen,
-        place: place.clone(),
-    };
-    let serving = serve(&settings, parts.dialer, view, timing, listeners, parts.socket, operators);
-    let threads = director.threads;
-    Ok(Running { place, node, group, eligibility, orders, guard: child, lease, threads, serving })
-}
-
-fn serve(
-    settings: &identity::Settings,
-    dialer: Arc<Dialer>,
-    view: View,
-    timing: Timing,
-    listeners: mpsc::Receiver<TcpListener>,
-    socket: UnixListener,
-    operators: &Handle,
-) -> Serving {
-    let (group, governor) = (view.group.clone(), view.governor.clone());
-    let identity = dialer.identity.clone();
-    let (ending, ends) = watch::channel(false);
-    let seats = Arc::new(Semaphore::new(WATCHERS));
-    let control = ControlService {
-        watching: Watching { state: group.state(), ending: ends, seats },
-        group: group.clone(),
-        view,
-        ca: identity.ca_fingerprint(),
-        peers: Peers::new(dialer, group.silence()),
-        authors: Authors::default(),
-        timing,
-    };
-    let services = Services {
-        state: group.state(),
-        lease: LeaseService { group: group.clone(), governor },
-        admission: AdmissionService {
-            group: group.clone(),
-            identity: identity.clone(),
-            timing: settings.timing.clone(),
-            refusals: Refusals::default(),
-            at_once: Semaphore::new(AT_ONCE),
-        },
-        control: control.clone(),
-        operators: operators.clone(),
-        group: group.clone(),
-    };
-    let (stop, stopped) = watch::channel(false);
-    let wait = |mut stopped: watch::Receiver<bool>| async move {
-        // A sender that is gone means the same.
-        let _ = stopped.wait_for(|stop| *stop).await;
-    };
-    let (peers_stop, local_stop) = (wait(stopped.clone()), wait(stopped));
-    let health = {
-        let group = group.clone();
-        standard::health(move || group.has_leader())
-    };
-    let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
-    let peers = tokio::spawn(async move {
-        serve::peers(listeners, &identity, services, health, peers_stop).await
-    });
-    Serving { peers, local, stop, ending }
-}
-
-fn guard(
-    directory: &Directory,
-    timing: &Timing,
-    pin_dir: Option<PathBuf>,
-) -> anyhow::Result<(guard_line::GuardLine, std::process::Child)> {
-    let settings = guard::Settings {
-        data_dir: directory.path().to_owned(),
-        daemon: i32::try_from(std::process::id()).context("this process's id")?,
-        pin_dir,
-        hung_after: timing.ttl,
-    };
-    guard_line::spawn(directory.identity().node(), &settings)
-}
-
-/// Where what is in the kernel on this node's account is noted. It ends with the boot, as that
-/// does, and no disk can hold it up.
-pub(crate) const JOURNALS: &str = "/run/leasehold";
-
-pub(crate) fn services_journal(identity: &Identity) -> anyhow::Result<PathBuf> {
-    std::fs::create_dir_all(JOURNALS).context(JOURNALS)?;
-    let name = format!("{}-{}.services", identity.cluster(), identity.node());
-    Ok(Path::new(JOURNALS).join(name))
-}
-
-/// A thread with a runtime of its own: nothing that blocks elsewhere holds it up.
-pub(super) fn thread<F, Fut>(name: &str, work: F) -> anyhow::Result<stop::Thread>
-where
-    F: FnOnce() -> Fut + Send + 'static,
-    Fut: Future<Output = ()>,
-{
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let builder = std::thread::Builder::new().name(name.to_owned());
-    let handle = builder.spawn(move || runtime.block_on(work()));
-    handle.with_context(|| format!("starting the {name} thread"))
-}
-
 /// The cluster's timing, or the profile asked for, which must be safe.
 fn timing(directory: &mut Directory, profile: Option<Profile>) -> anyhow::Result<Timing> {
     let timing: Timing = serde_json::from_value(directory.settings().timing.clone())
@@ -354,13 +138,6 @@ fn timing(directory: &mut Directory, profile: Option<Profile>) -> anyhow::Result
         bail!("these settings are unsafe: {}", list.join("; "));
     }
     Ok(timing)
-}
-
-/// Where every node of this machine pins its fence.
-pub(crate) const PINS: &str = "/sys/fs/bpf/leasehold";
-
-pub(crate) fn pin_dir(identity: &Identity) -> PathBuf {
-    Path::new(PINS).join(format!("{}-{}", identity.cluster(), identity.node()))
 }
 
 /// Loads the fence, or adopts the one that an earlier start left, and closes it: nothing that

@@ -1,23 +1,23 @@
 //! Until the daemon is told to stop, and how it then stops: leases first, the fence with them, and
 //! leadership next.
 
-use crate::Group;
 use std::process::Child;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use leasehold_model::{Eligibility, NodeId};
+use leasehold_node_lease::Group;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, State};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::place;
-use super::remainders;
-use super::start::pin_dir;
-use crate::log;
+use crate::cluster::address;
+use crate::paths::pin_dir;
+use crate::remainders;
+use crate::thread::{Thread, die};
 
 /// After this, the fence closes by itself what could not be handed over.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
@@ -25,10 +25,8 @@ const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 /// What clients of the control socket get to read their last answer.
 const FAREWELL_WITHIN: Duration = Duration::from_millis(500);
 
-pub(crate) type Thread = std::thread::JoinHandle<()>;
-
 pub(crate) struct Running {
-    pub(super) place: place::Handle,
+    pub(super) address: address::Handle,
     pub(super) node: NodeId,
     pub(super) group: Group,
     pub(super) eligibility: watch::Sender<Eligibility>,
@@ -56,7 +54,7 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
     check_guard(&mut running.guard)?;
     // No service manager, no notification: both are fine.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-    tracing::info!(node = %running.node, dir = %running.place.data_dir().display(), "up");
+    tracing::info!(node = %running.node, dir = %running.address.data_dir().display(), "up");
     loop {
         tokio::select! {
             _ = terminate.recv() => break,
@@ -82,7 +80,8 @@ fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
 }
 
 async fn stop(running: Running) -> anyhow::Result<()> {
-    let Running { place, node, group, eligibility, orders, lease, threads, serving, .. } = running;
+    let Running { address, node, group, eligibility, orders, lease, threads, serving, .. } =
+        running;
     serving.ending.send_replace(true);
     eligibility.send_modify(|one| one.stopping = true);
     let mut state = group.state();
@@ -100,14 +99,14 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     {
         tracing::warn!(%error, "leadership was not handed over");
     }
-    // The kernel thread ends when the lease thread has no more wishes.
+    // The kernel thread ends when the lease thread drops its channels.
     orders.send(Order::Stop).await.context("the lease thread")?;
     join(lease, "lease").await?;
     for (name, thread) in threads {
         join(thread, name).await?;
     }
     // Nobody of this node opens the fence or binds any more.
-    if let Err(error) = remainders::free(&pin_dir(&place.identity())).await {
+    if let Err(error) = remainders::free(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
     serving.stop.send_replace(true);
@@ -125,11 +124,4 @@ async fn stop(running: Running) -> anyhow::Result<()> {
 async fn join(thread: Thread, name: &'static str) -> anyhow::Result<()> {
     let joined = tokio::task::spawn_blocking(move || thread.join()).await?;
     joined.map_err(|_| anyhow!("the {name} thread panicked"))
-}
-
-/// Ends the process at once. The guard and the fence do the rest; a service manager starts anew.
-pub(crate) fn die(why: &str) -> ! {
-    tracing::error!("{why}: ending, the guard takes over");
-    log::flush();
-    std::process::exit(1)
 }

@@ -7,7 +7,7 @@ use leasehold_raft::identity::{Ends, Identity, Settings};
 use serde_json::Value;
 
 use super::{Finding, Verdict};
-use crate::place;
+use crate::own_address;
 use crate::utc::utc;
 
 /// Whether this machine has the address at which the others look for it. A daemon that runs has
@@ -18,7 +18,12 @@ pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
         Some(status) => status["node"]["notice"].as_str().map(str::to_owned),
         None => {
             let peers = peers.iter().filter(|one| one.id != *node);
-            place::notice(name, listen, peers.map(|one| one.address.as_str()), &BTreeSet::new())
+            own_address::notice(
+                name,
+                listen,
+                peers.map(|one| one.address.as_str()),
+                &BTreeSet::new(),
+            )
         }
     };
     match notice {

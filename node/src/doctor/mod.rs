@@ -18,7 +18,7 @@ use leasehold_raft::identity::{Identity, Settings};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::daemon::pin_dir;
+use crate::paths::pin_dir;
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -10,6 +10,7 @@ use leasehold_raft::identity::{Identity, Settings};
 use serde_json::Value;
 
 use super::Finding;
+use crate::dial;
 
 const HANDSHAKE: Duration = Duration::from_secs(2);
 const LISTEN: Duration = Duration::from_millis(500);
@@ -25,13 +26,13 @@ pub(super) async fn reach(
         let begun = Instant::now();
         let tried = async {
             let endpoint = identity.endpoint(id, &address).map_err(|error| error.to_string())?;
-            let connected = tokio::time::timeout(HANDSHAKE, endpoint.connect()).await;
+            let connected = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await;
             match connected {
                 Err(_) => Err(format!(
                     "no answer within {HANDSHAKE:?}: a firewall, it is down, or it has another \
                      address now, which `leasehold member address {name} HOST:PORT` tells the cluster"
                 )),
-                Ok(Err(error)) => Err(crate::cli::cause(&error)),
+                Ok(Err(error)) => Err(error.to_string()),
                 Ok(Ok(_)) => Ok(()),
             }
         };

@@ -7,6 +7,8 @@
 //! fence's deadlines do the same work later.
 
 mod lock;
+mod message;
+pub(crate) mod pipe;
 pub(crate) mod presence;
 mod report;
 
@@ -24,9 +26,9 @@ use rustix::process::{Pid, PidfdFlags, Signal, getppid, pidfd_open, pidfd_send_s
 
 pub(crate) use lock::wait_for_predecessor;
 
-use crate::daemon::services_journal;
-use crate::guard_message::{Charge, Line};
-use crate::spoken::Farewell;
+use crate::adverts::Farewell;
+use crate::paths::services_journal;
+use message::{Charge, Line};
 
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,

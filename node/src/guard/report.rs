@@ -5,19 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use leasehold_dataplane::Sources;
-use leasehold_dataplane::address::Addresses;
-use leasehold_dataplane::plan::SourceTable;
 use leasehold_model::NodeId;
 use leasehold_node_lease::lease_name;
 use leasehold_proto::peer::DaemonDiedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_raft::identity::Identity;
 use tokio::task::JoinSet;
-use tower::service_fn;
 
-use crate::dial::{Dialer, dial};
-use crate::guard_message::Charge;
+use super::message::Charge;
+use crate::dial::{Dialer, read_sources};
 
 /// After this, the group has noticed by itself.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -31,10 +27,9 @@ pub(super) type Told = Vec<(NodeId, anyhow::Result<()>)>;
 /// Tells every peer at once. Where the daemon led, the first that can be reached is asked to stand
 /// for election; the rest would wait until they notice by themselves.
 pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
-    let sources = Sources::default();
-    if let Ok(Some(table)) = tokio::time::timeout(HANDSHAKE, source_table(charge)).await {
-        sources.set(table);
-    }
+    // The VIPs are still bound, behind a closed fence: a connection from one would get nowhere.
+    let sources = read_sources(|one| charge.vips.contains(&one.address));
+    let sources = tokio::time::timeout(HANDSHAKE, sources).await.unwrap_or_default();
     let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
     let mut calls = JoinSet::new();
     // Whether somebody was asked already, or nobody has to be.
@@ -65,13 +60,6 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     told
 }
 
-/// The VIPs are still bound, behind a closed fence: a connection from one would get nowhere.
-async fn source_table(charge: &Charge) -> Option<SourceTable> {
-    let actual = Addresses::open().ok()?.read().await.ok()?;
-    let vips = actual.iter().filter(|one| charge.vips.contains(&one.address));
-    Some(SourceTable::new(vips.map(|one| (one.address, &one.interface)), &actual))
-}
-
 async fn tell(
     dialer: Arc<Dialer>,
     peer: NodeId,
@@ -80,10 +68,8 @@ async fn tell(
     asked: Arc<AtomicBool>,
 ) -> (NodeId, anyhow::Result<()>) {
     let told = async move {
-        let endpoint = dialer.identity.endpoint(peer, &address)?;
-        let connector = service_fn(move |uri| dial(dialer.sources.clone(), uri, HANDSHAKE / 2));
-        let channel =
-            tokio::time::timeout(HANDSHAKE, endpoint.connect_with_connector(connector)).await??;
+        let channel = dialer.open(peer, &address, HANDSHAKE / 2);
+        let channel = tokio::time::timeout(HANDSHAKE, channel).await??;
         // The first to get here.
         request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
         LeaseClient::new(channel).daemon_died(request).await?;

@@ -16,7 +16,7 @@ use leasehold_model::{
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 
-use super::question::{self, Outcome, Question};
+use super::method::{self, Method, Outcome};
 use crate::tracking::Numbers;
 use crate::wake;
 
@@ -119,7 +119,7 @@ impl Checks {
 
     fn begin(&mut self, place: Place, wanted: Wanted, verdict: Option<Verdict>, at: BootNanos) {
         let spread = rand::random();
-        let (check, alpha) = (question::plain(&wanted.check), wanted.alpha);
+        let (check, alpha) = (method::plain(&wanted.check), wanted.alpha);
         let checker = match verdict {
             Some(verdict) => Checker::continuing(&check, alpha, verdict, spread, at),
             None => Checker::new(&check, alpha, spread, at),
@@ -128,7 +128,7 @@ impl Checks {
         self.started += 1;
         let number = self.started;
         let one = One {
-            question: Question::new(&wanted, place.1, &self.shared.sources),
+            method: Method::new(&wanted, place.1, &self.shared.sources),
             log_all: check.log_all_failures,
             place: place.clone(),
             number,
@@ -219,7 +219,7 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
 
 /// A check that goes on until it is aborted.
 struct One {
-    question: Question,
+    method: Method,
     log_all: bool,
     place: Place,
     number: u64,
@@ -242,7 +242,7 @@ impl One {
             }
             tokio::select! {
                 () = wake::at_boot(self.checker.poll_timeout()) => {}
-                changed = self.shared.numbers.changed(), if self.question.is_file() => {
+                changed = self.shared.numbers.changed(), if self.method.is_file() => {
                     if changed.is_err() { return }
                 }
                 () = changed(&mut self.suspended) => continue,
@@ -292,12 +292,12 @@ impl One {
 
     /// Absent at the end of the thread.
     async fn ask(&mut self) -> Option<Outcome> {
-        let socket = match self.question.has_socket() {
+        let socket = match self.method.has_socket() {
             true => Some(self.shared.sockets.acquire().await.ok()?),
             false => None,
         };
         let numbers = self.shared.numbers.borrow_and_update().clone();
-        let outcome = self.question.ask(&numbers).await;
+        let outcome = self.method.ask(&numbers).await;
         drop(socket);
         Some(outcome)
     }

@@ -12,7 +12,7 @@
 use leasehold_dataplane::checker::Effect;
 use leasehold_model::{FileCheck, TrackFile};
 
-use super::question::Outcome;
+use super::method::Outcome;
 
 /// keepalived's `IPVS_WEIGHT_FAULT`.
 const FAULT: i64 = i32::MIN as i64;

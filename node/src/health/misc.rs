@@ -14,7 +14,7 @@ use leasehold_model::{Alerts, MiscCheck};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::question::Outcome;
+use super::method::Outcome;
 use crate::script::{Ended, Job, Leftover, Turn, WordsError, run_check};
 
 /// Starts at once, apart from others' programs: what hangs here must not hold these up.

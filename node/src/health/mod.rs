@@ -6,8 +6,9 @@
 
 mod checks;
 mod file;
+mod method;
 mod misc;
-mod question;
+pub(crate) mod sight;
 mod telling;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use anyhow::Context;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_dataplane::fence::boot_now;
@@ -23,12 +25,12 @@ use leasehold_node_core::member::OpenLeases;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
-use crate::daemon::sight::Reasons;
-use crate::notify::Line;
+use crate::notify::ServerChangeSender;
 use crate::paced::Paced;
 use crate::tracking::Numbers;
 use crate::wake;
 use checks::{Checks, Heard};
+use sight::Reasons;
 use telling::{Look, Telling};
 
 /// Questions under way at once. Each has a socket, and the daemon needs some for itself.
@@ -49,19 +51,20 @@ pub(crate) struct Inputs {
     /// How many may be open.
     pub(crate) sockets: usize,
     /// Where what changes is told.
-    pub(crate) line: Line,
+    pub(crate) server_changes: ServerChangeSender,
 }
 
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(inputs: Inputs) {
     let (tell, mut told) = mpsc::channel(ANSWERS);
-    let Inputs { mut state, mut open, numbers, health, reasons, sources, sockets, line } = inputs;
+    let Inputs { mut state, mut open, numbers, health, reasons, sources, sockets, server_changes } =
+        inputs;
     let mut thread = Thread {
         checks: Checks::new(tell, numbers, sources, sockets),
         config: Arc::default(),
         overrides: Arc::default(),
         groups: BTreeMap::new(),
-        telling: Telling::new(line),
+        telling: Telling::new(server_changes),
         health,
         reasons,
     };
@@ -182,4 +185,16 @@ impl Thread {
         });
         self.tell(|telling, look| telling.look_at(look, &names));
     }
+}
+
+/// Raises the limit of open files, and returns how many sockets checks may use: a quarter of it.
+pub(crate) fn socket_limit() -> anyhow::Result<usize> {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("the limit of open files")?;
+    let limit = match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
+        Ok(()) => hard,
+        Err(_) => soft,
+    };
+    let quarter = usize::try_from(limit / 4).unwrap_or(usize::MAX);
+    Ok(quarter.clamp(1, AT_ONCE))
 }

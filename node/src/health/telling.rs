@@ -9,12 +9,12 @@ use leasehold_dataplane::checker::{
 use leasehold_model::{Config, Epoch, GroupId, Overrides, RealName, RealServer, VirtualServer};
 use leasehold_node_core::member::OpenLeases;
 
-use crate::daemon::sight::Reasons;
-use crate::notify::{Line, ServerChange};
+use super::sight::Reasons;
+use crate::notify::{ServerChange, ServerChangeSender};
 
 pub(super) struct Telling {
     reporter: Reporter,
-    line: Line,
+    server_changes: ServerChangeSender,
     /// What is served here.
     served: BTreeSet<Name>,
     /// The groups whose holders serve each virtual server.
@@ -37,10 +37,10 @@ pub(super) struct Look<'a> {
 }
 
 impl Telling {
-    pub(super) fn new(line: Line) -> Self {
+    pub(super) fn new(server_changes: ServerChangeSender) -> Self {
         Self {
             reporter: Reporter::default(),
-            line,
+            server_changes,
             served: BTreeSet::new(),
             homes: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl Telling {
     fn tell(&mut self, reasons: &Reasons) {
         while let Some(event) = self.reporter.poll_event() {
             let (cause, epoch) = (cause(&event, reasons), self.epoch(&event));
-            self.line.push(ServerChange::new(event, cause, epoch));
+            self.server_changes.push(ServerChange::new(event, cause, epoch));
         }
     }
 

@@ -9,7 +9,7 @@ use leasehold_node_core::member::OpenLease;
 use tokio::time::timeout;
 
 use super::*;
-use crate::notify::line;
+use crate::notify::server_changes;
 use crate::paced::paced;
 
 fn config() -> Config {
@@ -38,7 +38,7 @@ async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
         let (state, states) = watch::channel(Arc::new(State::default()));
         let (open, opens) = watch::channel(OpenLeases::new());
         let (_numbers, numbers) = watch::channel(Numbers::default());
-        let (line, changes) = line();
+        let (server_changes, changes) = server_changes();
         let inputs = Inputs {
             sources: leasehold_dataplane::Sources::default(),
             state: paced(states),
@@ -47,7 +47,7 @@ async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
             health: watch::channel(Health::default()).0,
             reasons: watch::channel(Reasons::default()).0,
             sockets: 16,
-            line,
+            server_changes,
         };
         let groups = [("VI_1".to_owned(), GroupId(1))].into();
         let new = State { config: Arc::new(config()), groups, ..State::default() };

@@ -24,12 +24,12 @@ use anyhow::Context;
 use leasehold_model::{Config, Eligibility, Epoch, GroupId};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
 use crate::paced::Paced;
-use news::unix_ms;
-pub(crate) use server::{Line, ServerChange, ServerChanges, line};
+pub(crate) use server::{ServerChange, ServerChangeSender, ServerChanges, server_changes};
 use transition::Change;
 use ways::Ways;
 
@@ -44,7 +44,7 @@ pub(crate) struct Inputs {
     /// Instances for which an advert of lower priority came from outside the cluster.
     pub(crate) lower_adverts: mpsc::Receiver<String>,
     /// What becomes of real servers and quorums.
-    pub(crate) servers: ServerChanges,
+    pub(crate) server_changes: ServerChanges,
 }
 
 /// Until this director first said how its interfaces are. They are all down before that.
@@ -132,7 +132,7 @@ impl Teller {
                     Some(instance) => self.notifier.handle_lower_advert(&instance),
                     None => heard = false,
                 },
-                change = self.inputs.servers.pop(), if !self.checked => {
+                change = self.inputs.server_changes.pop(), if !self.checked => {
                     self.tell_server(change).await;
                     continue;
                 }
@@ -212,7 +212,7 @@ impl Teller {
     async fn finish(&mut self) {
         while !self.checked {
             tokio::select! {
-                change = self.inputs.servers.pop() => self.tell_server(change).await,
+                change = self.inputs.server_changes.pop() => self.tell_server(change).await,
                 () = self.ways.turn() => {}
             }
         }

@@ -4,7 +4,6 @@
 //! becomes this before anybody is told of it: no way of telling knows what there is to tell of.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use leasehold_dataplane::checker::{Name, Subject};
 use leasehold_model::{Config, Script};
@@ -99,10 +98,4 @@ pub(super) fn is_known(keys: Option<&BTreeSet<Key>>, key: &Key) -> bool {
 /// What a script's environment has of ours.
 pub(super) fn environment<const N: usize>(set: [(&str, String); N]) -> Vec<(String, String)> {
     set.into_iter().map(|(key, value)| (format!("LEASEHOLD_{key}"), value)).collect()
-}
-
-/// The wall clock, for people.
-pub(super) fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use leasehold_dataplane::checker::{Event, Subject};
 use leasehold_model::{Alerts, Epoch};
+use leasehold_raft::clock::unix_ms;
 use serde::Serialize;
 
-use super::news::{Call, Key, Lasting, Letter, News, environment, unix_ms};
+use super::news::{Call, Key, Lasting, Letter, News, environment};
 use super::queue::Queue;
 
 /// Changes that may wait to be told, some 300 bytes each: two of every real server and every
@@ -27,23 +28,23 @@ pub(crate) struct ServerChange {
 
 /// The end of the thread that checks: what it puts in waits for nobody. Dropped, it tells the
 /// other end that nothing more comes.
-pub(crate) struct Line(Arc<Queue<ServerChange>>);
+pub(crate) struct ServerChangeSender(Arc<Queue<ServerChange>>);
 
 /// The end of the thread that tells.
 pub(crate) type ServerChanges = Arc<Queue<ServerChange>>;
 
-pub(crate) fn line() -> (Line, ServerChanges) {
+pub(crate) fn server_changes() -> (ServerChangeSender, ServerChanges) {
     let queue = Queue::new("change of a real server", WAITING);
-    (Line(queue.clone()), queue)
+    (ServerChangeSender(queue.clone()), queue)
 }
 
-impl Line {
+impl ServerChangeSender {
     pub(crate) fn push(&self, change: ServerChange) {
         self.0.push(change);
     }
 }
 
-impl Drop for Line {
+impl Drop for ServerChangeSender {
     fn drop(&mut self) {
         self.0.close();
     }

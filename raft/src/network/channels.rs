@@ -3,7 +3,7 @@
 //! Heartbeats and votes never queue behind log entries or a snapshot: with one TCP connection,
 //! a lost segment of a large snapshot would hold up the heartbeat that keeps a leader in office.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -52,36 +52,66 @@ pub struct ChannelError {
     pub reason: String,
 }
 
+/// One connection to each peer, made at its first use and again when the peer's address changes.
+pub struct Connections {
+    channels: Arc<dyn Channels>,
+    tune: Box<dyn Fn(Endpoint) -> Endpoint + Send + Sync>,
+    open: Mutex<BTreeMap<NodeId, (String, Way)>>,
+}
+
+impl Connections {
+    /// `tune` sets the limits of each new connection; see [`tuned`].
+    pub fn new(
+        channels: Arc<dyn Channels>,
+        tune: impl Fn(Endpoint) -> Endpoint + Send + Sync + 'static,
+    ) -> Self {
+        Self { channels, tune: Box::new(tune), open: Mutex::default() }
+    }
+
+    /// The connection to `node`. A new one runs on the caller's runtime.
+    pub fn to(&self, node: NodeId, address: &str) -> Result<Way, ChannelError> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let address = self.channels.place(node, address);
+        if let Some((_, way)) = open.get(&node).filter(|(at, _)| *at == address) {
+            return Ok(way.clone());
+        }
+        let endpoint = (self.tune)(self.channels.endpoint(node, &address)?);
+        let way = self.channels.connect(node, endpoint);
+        open.insert(node, (address, way.clone()));
+        Ok(way)
+    }
+
+    /// Drops the connections to the peers that `which` picks. Calls under way go on.
+    pub fn forget(&self, which: impl Fn(NodeId) -> bool) {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| !which(*node));
+    }
+}
+
 /// What a connection is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     /// Heartbeats and votes.
     Urgent,
     Log,
     Snapshot,
-    /// Renewals, proposals and questions.
+    /// Proposals and questions.
     Lease,
 }
 
-/// The connections to the peers, made as they are needed.
+/// Raft's connections.
 pub(crate) struct Peers {
-    channels: Arc<dyn Channels>,
-    /// After this long without a sign of life a connection is given up: a peer that lost its
-    /// power sends no goodbye, and TCP alone would wait for minutes.
-    silence: Duration,
     /// Raft's runtime carries the connections, whoever asks for one first.
     runtime: Handle,
-    open: Mutex<HashMap<(NodeId, Lane), (String, Way)>>,
+    /// By [`Lane`].
+    lanes: [Connections; 4],
 }
 
 impl Peers {
+    /// A connection is given up after `silence` without a sign of life: a peer that lost its power
+    /// sends no goodbye, and TCP alone would wait for minutes.
     pub(crate) fn new(channels: Arc<dyn Channels>, silence: Duration) -> Arc<Self> {
-        Arc::new(Self {
-            channels,
-            silence,
-            runtime: Handle::current(),
-            open: Mutex::new(HashMap::new()),
-        })
+        let lane = |_| Connections::new(channels.clone(), move |one| tuned(one, silence));
+        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane) })
     }
 
     pub(crate) fn channel(
@@ -90,30 +120,19 @@ impl Peers {
         address: &str,
         lane: Lane,
     ) -> Result<Way, ChannelError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let address = self.channels.place(node, address);
-        if let Some((at, channel)) = open.get(&(node, lane))
-            && *at == address
-        {
-            return Ok(channel.clone());
-        }
-        let endpoint = tuned(self.channels.endpoint(node, &address)?, self.silence);
         let _entered = self.runtime.enter();
-        let channel = self.channels.connect(node, endpoint);
-        open.insert((node, lane), (address, channel.clone()));
-        Ok(channel)
+        self.lanes[lane as usize].to(node, address)
     }
 
     /// Forgets the connections to a node that left.
     pub(crate) fn forget(&self, node: NodeId) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|(of, _), _| *of != node);
+        self.lanes.iter().for_each(|lane| lane.forget(|peer| peer == node));
     }
 }
 
 impl std::fmt::Debug for Peers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Peers").field("silence", &self.silence).finish_non_exhaustive()
+        f.debug_struct("Peers").finish_non_exhaustive()
     }
 }
 

@@ -7,7 +7,7 @@ use leasehold_model::{BootNanos, Instance, Protocol, Scope, Service, Vip};
 use leasehold_node_core::member::OpenLease;
 
 use super::*;
-use crate::notify::{ServerChanges, line};
+use crate::notify::{ServerChanges, server_changes};
 
 struct World {
     config: Config,
@@ -47,7 +47,7 @@ fn config(omega: bool) -> Config {
 
 impl World {
     fn new(omega: bool) -> Self {
-        let (line, changes) = line();
+        let (line, changes) = server_changes();
         let groups = [("VI_1", 1), ("VI_2", 2)].map(|(name, one)| (name.to_owned(), GroupId(one)));
         let mut world = Self {
             config: Config::default(),

@@ -18,7 +18,7 @@ use crate::notify::fifo::{States, Which};
 use crate::notify::mail::Mailed;
 use crate::notify::news::{Field, Key, Lasting, News, keys};
 use crate::notify::scripts::{PARALLEL, Scripts};
-use crate::notify::server::{ServerChange, WAITING, line};
+use crate::notify::server::{ServerChange, WAITING, server_changes};
 use crate::notify::ways::Ways;
 
 fn service() -> Service {
@@ -217,7 +217,7 @@ fn what_left_the_configuration_is_forgotten_and_pipes_have_what_is_theirs() {
 
 #[tokio::test]
 async fn a_line_that_is_full_drops_the_oldest_and_one_that_is_dropped_ends() {
-    let (line, changes) = line();
+    let (line, changes) = server_changes();
     let port = |number: usize| u16::try_from(number % (1 << 16)).unwrap();
     for number in 0..=WAITING {
         line.push(change(port(number), false));

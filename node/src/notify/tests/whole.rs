@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::bench::{LONG, lines_of, next, open_folder, shell, user};
 use super::server::change;
-use crate::notify::{Inputs, Line, line, run};
+use crate::notify::{Inputs, ServerChangeSender, run, server_changes};
 use crate::paced::paced;
 
 /// A daemon's other threads, as far as they can be seen from here.
@@ -27,7 +27,7 @@ struct Daemon {
     bound: watch::Sender<BTreeSet<GroupId>>,
     eligibility: watch::Sender<Eligibility>,
     lower_adverts: mpsc::Sender<String>,
-    line: Line,
+    line: ServerChangeSender,
     task: JoinHandle<()>,
 }
 
@@ -38,7 +38,7 @@ impl Daemon {
         let (bound, still_bound) = watch::channel(BTreeSet::new());
         let (eligibility, reports) = watch::channel(Eligibility::default());
         let (lower_adverts, heard) = mpsc::channel(8);
-        let (line, servers) = line();
+        let (line, server_changes) = server_changes();
         let inputs = Inputs {
             name: "ds1".to_owned(),
             state: paced(states),
@@ -46,7 +46,7 @@ impl Daemon {
             bound: still_bound,
             eligibility: reports,
             lower_adverts: heard,
-            servers,
+            server_changes,
         };
         let task = tokio::spawn(run(inputs));
         Self { state, open, bound, eligibility, lower_adverts, line, task }

@@ -3,20 +3,19 @@
 //! The address need not be there yet: after a power cut a director is up before its network is, and
 //! one that ended for that would be missing when its peers come back.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 
 use anyhow::Context;
-use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
 use nix::sys::socket::{setsockopt, sockopt::IpFreebind};
 use tokio::net::{TcpListener, TcpSocket};
+
+use crate::own_address::own_addresses;
 
 /// Connections that may wait to be taken up.
 const BACKLOG: u32 = 1024;
 
 /// Listens on the first address of `listen` that can be listened on.
-pub(super) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
+pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
     let addresses = listen.to_socket_addrs();
     let addresses = addresses.with_context(|| format!("{listen}: the name has no address"))?;
     let mut outcome = None;
@@ -48,19 +47,10 @@ fn bind_to(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Those of this network namespace; none where the kernel does not say.
-pub(crate) fn own_addresses() -> BTreeSet<IpAddr> {
-    let all = getifaddrs().into_iter().flatten();
-    all.filter_map(|one| ip(&one.address?)).collect()
-}
-
-fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
-    let v4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
-    v4.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::*;
 
     /// 192.0.2.0/24 is nobody's.
@@ -74,11 +64,5 @@ mod tests {
         let refused = bind(&taken.to_string()).unwrap_err();
         assert!(format!("{refused:#}").contains("is another process using the port?"));
         drop(kept);
-    }
-
-    #[test]
-    fn the_loopback_s_address_is_one_of_this_machine() {
-        assert!(own_addresses().contains(&IpAddr::from([127, 0, 0, 1])));
-        assert!(!own_addresses().contains(&IpAddr::from([192, 0, 2, 77])));
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn data(text: &str) -> anyhow::Result<()> {
 }
 
 /// Data that may be nothing at all.
-pub(super) fn text(text: &str) -> anyhow::Result<()> {
+pub(crate) fn text(text: &str) -> anyhow::Result<()> {
     if text.is_empty() { Ok(()) } else { data(text) }
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn note(text: &str) {
 }
 
 /// One line: what, why, and where the refusal knows it, what to do.
-pub(super) fn fail(error: &anyhow::Error) -> ExitCode {
+pub(crate) fn fail(error: &anyhow::Error) -> ExitCode {
     let mut line = String::new();
     for one in error.chain() {
         let text = one.to_string();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use leasehold_model::{Epoch, GroupId, NodeId};
 
-use crate::spoken::Farewell;
+use crate::adverts::Farewell;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -2,7 +2,10 @@
 //!
 //! It renews, opens and closes, and does nothing else: no disk, log file, script, name lookup or
 //! fork happens here, and nothing that does can hold it up. Addresses are bound by another thread
-//! (`kernel_thread`); whether they are bound or not, the fence decides what answers.
+//! (`kernel`); whether they are bound or not, the fence decides what answers.
+
+mod lateness;
+mod suspend;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,30 +16,31 @@ use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, OpenL
 use leasehold_node_lease::holding::{self, Host, Inputs};
 use tokio::sync::watch;
 
-use super::guard_line::GuardLine;
-use super::lateness::Lateness;
-use super::suspend::Suspends;
-use crate::spoken::Farewell;
+use crate::adverts::Farewell;
+use crate::guard::pipe::GuardPipe;
+
+pub(crate) use lateness::Lateness;
+pub(crate) use suspend::Suspends;
 
 /// Closing needs no answer from anyone; unbinding takes the kernel some milliseconds.
 const UNBIND_WITHIN: Duration = Duration::from_secs(2);
 
 /// This machine, as the lease thread reaches it.
-pub(super) struct Machine {
-    pub(super) settings: Settings,
+pub(crate) struct Machine {
+    pub(crate) settings: Settings,
     /// Absent on a witness, and where the addresses' lifetime is the fence.
-    pub(super) fence: Option<(Fence, Gate)>,
-    pub(super) guard: GuardLine,
+    pub(crate) fence: Option<(Fence, Gate)>,
+    pub(crate) guard: GuardPipe,
     /// What the guard says to the neighbours in this node's place.
-    pub(super) farewells: watch::Receiver<Arc<Vec<Farewell>>>,
-    pub(super) desired: watch::Sender<Desired>,
-    pub(super) open: watch::Sender<OpenLeases>,
-    pub(super) lateness: watch::Sender<Lateness>,
-    pub(super) suspends: Suspends,
+    pub(crate) farewells: watch::Receiver<Arc<Vec<Farewell>>>,
+    pub(crate) desired: watch::Sender<Desired>,
+    pub(crate) open: watch::Sender<OpenLeases>,
+    pub(crate) lateness: watch::Sender<Lateness>,
+    pub(crate) suspends: Suspends,
 }
 
 /// Runs until it is ordered to stop.
-pub(super) async fn run(mut machine: Machine, inputs: Inputs) {
+pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
     let adopted =
         machine.fence.as_ref().map(|(_, gate)| gate.vips().unwrap_or_else(|error| fatal(&error)));
     let member = Member::new(machine.settings.clone(), adopted.unwrap_or_default(), boot_now());

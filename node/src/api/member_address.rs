@@ -43,7 +43,7 @@ impl ControlService {
             return Err(Status::failed_precondition(why));
         }
         if node == self.group.node() {
-            let listening = self.view.place.listen(address.clone()).await;
+            let listening = self.view.address.listen(address.clone()).await;
             listening.map_err(|error| Status::failed_precondition(format!("{name}: {error:#}")))?;
             return Ok(done(self.recorded(node, name, address).await));
         }
@@ -80,7 +80,7 @@ impl ControlService {
         });
         match tokio::time::timeout(RECORDED_WITHIN, there).await {
             Ok(Ok(_)) => format!("{name} is reached at {address}"),
-            Ok(Err(_)) | Err(_) => self.view.place.notice().unwrap_or_else(|| {
+            Ok(Err(_)) | Err(_) => self.view.address.notice().unwrap_or_else(|| {
                 format!(
                     "{name} listens at {address}, and tells the others as soon as a majority of \
                      the members can be reached"

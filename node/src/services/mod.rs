@@ -3,6 +3,11 @@
 //! It may be slow, or stand still: a program that hangs, a table of ten thousand. The kernel
 //! thread waits for it before it binds a new address, and only so long.
 
+mod complaints;
+pub(crate) mod forwarding;
+mod rehearsals;
+mod virtual_servers;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,8 +17,9 @@ use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::rehearsals::Rehearsals;
-use super::virtual_servers::VirtualServers;
+use rehearsals::Rehearsals;
+
+pub(crate) use virtual_servers::{Loads, VirtualServers};
 
 /// Verdicts come one by one, and a look takes in all that came: they may not fill this thread's
 /// time.
@@ -27,7 +33,7 @@ pub(crate) struct Inputs {
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
     /// The serial of the wishes whose services are in the kernel, or can't be.
-    pub(crate) put: watch::Sender<u64>,
+    pub(crate) services_ready: watch::Sender<u64>,
     pub(crate) servers: VirtualServers,
 }
 
@@ -88,7 +94,7 @@ impl Services {
         self.inputs.servers.put(&desired, &health);
         self.serial = desired.serial;
         self.retired = false;
-        self.inputs.put.send_replace(self.serial);
+        self.inputs.services_ready.send_replace(self.serial);
         self.rehearsals.follow(&desired.state);
         self.report_impaired(&desired);
         self.retire();

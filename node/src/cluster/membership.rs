@@ -11,12 +11,11 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::membership::{Standing, Step, Steps, Wait};
+use leasehold_node_lease::Group;
+use leasehold_raft::Peer;
 use leasehold_raft::group::{Members, MembershipError};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::State;
-
-use crate::Group;
-use crate::api::admission::peer;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
@@ -143,7 +142,8 @@ async fn take(group: &Group, step: Step) -> bool {
         Step::Settle => group.settle_members().await,
         Step::Learn(id) => {
             let Some(member) = state.members.get(&id) else { return true };
-            group.add_learner(id, peer(member)).await
+            let peer = Peer { name: member.name.clone(), address: member.address.clone() };
+            group.add_learner(id, peer).await
         }
         Step::Promote(id) => group.promote(id).await,
         Step::Demote(id) => group.demote(id).await,

@@ -31,14 +31,14 @@ impl Outcome {
     }
 }
 
-pub(super) enum Question {
+pub(super) enum Method {
     Network(Box<Prober>),
     Program(Box<misc::Program>),
     /// With what the configuration has for the file.
     File(FileCheck, Option<Box<TrackFile>>),
 }
 
-impl Question {
+impl Method {
     pub(super) fn new(wanted: &Wanted, real: SocketAddr, sources: &Sources) -> Self {
         let Wanted { check, virtualhost, alerts, file, .. } = wanted;
         match Prober::new(check, real, virtualhost.as_deref()) {

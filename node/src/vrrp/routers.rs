@@ -9,7 +9,7 @@ use leasehold_dataplane::vrrp::wire::{Received, Router, Sequence, Standing};
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Epoch, Family, GroupId};
 
-use crate::spoken::Spoken;
+use crate::adverts::Spoken;
 
 pub(super) struct Instance {
     pub(super) name: String,

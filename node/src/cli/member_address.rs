@@ -13,8 +13,9 @@ use leasehold_raft::store;
 
 use super::args::Join;
 use super::client::{Answer, Target};
-use super::out;
-use crate::place;
+use crate::dial;
+use crate::out;
+use crate::own_address;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
@@ -68,7 +69,7 @@ fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<bool> {
     let endpoint = endpoint.connect_timeout(ANSWER_WITHIN).timeout(ANSWER_WITHIN);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(async {
-        let Ok(channel) = endpoint.connect().await else { return false };
+        let Ok(channel) = dial::from_command(endpoint).await else { return false };
         ControlClient::new(channel).status(StatusRequest {}).await.is_ok()
     }))
 }
@@ -92,7 +93,7 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
             moved.push(Moved { id, from: member.address.clone(), to: address.clone() });
         }
     }
-    if let Some(gone) = place::lacks(&listen) {
+    if let Some(gone) = own_address::lacks(&listen) {
         let name = &directory.settings().name;
         bail!("this machine does not have {gone}: say where {name} is now, too");
     }

@@ -4,6 +4,8 @@
 //! A link can be up and carry nothing: a switch port that lost its VLAN looks like that. So every
 //! director greets every 0.4 s on each of these networks, and says which others it hears.
 
+mod way_out;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -23,9 +25,9 @@ use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::forwarding;
-use super::way_out::{self, Needs};
 use crate::paced::Paced;
+use crate::services::forwarding;
+use way_out::Needs;
 
 /// Between two greetings.
 const ROUND: Duration = Duration::from_millis(400);

@@ -64,7 +64,7 @@ impl Forwarding {
 
 /// Forward chains that drop by policy, as Docker and ufw make them. What their rules
 /// accept is not known here, so such a chain counts against a director only if another has none.
-pub(super) fn filtered(config: &Config, director: &str) -> Vec<Lack> {
+pub(crate) fn filtered(config: &Config, director: &str) -> Vec<Lack> {
     let nat = || config.virtual_servers.iter().filter(|one| translates(one));
     let chains = if nat().next().is_some() { dropping_chains() } else { Vec::new() };
     if chains.is_empty() {

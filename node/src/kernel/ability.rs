@@ -13,8 +13,8 @@ use leasehold_raft::state::Cause;
 use tokio::time::Instant;
 
 use super::lookout::{changed, unheard};
+use super::obstacles::{Machine, obstacles};
 use super::{KernelThread, is_among};
-use crate::daemon::obstacles::{Machine, obstacles};
 
 /// Addresses of this machine that a report names: it travels with every renewal.
 const OWN_NAMED: usize = 32;

@@ -4,8 +4,16 @@
 //! It may be slow, since the fence, which it never touches, decides what answers.
 
 mod ability;
+mod aftercare;
+mod claims;
 mod hold;
+pub(crate) mod lifetime;
 mod lookout;
+mod neighbours;
+mod obstacles;
+mod routing;
+mod unable;
+mod way_home;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,15 +30,16 @@ use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_lease::holding::Order;
 use tokio::sync::{mpsc, watch};
 
-use super::aftercare::Aftercare;
-use super::claims::Claims;
-use super::lifetime::lifetime;
-use super::neighbours::{announced, taken};
-use super::routing::Router;
-use super::unable::Unable;
+use crate::thread::die;
 use crate::wake;
+use aftercare::Aftercare;
+use claims::Claims;
 use hold::Hold;
+use lifetime::lifetime;
 use lookout::Lookout;
+use neighbours::{announced, taken};
+use routing::Router;
+use unable::Unable;
 
 /// An address outlives whoever renews it by the ttl and this, so it answers until its lease ends. An
 /// interface that appears after the daemon's death has no fence, so this is short.
@@ -51,19 +60,29 @@ pub(crate) struct Inputs {
     /// Where this node's fence is pinned, if it has one.
     pub(crate) pin_dir: Option<PathBuf>,
     /// Where the addresses' lifetime is the fence: until when each lease is good.
-    pub(crate) leases: Option<watch::Receiver<OpenLeases>>,
+    pub(crate) open: Option<watch::Receiver<OpenLeases>>,
     /// The serial of the wishes whose services are in the kernel, or can't be.
-    pub(crate) put: watch::Receiver<u64>,
+    pub(crate) services_ready: watch::Receiver<u64>,
     /// Instances whose neighbours may believe another.
-    pub(crate) doubted: mpsc::Receiver<String>,
+    pub(crate) reannounce: mpsc::Receiver<String>,
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
-    pub(super) claims: Claims,
-    pub(super) ttl: Duration,
-    pub(super) sources: Sources,
+    /// The VIPs that another program on this machine has bound.
+    pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
+    pub(crate) ttl: Duration,
+    pub(crate) sources: Sources,
 }
 
-pub(crate) struct KernelThread {
+/// Runs until the lease thread ends.
+pub(crate) async fn run(inputs: Inputs) {
+    let thread = KernelThread::open(inputs);
+    let thread = thread.unwrap_or_else(|error| die(&format!("no netlink: {error}")));
+    if let Err(error) = thread.run().await {
+        die(&format!("the kernel can't be driven: {error:#}"));
+    }
+}
+
+struct KernelThread {
     name: String,
     kernel: Kernel,
     router: Router,
@@ -72,9 +91,9 @@ pub(crate) struct KernelThread {
     programmed: watch::Sender<u64>,
     eligibility: watch::Sender<Eligibility>,
     orders: mpsc::Sender<Order>,
-    leases: Option<watch::Receiver<OpenLeases>>,
-    put: watch::Receiver<u64>,
-    doubted: mpsc::Receiver<String>,
+    open: Option<watch::Receiver<OpenLeases>>,
+    services_ready: watch::Receiver<u64>,
+    reannounce: mpsc::Receiver<String>,
     bound_groups: watch::Sender<BTreeSet<GroupId>>,
     claims: Claims,
     /// What the last pass left bound.
@@ -101,9 +120,9 @@ pub(crate) struct KernelThread {
 
 impl KernelThread {
     /// To be called on the thread itself, and within its runtime.
-    pub(crate) fn open(inputs: Inputs) -> Result<Self, DataplaneError> {
+    fn open(inputs: Inputs) -> Result<Self, DataplaneError> {
         let Inputs { desired, programmed, eligibility, orders, .. } = inputs;
-        let Inputs { name, pin_dir, leases, put, doubted, bound, claims, .. } = inputs;
+        let Inputs { name, pin_dir, open, services_ready, reannounce, bound, claims, .. } = inputs;
         let mut kernel = Kernel::open(pin_dir.as_deref())?;
         kernel.sources = inputs.sources;
         let router = Router::open(&kernel.addresses)?;
@@ -117,11 +136,11 @@ impl KernelThread {
             programmed,
             eligibility,
             orders,
-            leases,
-            put,
-            doubted,
+            open,
+            services_ready,
+            reannounce,
             bound_groups: bound,
-            claims,
+            claims: Claims::new(claims),
             bound: BTreeSet::new(),
             taken: BTreeMap::new(),
             carried_out: None,
@@ -135,8 +154,7 @@ impl KernelThread {
         })
     }
 
-    /// Runs until the daemon drops the other ends.
-    pub(crate) async fn run(mut self) -> anyhow::Result<()> {
+    async fn run(mut self) -> anyhow::Result<()> {
         let mut changes = Watch::open()?;
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -171,12 +189,12 @@ impl KernelThread {
                         self.tell_ability();
                     }
                 }
-                changed = self.put.changed(), if held.is_some() => {
+                changed = self.services_ready.changed(), if held.is_some() => {
                     if changed.is_err() { return Ok(()) }
                     self.pass().await?;
                 }
                 () = wake::at(held) => self.pass().await?,
-                changed = renewed(&mut self.leases) => {
+                changed = renewed(&mut self.open) => {
                     if changed.is_err() { return Ok(()) }
                     self.refresh().await;
                 }
@@ -192,7 +210,7 @@ impl KernelThread {
                 () = wake::at(self.unable.poll_timeout()) => self.try_out().await?,
                 _ = others.tick() => self.aftercare.look_for_other_fences(),
                 Some(fenced) = self.aftercare.fenced() => self.handle_fenced(fenced),
-                Some(name) = self.doubted.recv() => self.doubt(&name),
+                Some(name) = self.reannounce.recv() => self.doubt(&name),
                 () = wake::at_boot(announce) => self.announce_due().await,
             }
         }
@@ -282,7 +300,7 @@ impl KernelThread {
         let whole_done = whole_done && made.is_ok();
         let added: Vec<Binding> = match made {
             Ok(report) => {
-                if self.leases.is_some() {
+                if self.open.is_some() {
                     // No address may go on living on the time of a lease that it has left.
                     self.refresh().await;
                 }
@@ -336,7 +354,7 @@ impl KernelThread {
         tracing::error!(%error, missing = missing.len(), "addresses can't be served");
         let why = error.to_string();
         self.give_up(missing.iter().map(|one| (one, why.as_str())));
-        if self.leases.is_some() && missing.is_empty() {
+        if self.open.is_some() && missing.is_empty() {
             self.decline(whole, &why);
         }
         let missing: BTreeSet<Zoned> = missing.iter().map(Binding::vip).collect();
@@ -360,7 +378,7 @@ impl KernelThread {
         open: &BTreeMap<GroupId, Epoch>,
     ) -> BTreeMap<GroupId, Duration> {
         let groups = bindings.iter().map(|one| one.group);
-        let Some(leases) = &self.leases else {
+        let Some(leases) = &self.open else {
             return groups.map(|group| (group, self.valid_lifetime)).collect();
         };
         let (leases, now) = (leases.borrow(), boot_now());

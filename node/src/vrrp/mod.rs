@@ -4,6 +4,7 @@
 //! foreign master is to be yielded to: then it asks the lease thread to let go.
 
 mod routers;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,11 +21,12 @@ use leasehold_raft::group::Leadership;
 use leasehold_raft::state::{Cause, State};
 use tokio::sync::{mpsc, watch};
 
-use super::vrrp_view::{InstanceView, VrrpView};
+use crate::adverts::{Farewell, Sources, Spoken};
 use crate::paced::Paced;
-use crate::spoken::{Farewell, Sources, Spoken};
 use crate::wake;
 use routers::{Instance, Routers};
+
+pub(crate) use view::{InstanceView, VrrpView};
 
 const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
@@ -45,10 +47,10 @@ pub(crate) struct Inputs {
     /// Addresses that another program of this machine serves.
     pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
     /// Instances whose neighbours may believe a master of lower priority that spoke.
-    pub(crate) doubt: mpsc::Sender<String>,
+    pub(crate) reannounce: mpsc::Sender<String>,
     /// The same, for those who are told.
-    pub(crate) lower: mpsc::Sender<String>,
-    pub(crate) view: watch::Sender<VrrpView>,
+    pub(crate) lower_adverts: mpsc::Sender<String>,
+    pub(crate) vrrp: watch::Sender<VrrpView>,
     /// What the guard says to the neighbours where this process can't.
     pub(crate) farewells: watch::Sender<Arc<Vec<Farewell>>>,
 }
@@ -346,8 +348,8 @@ impl VrrpThread {
                 }
                 // Where the queue is full, the same is on its way.
                 Command::Announce => {
-                    drop(self.inputs.doubt.try_send(one.name.clone()));
-                    drop(self.inputs.lower.try_send(one.name.clone()));
+                    drop(self.inputs.reannounce.try_send(one.name.clone()));
+                    drop(self.inputs.lower_adverts.try_send(one.name.clone()));
                 }
                 Command::Yield => {
                     tracing::warn!("{} yields to a master from outside the cluster", one.name);
@@ -429,7 +431,7 @@ impl VrrpThread {
             (one.name.clone(), view)
         });
         let view = VrrpView { instances: instances.collect(), unknown: self.unknown.clone() };
-        self.inputs.view.send_if_modified(|shown| {
+        self.inputs.vrrp.send_if_modified(|shown| {
             let differs = *shown != view;
             *shown = view;
             differs

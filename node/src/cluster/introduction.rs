@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
+use leasehold_node_lease::Group;
 use leasehold_raft::group::GroupError;
 use leasehold_raft::identity::Settings;
 use leasehold_raft::state::{Command, FORMAT, Outcome};
 
-use super::stop;
-use crate::Group;
+use crate::thread;
 
 /// Between attempts to find a leader that takes it.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until the daemon ends.
-pub(super) async fn run(group: Group, settings: Settings, incarnation: u64) {
+pub(crate) async fn run(group: Group, settings: Settings, incarnation: u64) {
     let node = settings.node;
     introduce(&group, settings, incarnation).await;
     repeat(&group, Command::Started { node, incarnation, format: FORMAT }).await;
@@ -27,7 +27,7 @@ async fn introduce(group: &Group, settings: Settings, incarnation: u64) {
         match group.found().await {
             // Founded by an earlier start.
             Ok(()) | Err(GroupError::Founded) => {}
-            Err(error) => stop::die(&format!("founding the cluster: {error}")),
+            Err(error) => thread::die(&format!("founding the cluster: {error}")),
         }
     }
     let mut state = group.state();

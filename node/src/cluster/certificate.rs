@@ -1,4 +1,4 @@
-//! Has a director make the certificate of a node anew that lacks the CA's key.
+//! Renews the certificate of a node that lacks the CA's key, by asking a director.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 use anyhow::{anyhow, bail};
 use leasehold_model::Role;
 use leasehold_proto::peer::admission_client::AdmissionClient;
-use leasehold_raft::identity::Identity;
 use leasehold_raft::state::State;
 
-use super::place;
+use super::address;
+use crate::dial::Dialer;
 
 /// There are years to do it in.
 const LOOK_AGAIN: Duration = Duration::from_secs(60 * 60);
@@ -18,14 +18,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Until there is another, which the next start uses.
 pub(super) async fn keep(
-    identity: Arc<Identity>,
-    place: place::Handle,
+    dialer: Arc<Dialer>,
+    address: address::Handle,
     state: tokio::sync::watch::Receiver<Arc<State>>,
 ) {
     loop {
-        if identity.is_due(SystemTime::now()) {
+        if dialer.identity.is_due(SystemTime::now()) {
             let now = state.borrow().clone();
-            match renew(&identity, &place, &now).await {
+            match renew(&dialer, &address, &now).await {
                 Ok(()) => {
                     tracing::info!("this node's certificate was made anew; the next start uses it");
                     return;
@@ -37,20 +37,19 @@ pub(super) async fn keep(
     }
 }
 
-async fn renew(identity: &Identity, place: &place::Handle, state: &State) -> anyhow::Result<()> {
-    let request = identity.renewal_request()?;
+async fn renew(dialer: &Dialer, address: &address::Handle, state: &State) -> anyhow::Result<()> {
+    let request = dialer.identity.renewal_request()?;
     let mut why = anyhow!("no director is known");
     for (id, director) in state.members.iter().filter(|(_, one)| one.role == Role::Director) {
         let asked = async {
-            let channel = identity.endpoint(*id, &director.address)?.connect().await;
-            let channel = channel.map_err(|error| anyhow!("{}", crate::cli::cause(&error)))?;
+            let channel = dialer.open(*id, &director.address, ANSWER_WITHIN / 2).await?;
             match AdmissionClient::new(channel).join(request.clone()).await {
                 Ok(answer) => Ok(answer.into_inner().certificate_pem),
                 Err(status) => bail!("{}", status.message()),
             }
         };
         match tokio::time::timeout(ANSWER_WITHIN, asked).await {
-            Ok(Ok(pem)) => return place.take_certificate(pem).await,
+            Ok(Ok(pem)) => return address.take_certificate(pem).await,
             Ok(Err(error)) => why = error.context(director.name.clone()),
             Err(_) => why = anyhow!("{}: no answer within {ANSWER_WITHIN:?}", director.name),
         }

@@ -11,20 +11,20 @@ use nix::time::{ClockId, clock_gettime};
 /// No suspend is shorter.
 const SHORTEST: Duration = Duration::from_millis(10);
 
-pub(super) struct Suspends {
+pub(crate) struct Suspends {
     /// The upper bound of the time suspended since boot, at the last check.
     at_most: Duration,
 }
 
 impl Suspends {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut suspends = Self { at_most: Duration::MAX };
         suspends.check();
         suspends
     }
 
     /// For how long the machine was suspended since the last check, if it was.
-    pub(super) fn check(&mut self) -> Option<Duration> {
+    pub(crate) fn check(&mut self) -> Option<Duration> {
         let clocks = [ClockId::CLOCK_MONOTONIC, ClockId::CLOCK_BOOTTIME, ClockId::CLOCK_MONOTONIC];
         self.judge(clocks.map(|clock| clock_gettime(clock).map_or(Duration::ZERO, Duration::from)))
     }

@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Instance, NodeId};
 use leasehold_node_core::place::{Step, next};
+use leasehold_node_lease::Group;
 use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::peer::ProposeRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_raft::identity::{Directory, Error, Identity, Settings};
-use leasehold_raft::network::tuned;
 use leasehold_raft::state::{Command, FORMAT, Outcome, State};
 use serde_json::Value;
 use tokio::net::TcpListener;
@@ -24,9 +24,9 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 
 use super::{certificate, listen};
-use crate::Group;
+use crate::dial::Dialer;
+use crate::own_address;
 use crate::paced::{Paced, paced};
-use crate::place;
 
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
@@ -57,16 +57,16 @@ impl Handle {
         self.notice.borrow().clone()
     }
 
-    pub(super) fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         lock(&self.directory).path().to_owned()
     }
 
-    pub(super) fn identity(&self) -> Arc<Identity> {
+    pub(crate) fn identity(&self) -> Arc<Identity> {
         lock(&self.directory).identity()
     }
 
     /// See [`Directory::take_certificate`].
-    pub(super) async fn take_certificate(&self, pem: String) -> anyhow::Result<()> {
+    pub(crate) async fn take_certificate(&self, pem: String) -> anyhow::Result<()> {
         with(&self.directory, move |directory| directory.take_certificate(&pem)).await
     }
 
@@ -80,9 +80,10 @@ impl Handle {
 }
 
 /// `first` is where this node listens at its start. Gives all that peers may come in by.
-pub(super) fn spawn(
+pub(crate) fn spawn(
     directory: Directory,
     group: Group,
+    dialer: Arc<Dialer>,
     first: TcpListener,
 ) -> anyhow::Result<(Handle, mpsc::Receiver<TcpListener>)> {
     let (orders, queue) = mpsc::channel(1);
@@ -97,11 +98,11 @@ pub(super) fn spawn(
     tokio::spawn(find_members(Arc::clone(&identity), Arc::clone(&directory), paced(group.state())));
     let handle = Handle { orders, notice, directory: Arc::clone(&directory) };
     if identity.authority().is_err() {
-        tokio::spawn(certificate::keep(identity.clone(), handle.clone(), group.state()));
+        tokio::spawn(certificate::keep(dialer.clone(), handle.clone(), group.state()));
     }
     let keeper = Keeper {
         directory,
-        identity,
+        dialer,
         group,
         more,
         node,
@@ -162,7 +163,7 @@ fn recorded(state: &State, node: NodeId) -> Option<String> {
 
 struct Keeper {
     directory: Arc<Mutex<Directory>>,
-    identity: Arc<Identity>,
+    dialer: Arc<Dialer>,
     group: Group,
     more: mpsc::Sender<TcpListener>,
     node: NodeId,
@@ -208,7 +209,7 @@ impl Keeper {
             Step::Follow(address) => {
                 // Where this machine lacks that address, whoever recorded it was mistaken.
                 self.agreed = Some(recorded);
-                if place::lacks(&address).is_none() {
+                if own_address::lacks(&address).is_none() {
                     self.listen(address).await?;
                     return Ok(None);
                 }
@@ -235,7 +236,8 @@ impl Keeper {
         let vips: BTreeSet<IpAddr> = all.map(|vip| vip.address).collect();
         let (name, listens) = (self.name.clone(), self.listens.clone());
         let peers: Vec<String> = peers.iter().map(|(_, address)| address.clone()).collect();
-        let look = move || place::notice(&name, &listens, peers.iter().map(String::as_str), &vips);
+        let look =
+            move || own_address::notice(&name, &listens, peers.iter().map(String::as_str), &vips);
         tokio::task::spawn_blocking(look).await.context("looking at this machine's addresses")
     }
 
@@ -279,8 +281,7 @@ impl Keeper {
     }
 
     async fn connect(&self, peer: NodeId, address: &str) -> anyhow::Result<Channel> {
-        let endpoint = tuned(self.identity.endpoint(peer, address)?, self.group.silence());
-        endpoint.connect().await.map_err(|error| anyhow!("{}", crate::cli::cause(&error)))
+        self.dialer.open(peer, address, self.group.silence()).await
     }
 
     /// Has the leader record where this node listens. Which of the peers leads is not known here:
@@ -325,7 +326,7 @@ impl Keeper {
         if address == self.listens {
             return Ok(());
         }
-        place::check_here(&address)?;
+        own_address::check_here(&address)?;
         // Back to one that it has not left yet, or the same under another name.
         let mut named = address.to_socket_addrs()?;
         let more = match named.any(|one| self.bound.contains(&one)) {

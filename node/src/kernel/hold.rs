@@ -39,7 +39,7 @@ impl KernelThread {
             },
         };
         // Newer wishes for what is behind them may come for ever: these were put once.
-        if news.is_empty() || *self.put.borrow_and_update() >= hold.serial {
+        if news.is_empty() || *self.services_ready.borrow_and_update() >= hold.serial {
             return;
         }
         if Instant::now() < hold.until {

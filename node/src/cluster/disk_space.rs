@@ -7,14 +7,14 @@ use leasehold_model::Eligibility;
 use leasehold_raft::store::Room;
 use tokio::sync::watch;
 
-use super::start::thread;
+use crate::thread;
 
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A thread of its own: a disk that stalls holds up nobody else.
-pub(super) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
+pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
     let room = Room::open(store)?;
-    thread("room", move || async move {
+    thread::spawn("room", move || async move {
         loop {
             let full = room.keep().unwrap_or_else(|error| Some(format!("the Raft log: {error}")));
             eligibility.send_if_modified(|one| {

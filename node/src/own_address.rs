@@ -4,8 +4,19 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use anyhow::{Context, bail};
+use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::SockaddrStorage;
 
-use crate::daemon::own_addresses;
+/// The addresses of this network namespace; none where the kernel does not say.
+pub(crate) fn own_addresses() -> BTreeSet<IpAddr> {
+    let all = getifaddrs().into_iter().flatten();
+    all.filter_map(|one| ip(&one.address?)).collect()
+}
+
+fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
+}
 
 fn resolve(address: &str) -> anyhow::Result<Vec<SocketAddr>> {
     let found = address.to_socket_addrs();
@@ -70,6 +81,12 @@ mod tests {
 
     /// 192.0.2.0/24 is for documentation: no machine has an address of it.
     const ELSEWHERE: &str = "192.0.2.77:7400";
+
+    #[test]
+    fn the_loopback_s_address_is_one_of_this_machine() {
+        assert!(own_addresses().contains(&IpAddr::from([127, 0, 0, 1])));
+        assert!(!own_addresses().contains(&IpAddr::from([192, 0, 2, 77])));
+    }
 
     #[test]
     fn an_address_that_is_not_here_is_named_with_the_way_out() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{self, Drains, Health, Key, Table};
+use leasehold_dataplane::service::{self, Drains, Existing, Health, Key, Table};
 use leasehold_dataplane::{Balancer, BalancerError, Done, Failures, Journal, Wishes, returning};
 use leasehold_model::{Config, Dataplane, GroupId, NodeId};
 use leasehold_node_core::member::Desired;
@@ -14,7 +14,9 @@ use tokio::sync::watch;
 
 use super::complaints::Complaints;
 use super::forwarding::Forwarding;
-use crate::api::Loads;
+
+/// The services that the kernel had when it was last read, with their counters.
+pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
 
 /// Another's hand leaves no event behind: the kernel is looked at so often.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

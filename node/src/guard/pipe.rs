@@ -11,14 +11,14 @@ use leasehold_model::{BootNanos, NodeId};
 use leasehold_raft::state::State;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
-use crate::guard::Settings;
-use crate::guard_message::{Charge, Line};
-use crate::spoken::Farewell;
+use super::Settings;
+use super::message::{Charge, Line};
+use crate::adverts::Farewell;
 
 /// Room for the leases of every group at once: a write never waits for the guard.
 const PIPE_BYTES: i32 = 1 << 20;
 
-pub(crate) struct GuardLine {
+pub(crate) struct GuardPipe {
     node: NodeId,
     pipe: OwnedFd,
     told: Charge,
@@ -32,7 +32,7 @@ pub(crate) struct GuardLine {
 }
 
 /// Starts the guard. The line goes to the lease thread; the child to whoever waits for it.
-pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardLine, Child)> {
+pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardPipe, Child)> {
     let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).context("guard: pipe")?;
     fcntl(&write, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context("guard: pipe flags")?;
     // Where the limit for pipes is lower, long lines just take several beats.
@@ -49,7 +49,7 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardL
     let child = command.spawn().context("starting the guard")?;
     let (told, beaten) = (Charge::default(), BootNanos::default());
     Ok((
-        GuardLine {
+        GuardPipe {
             node,
             pipe: write,
             told,
@@ -61,7 +61,7 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardL
     ))
 }
 
-impl GuardLine {
+impl GuardPipe {
     /// Every lease that the log gives to this node is in the guard's charge, open or not: once
     /// the daemon is dead, it will never be opened. True where that was news.
     pub(crate) fn charge<'a>(
@@ -127,8 +127,8 @@ impl GuardLine {
     }
 }
 
-impl std::fmt::Debug for GuardLine {
+impl std::fmt::Debug for GuardPipe {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GuardLine").field("pipe", &self.pipe.as_raw_fd()).finish_non_exhaustive()
+        f.debug_struct("GuardPipe").field("pipe", &self.pipe.as_raw_fd()).finish_non_exhaustive()
     }
 }

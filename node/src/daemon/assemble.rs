@@ -1,0 +1,325 @@
+//! Starts every task and thread of the daemon, and hands each its channels.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context;
+use leasehold_dataplane::fence::{Fence, Gate};
+use leasehold_model::{Eligibility, Role};
+use leasehold_node_core::member::{self, Fencing};
+use leasehold_node_lease::holding::{self, Order};
+use leasehold_node_lease::{Group, LeaseService, ToLeader, governor};
+use leasehold_raft::identity::{Directory, Refusals, Settings};
+use leasehold_raft::lease::Timing;
+use leasehold_raft::state::State;
+use tokio::net::{TcpListener, UnixListener};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc, watch};
+
+use super::channels::{Channels, Latest};
+use super::stop::{Running, Serving};
+use crate::api::admission::{AT_ONCE, AdmissionService};
+use crate::api::author::Authors;
+use crate::api::control::ControlService;
+use crate::api::peers::Peers;
+use crate::api::serve::{self, Services};
+use crate::api::standard;
+use crate::api::status::View;
+use crate::api::watch::{WATCHERS, Watching};
+use crate::cluster::{address, disk_space, introduction, membership};
+use crate::dial::Dialer;
+use crate::guard::pipe::GuardPipe;
+use crate::health::sight;
+use crate::paced::{Paced, paced};
+use crate::services::VirtualServers;
+use crate::thread::{self, Thread};
+use crate::{guard, health, kernel, lease, notify, paths, reach, services, tracking, vrrp};
+
+/// Orders that may wait for the lease thread: one for every group.
+const ORDERS: usize = 4096;
+
+/// Notices of foreign adverts that may wait. More are dropped: adverts repeat.
+const ADVERTS: usize = 256;
+
+/// What `start` has opened.
+pub(super) struct Parts {
+    pub(super) first_report: Eligibility,
+    pub(super) dialer: Arc<Dialer>,
+    pub(super) directory: Directory,
+    pub(super) timing: Timing,
+    pub(super) fencing: Fencing,
+    pub(super) fence: Option<(Fence, Gate)>,
+    pub(super) group: Group,
+    pub(super) listener: TcpListener,
+    pub(super) socket: UnixListener,
+}
+
+pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
+    let Parts { dialer, directory, timing, group, .. } = parts;
+    let settings = directory.settings().clone();
+    tokio::spawn(membership::follow(group.clone(), timing));
+    tokio::spawn(introduction::run(group.clone(), settings.clone(), settings.incarnation));
+    tokio::spawn(group.clone().stay_reachable(timing));
+
+    let (orders, orders_reader) = mpsc::channel(ORDERS);
+    let daemon = Daemon {
+        governor: governor::spawn(group.clone(), timing),
+        pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
+        channels: Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() },
+        state: paced(group.state()),
+        orders,
+        settings,
+        timing,
+        group: group.clone(),
+        dialer: dialer.clone(),
+    };
+    let (node, eligibility) = (group.node(), daemon.channels.eligibility.writer());
+    disk_space::watch(&directory.store(), eligibility.clone())?;
+    let guarded = guard::Settings {
+        data_dir: directory.path().to_owned(),
+        daemon: i32::try_from(std::process::id()).context("this process's id")?,
+        pin_dir: daemon.pin_dir.clone(),
+        hung_after: timing.ttl,
+    };
+    let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
+    let (address, listeners) = address::spawn(directory, group.clone(), dialer, parts.listener)?;
+    let lease = daemon.start_lease(parts.fencing, parts.fence, pipe, orders_reader)?;
+    let threads = match daemon.settings.role {
+        Role::Director => daemon.start_director()?,
+        Role::Witness => Vec::new(),
+    };
+    let serving = daemon.serve(daemon.view(address.clone()), listeners, parts.socket, operators);
+    let orders = daemon.orders;
+    Ok(Running { address, node, group, eligibility, orders, guard, lease, threads, serving })
+}
+
+/// What the threads share.
+struct Daemon {
+    settings: Settings,
+    timing: Timing,
+    /// Where the fence is pinned, if this node has one.
+    pin_dir: Option<PathBuf>,
+    group: Group,
+    governor: governor::Handle,
+    dialer: Arc<Dialer>,
+    channels: Channels,
+    state: Paced<Arc<State>>,
+    orders: mpsc::Sender<Order>,
+}
+
+impl Daemon {
+    fn start_lease(
+        &self,
+        fencing: Fencing,
+        fence: Option<(Fence, Gate)>,
+        guard: GuardPipe,
+        orders: mpsc::Receiver<Order>,
+    ) -> anyhow::Result<Thread> {
+        let Self { channels, group, governor, dialer, timing, .. } = self;
+        let Settings { node, name, incarnation, .. } = self.settings.clone();
+        let machine = lease::Machine {
+            settings: member::Settings { node, name, incarnation, timing: *timing, fencing },
+            fence,
+            guard,
+            farewells: channels.farewells.reader(),
+            desired: channels.desired.writer(),
+            open: channels.open.writer(),
+            lateness: channels.lateness.writer(),
+            suspends: lease::Suspends::new(),
+        };
+        let inputs = holding::Inputs {
+            state: group.state(),
+            leadership: group.leadership(),
+            eligibility: channels.eligibility.reader(),
+            orders,
+            programmed: channels.programmed.reader(),
+            to_leader: ToLeader::new(governor.clone(), group, dialer.clone(), timing.ttl),
+        };
+        thread::spawn("lease", move || lease::run(machine, inputs))
+    }
+
+    /// Starts the threads that a witness lacks. Returns those that a stop waits for, in the order in
+    /// which they end.
+    fn start_director(&self) -> anyhow::Result<Vec<(&'static str, Thread)>> {
+        let Self { channels, settings, .. } = self;
+        let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
+        let server_changes = notify::server_changes();
+        self.start_tracking()?;
+        self.start_checks(server_changes.0)?;
+        let services = self.start_services()?;
+        let inputs = kernel::Inputs {
+            name: settings.name.clone(),
+            pin_dir: self.pin_dir.clone(),
+            ttl: self.timing.ttl,
+            sources: self.dialer.sources.clone(),
+            desired: channels.desired.reader(),
+            open: self.pin_dir.is_none().then(|| channels.open.reader()),
+            services_ready: channels.services_ready.reader(),
+            reannounce: reannounce.1,
+            programmed: channels.programmed.writer(),
+            eligibility: channels.eligibility.writer(),
+            bound: channels.bound.writer(),
+            claims: channels.claims.writer(),
+            orders: self.orders.clone(),
+        };
+        let kernel = thread::spawn("kernel", move || kernel::run(inputs))?;
+        let notify = notify::spawn(notify::Inputs {
+            name: settings.name.clone(),
+            state: self.state.clone(),
+            open: channels.open.reader(),
+            bound: channels.bound.reader(),
+            eligibility: channels.eligibility.reader(),
+            lower_adverts: lower_adverts.1,
+            server_changes: server_changes.1,
+        })?;
+        let inputs = vrrp::Inputs {
+            node: settings.node,
+            name: settings.name.clone(),
+            state: self.state.clone(),
+            leadership: self.group.leadership(),
+            open: channels.open.reader(),
+            claims: channels.claims.reader(),
+            eligibility: channels.eligibility.writer(),
+            vrrp: channels.vrrp.writer(),
+            farewells: channels.farewells.writer(),
+            reannounce: reannounce.0,
+            lower_adverts: lower_adverts.0,
+            orders: self.orders.clone(),
+        };
+        let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
+        // Notify is the last: it reports STOP when the leases are closed.
+        Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
+    }
+
+    /// Starts the threads that find out how fit this director is.
+    fn start_tracking(&self) -> anyhow::Result<()> {
+        let Self { channels, settings, .. } = self;
+        let inputs = tracking::Inputs {
+            node: settings.node,
+            name: settings.name.clone(),
+            state: self.state.clone(),
+            eligibility: channels.eligibility.writer(),
+            numbers: channels.numbers.writer(),
+            orders: self.orders.clone(),
+        };
+        thread::spawn("tracking", move || tracking::run(inputs))?;
+        let inputs = reach::Inputs {
+            node: settings.node,
+            name: settings.name.clone(),
+            cluster: self.dialer.identity.cluster().to_owned(),
+            incarnation: settings.incarnation,
+            state: self.state.clone(),
+            eligibility: channels.eligibility.writer(),
+        };
+        thread::spawn("reach", move || reach::run(inputs)).map(drop)
+    }
+
+    /// Starts the threads that check real servers and report those that fail.
+    fn start_checks(&self, server_changes: notify::ServerChangeSender) -> anyhow::Result<()> {
+        let channels = &self.channels;
+        let inputs = sight::Inputs {
+            state: self.state.clone(),
+            health: channels.health.reader(),
+            reasons: channels.reasons.reader(),
+            down: channels.down.writer(),
+            eligibility: channels.eligibility.writer(),
+        };
+        thread::spawn("sight", move || sight::run(inputs))?;
+        let inputs = health::Inputs {
+            sources: self.dialer.sources.clone(),
+            sockets: health::socket_limit()?,
+            state: self.state.clone(),
+            open: channels.open.reader(),
+            numbers: channels.numbers.reader(),
+            health: channels.health.writer(),
+            reasons: channels.reasons.writer(),
+            server_changes,
+        };
+        thread::spawn("health", move || health::run(inputs)).map(drop)
+    }
+
+    fn start_services(&self) -> anyhow::Result<Thread> {
+        let channels = &self.channels;
+        let journal = paths::services_journal(&self.dialer.identity)?;
+        let servers = VirtualServers::open(self.settings.node, &journal, channels.loads.writer());
+        let inputs = services::Inputs {
+            servers: servers.with_context(|| journal.display().to_string())?,
+            desired: channels.desired.reader(),
+            programmed: channels.programmed.reader(),
+            health: channels.health.reader(),
+            eligibility: channels.eligibility.writer(),
+            services_ready: channels.services_ready.writer(),
+        };
+        thread::spawn("services", move || services::run(inputs))
+    }
+
+    fn view(&self, address: address::Handle) -> View {
+        let channels = &self.channels;
+        View {
+            node: self.settings.node,
+            group: self.group.clone(),
+            governor: self.governor.clone(),
+            address,
+            open: channels.open.reader(),
+            lateness: channels.lateness.reader(),
+            health: channels.health.reader(),
+            down: channels.down.reader(),
+            loads: channels.loads.reader(),
+            vrrp: channels.vrrp.reader(),
+            eligibility: channels.eligibility.reader(),
+        }
+    }
+
+    /// Serves peers on the TLS port, and operators there and on the unix socket.
+    fn serve(
+        &self,
+        view: View,
+        listeners: mpsc::Receiver<TcpListener>,
+        socket: UnixListener,
+        operators: &Handle,
+    ) -> Serving {
+        let Self { settings, dialer, .. } = self;
+        let (group, governor) = (view.group.clone(), view.governor.clone());
+        let identity = dialer.identity.clone();
+        let (ending, ends) = watch::channel(false);
+        let seats = Arc::new(Semaphore::new(WATCHERS));
+        let control = ControlService {
+            watching: Watching { state: group.state(), ending: ends, seats },
+            group: group.clone(),
+            view,
+            ca: identity.ca_fingerprint(),
+            peers: Peers::new(dialer.clone(), group.silence()),
+            authors: Authors::default(),
+            timing: self.timing,
+        };
+        let services = Services {
+            state: group.state(),
+            lease: LeaseService { group: group.clone(), governor },
+            admission: AdmissionService {
+                group: group.clone(),
+                identity: identity.clone(),
+                timing: settings.timing.clone(),
+                refusals: Refusals::default(),
+                at_once: Semaphore::new(AT_ONCE),
+            },
+            control: control.clone(),
+            operators: operators.clone(),
+            group: group.clone(),
+        };
+        let (stop, stopped) = watch::channel(false);
+        let wait = |mut stopped: watch::Receiver<bool>| async move {
+            // A sender that is gone means the same.
+            let _ = stopped.wait_for(|stop| *stop).await;
+        };
+        let (peers_stop, local_stop) = (wait(stopped.clone()), wait(stopped));
+        let health = {
+            let group = group.clone();
+            standard::health(move || group.has_leader())
+        };
+        let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
+        let peers = tokio::spawn(async move {
+            serve::peers(listeners, &identity, services, health, peers_stop).await
+        });
+        Serving { peers, local, stop, ending }
+    }
+}

@@ -1,0 +1,78 @@
+//! The latest values that the daemon's threads share. Both ends of a channel carry its name here.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use leasehold_dataplane::service::Health;
+use leasehold_model::{Down, Eligibility, GroupId};
+use leasehold_node_core::member::{Desired, OpenLeases};
+use tokio::sync::watch;
+
+use crate::adverts::Farewell;
+use crate::health::sight::Reasons;
+use crate::lease::Lateness;
+use crate::services::Loads;
+use crate::tracking::Numbers;
+use crate::vrrp::VrrpView;
+
+/// Dropped once the threads run, so that a channel closes when the thread that writes it ends.
+#[derive(Default)]
+pub(super) struct Channels {
+    /// lease → kernel, services: what the kernel should have.
+    pub(super) desired: Latest<Desired>,
+    /// lease → all: the open leases and their deadlines.
+    pub(super) open: Latest<OpenLeases>,
+    /// all → lease: what this node reports with each renewal.
+    pub(super) eligibility: Latest<Eligibility>,
+    /// services → kernel: the last serial of `desired` whose services are in the kernel.
+    pub(super) services_ready: Latest<u64>,
+    /// kernel → lease, services: the last serial of `desired` whose addresses are bound.
+    pub(super) programmed: Latest<u64>,
+    /// kernel → notify: the groups that may have an address bound.
+    pub(super) bound: Latest<BTreeSet<GroupId>>,
+    /// kernel → vrrp: the VIPs that another program on this machine has bound.
+    pub(super) claims: Latest<BTreeSet<IpAddr>>,
+    /// vrrp → lease: the adverts that the guard sends if the daemon dies.
+    pub(super) farewells: Latest<Arc<Vec<Farewell>>>,
+    /// tracking → health: the numbers in tracked files.
+    pub(super) numbers: Latest<Numbers>,
+    /// health → services, sight, status: which real servers pass their checks.
+    pub(super) health: Latest<Health>,
+    /// health → sight: why each real server failed.
+    pub(super) reasons: Latest<Reasons>,
+    /// sight → status: the failed real servers, as reported to the leader.
+    pub(super) down: Latest<Option<Down>>,
+    /// services → status: the kernel's services and their counters.
+    pub(super) loads: Latest<Loads>,
+    /// vrrp → status: counters of adverts.
+    pub(super) vrrp: Latest<VrrpView>,
+    /// lease → status: how late the lease thread wakes.
+    pub(super) lateness: Latest<Lateness>,
+}
+
+/// Both ends of a [`watch`] channel.
+pub(super) struct Latest<T>(watch::Sender<T>, watch::Receiver<T>);
+
+impl<T> Latest<T> {
+    pub(super) fn new(first: T) -> Self {
+        let (writer, reader) = watch::channel(first);
+        Self(writer, reader)
+    }
+
+    pub(super) fn writer(&self) -> watch::Sender<T> {
+        self.0.clone()
+    }
+
+    /// Unlike a new subscriber, it is woken for what was written before this call too. So the
+    /// threads may start in any order.
+    pub(super) fn reader(&self) -> watch::Receiver<T> {
+        self.1.clone()
+    }
+}
+
+impl<T: Default> Default for Latest<T> {
+    fn default() -> Self {
+        Self::new(T::default())
+    }
+}

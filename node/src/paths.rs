@@ -1,0 +1,23 @@
+//! Where a node keeps what outlives its daemon and ends with the boot.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use leasehold_raft::identity::Identity;
+
+/// Where every node of this machine pins its fence.
+pub(crate) const PINS: &str = "/sys/fs/bpf/leasehold";
+
+pub(crate) fn pin_dir(identity: &Identity) -> PathBuf {
+    Path::new(PINS).join(format!("{}-{}", identity.cluster(), identity.node()))
+}
+
+/// Holds each node's list of the services that it put into the kernel. A tmpfs, so a slow disk
+/// can't delay a takeover.
+pub(crate) const JOURNALS: &str = "/run/leasehold";
+
+pub(crate) fn services_journal(identity: &Identity) -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(JOURNALS).context(JOURNALS)?;
+    let name = format!("{}-{}.services", identity.cluster(), identity.node());
+    Ok(Path::new(JOURNALS).join(name))
+}
