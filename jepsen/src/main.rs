@@ -10,8 +10,8 @@ use std::time::Duration;
 use clap::{Parser, Subcommand, ValueEnum};
 use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding, Site};
 use leasehold_jepsen::bench::{
-    adverts, checks, convergence, durability, failover, migration, quorum, removal, spread, steady,
-    writes,
+    adverts, checks, convergence, crowd, durability, failover, migration, quorum, removal, spread,
+    steady, writes,
 };
 use leasehold_jepsen::check::{self, Run, Sum};
 use leasehold_jepsen::history::{Folder, FolderError};
@@ -94,6 +94,13 @@ enum Bench {
         /// Put a pair of Debian's keepalived through the same faults first
         #[arg(long)]
         keepalived: bool,
+    },
+    /// One VIP moves while the cluster serves many others
+    Crowd {
+        #[arg(long, value_delimiter = ',', default_value = "1,1000,3000")]
+        instances: Vec<usize>,
+        #[arg(long, default_value_t = 21)]
+        moves: usize,
     },
     /// Two of three directors lost, and one of them back
     Quorum {
@@ -289,6 +296,13 @@ fn run(bench: Bench) -> Result<bool, LabError> {
                 Profile::Wan => "wan",
             };
             table(binary, profile, runs, keepalived)
+        }
+        Bench::Crowd { instances, moves } => {
+            println!("{}", crowd::HEAD);
+            for count in instances {
+                println!("{}", crowd::run(binary.clone(), count, moves)?);
+            }
+            Ok(true)
         }
         Bench::Quorum { runs } => {
             let (mut silent, mut back, mut twice) = (Vec::new(), Vec::new(), 0);

@@ -4,6 +4,7 @@ pub mod adverts;
 pub mod balancing;
 pub mod checks;
 pub mod convergence;
+pub mod crowd;
 pub mod durability;
 pub mod failover;
 mod jitter;

@@ -152,6 +152,7 @@ impl Daemon {
             pin_dir: self.pin_dir.clone(),
             ttl: self.timing.ttl,
             sources: self.dialer.sources.clone(),
+            state: self.group.state(),
             desired: channels.desired.reader(),
             open: self.pin_dir.is_none().then(|| channels.open.reader()),
             services_ready: channels.services_ready.reader(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,22 +15,32 @@ use crate::adverts::Farewell;
 pub(crate) enum Line {
     /// The lease thread is alive.
     Beat,
-    /// What the guard must finish where the daemon can't.
-    Charge(Charge),
+    /// These three replace one part of the [`Charge`] each, so a lease that moves does not have
+    /// thousands of VIPs sent again.
+    Vips(BTreeSet<IpAddr>),
+    Leases(Leases),
+    Farewells(Arc<Vec<Farewell>>),
     /// The daemon stops in good order and has cleaned up.
     Goodbye,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What the guard must finish if the daemon dies.
+#[derive(Debug, Default)]
 pub(crate) struct Charge {
-    /// The leases that are open.
-    pub(crate) leases: Vec<(GroupId, Epoch)>,
+    /// Every address that the daemon may bind.
+    pub(crate) vips: BTreeSet<IpAddr>,
+    pub(crate) leases: Leases,
+    /// The adverts of priority 0 to send.
+    pub(crate) farewells: Arc<Vec<Farewell>>,
+}
+
+/// The leases to release, and whom to tell.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Leases {
+    /// All that the log gives to this node, open or not: a dead daemon will open none.
+    pub(crate) held: Vec<(GroupId, Epoch)>,
     /// This daemon leads the group.
     pub(crate) leading: bool,
     /// The other members, and where they listen.
     pub(crate) peers: Vec<(NodeId, String)>,
-    /// Every address that is the daemon's to bind.
-    pub(crate) vips: BTreeSet<IpAddr>,
-    /// What is left to say to the neighbours.
-    pub(crate) farewells: Vec<Farewell>,
 }

@@ -112,7 +112,9 @@ fn watch(hung_after: Duration) -> anyhow::Result<End> {
             let line: Vec<u8> = buffer.drain(..=end).collect();
             match serde_json::from_slice(&line).context("guard: a line of the daemon's")? {
                 Line::Beat => {}
-                Line::Charge(now) => charge = now,
+                Line::Vips(vips) => charge.vips = vips,
+                Line::Leases(leases) => charge.leases = leases,
+                Line::Farewells(farewells) => charge.farewells = farewells,
                 Line::Goodbye => return Ok(End::Dismissed),
             }
         }
@@ -156,7 +158,10 @@ fn finish(
                 told
             }
         };
-        tracing::warn!(leases = charge.leases.len(), "the daemon was gone or hung: finished it");
+        tracing::warn!(
+            leases = charge.leases.held.len(),
+            "the daemon was gone or hung: finished it"
+        );
         for (peer, outcome) in told {
             match outcome {
                 Ok(()) => tracing::info!(%peer, "told of the daemon's end"),

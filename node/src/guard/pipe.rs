@@ -1,18 +1,18 @@
 //! The daemon's end of the pipe to its guard.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use leasehold_model::{BootNanos, NodeId};
+use leasehold_model::{BootNanos, NodeId, Zoned};
 use leasehold_raft::state::State;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 use super::Settings;
-use super::message::{Charge, Line};
+use super::message::{Leases, Line};
 use crate::adverts::Farewell;
 
 /// Room for the leases of every group at once: a write never waits for the guard.
@@ -21,17 +21,24 @@ const PIPE_BYTES: i32 = 1 << 20;
 pub(crate) struct GuardPipe {
     node: NodeId,
     pipe: OwnedFd,
-    told: Charge,
-    /// What `told` was made of: the applied index, the number of VIPs, and the farewells. Between two
-    /// entries VIPs only go.
-    made_of: (u64, usize, Arc<Vec<Farewell>>),
+    told: Told,
     /// When a beat was last written.
     beaten: BootNanos,
     /// What the pipe had no room for.
     pending: Vec<u8>,
 }
 
-/// Starts the guard. The line goes to the lease thread; the child to whoever waits for it.
+/// What the guard knows already.
+#[derive(Default)]
+struct Told {
+    vips: Arc<BTreeSet<Zoned>>,
+    leases: Leases,
+    /// The log index that `leases` reflects.
+    applied: u64,
+    farewells: Arc<Vec<Farewell>>,
+}
+
+/// Starts the guard. The pipe goes to the lease thread; the child to whoever waits for it.
 pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardPipe, Child)> {
     let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).context("guard: pipe")?;
     fcntl(&write, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context("guard: pipe flags")?;
@@ -47,49 +54,40 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
     }
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
     let child = command.spawn().context("starting the guard")?;
-    let (told, beaten) = (Charge::default(), BootNanos::default());
-    Ok((
-        GuardPipe {
-            node,
-            pipe: write,
-            told,
-            made_of: Default::default(),
-            beaten,
-            pending: Vec::new(),
-        },
-        child,
-    ))
+    let (told, beaten) = (Told::default(), BootNanos::default());
+    Ok((GuardPipe { node, pipe: write, told, beaten, pending: Vec::new() }, child))
 }
 
 impl GuardPipe {
-    /// Every lease that the log gives to this node is in the guard's charge, open or not: once
-    /// the daemon is dead, it will never be opened. True where that was news.
-    pub(crate) fn charge<'a>(
+    /// Sends the parts of the guard's charge that changed.
+    pub(crate) fn charge(
         &mut self,
         state: &State,
-        vips: impl ExactSizeIterator<Item = &'a IpAddr>,
+        vips: &Arc<BTreeSet<Zoned>>,
         leading: bool,
-        farewells: &Arc<Vec<Farewell>>,
-    ) -> bool {
-        let (applied, count, before) = &self.made_of;
-        if (*applied, *count, self.told.leading) == (state.applied, vips.len(), leading)
-            && Arc::ptr_eq(before, farewells)
-        {
-            return false;
+        farewells: Arc<Vec<Farewell>>,
+    ) {
+        // VIPs first: the guard must not release a lease whose addresses it would leave bound.
+        if !Arc::ptr_eq(&self.told.vips, vips) {
+            self.told.vips = vips.clone();
+            self.write(&Line::Vips(vips.iter().map(|vip| vip.address).collect()));
         }
-        self.made_of = (state.applied, vips.len(), farewells.clone());
-        let mine = state.leases.iter().filter(|(_, lease)| lease.holder == Some(self.node));
-        let leases = mine.map(|(group, lease)| (*group, lease.epoch)).collect();
-        let others = state.members.iter().filter(|(id, _)| **id != self.node);
-        let peers = others.map(|(id, member)| (*id, member.address.clone())).collect();
-        let vips = vips.copied().collect();
-        let charge = Charge { leases, leading, peers, vips, farewells: farewells.to_vec() };
-        if charge == self.told {
-            return false;
+        if (self.told.applied, self.told.leases.leading) != (state.applied, leading) {
+            self.told.applied = state.applied;
+            let mine = state.leases.iter().filter(|(_, lease)| lease.holder == Some(self.node));
+            let held = mine.map(|(group, lease)| (*group, lease.epoch)).collect();
+            let others = state.members.iter().filter(|(id, _)| **id != self.node);
+            let peers = others.map(|(id, member)| (*id, member.address.clone())).collect();
+            let leases = Leases { held, leading, peers };
+            if leases != self.told.leases {
+                self.told.leases = leases.clone();
+                self.write(&Line::Leases(leases));
+            }
         }
-        self.write(&Line::Charge(charge.clone()));
-        self.told = charge;
-        true
+        if !Arc::ptr_eq(&self.told.farewells, &farewells) {
+            self.told.farewells = farewells.clone();
+            self.write(&Line::Farewells(farewells));
+        }
     }
 
     /// When a beat was last written.

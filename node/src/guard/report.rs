@@ -33,12 +33,12 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
     let mut calls = JoinSet::new();
     // Whether somebody was asked already, or nobody has to be.
-    let asked = Arc::new(AtomicBool::new(!charge.leading));
-    for (peer, address) in charge.peers.iter().cloned() {
+    let asked = Arc::new(AtomicBool::new(!charge.leases.leading));
+    for (peer, address) in charge.leases.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: dialer.identity.node().0,
-            released: charge.leases.iter().copied().map(lease_name).collect(),
-            was_leader: charge.leading,
+            released: charge.leases.held.iter().copied().map(lease_name).collect(),
+            was_leader: charge.leases.leading,
             stand_for_election: false,
         };
         calls.spawn(tell(dialer.clone(), peer, address, request, asked.clone()));
@@ -51,7 +51,7 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
         }
     };
     let _ = tokio::time::timeout(LIMIT, all).await;
-    for (peer, _) in &charge.peers {
+    for (peer, _) in &charge.leases.peers {
         let silent = || Err(anyhow!("no answer within {LIMIT:?}"));
         if !told.iter().any(|(one, _)| one == peer) {
             told.push((*peer, silent()));

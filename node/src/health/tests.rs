@@ -50,7 +50,8 @@ async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
             server_changes,
         };
         let groups = [("VI_1".to_owned(), GroupId(1))].into();
-        let new = State { config: Arc::new(config()), groups, ..State::default() };
+        let new =
+            State { config: Arc::new(config()), groups: Arc::new(groups), ..State::default() };
         state.send_replace(Arc::new(new));
         let lease = OpenLease { epoch: Epoch(11), until: BootNanos(1) };
         open.send_replace([(GroupId(1), lease)].into());

@@ -126,6 +126,16 @@ impl KernelThread {
         };
         let mut unable = obstacles(config, &machine);
         self.unable.handle_config(config, now);
+        // `Desired` is not sent again when another director's lease changes.
+        let newest = self.state.borrow().clone();
+        let is_unheld = |name: &str| {
+            let lease = newest.groups.get(name).and_then(|group| newest.leases.get(group));
+            let both = newest.config.instances.get(name).zip(lease);
+            both.is_some_and(|(one, lease)| {
+                lease.holder.is_none() && !is_left_to_others(one, lease)
+            })
+        };
+        self.unable.handle_unheld(is_unheld, now);
         let is_served = |group: &GroupId| self.taken.contains_key(group);
         let served = state.groups.iter().filter(|(_, group)| is_served(group));
         for (name, _) in served.filter(|_| self.carried_out.is_some()) {
@@ -184,6 +194,7 @@ impl KernelThread {
             let outcome = failed.get(&name).map_or(Ok(()), |why| Err(why.clone()));
             match &outcome {
                 Ok(()) => tracing::info!("{name} can be served here"),
+                Err(why) if self.unable.why(&name) == Some(why) => {}
                 Err(why) => tracing::info!("{name} can't be served here yet: {why}"),
             }
             self.unable.handle_try(&name, &config, outcome, Instant::now());

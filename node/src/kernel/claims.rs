@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use leasehold_dataplane::plan::Bound;
 use leasehold_dataplane::{Event, Kernel};
@@ -48,7 +49,9 @@ impl Claims {
         self.free = free.map(|one| one.address).collect();
         let theirs: BTreeSet<Zoned> = bound.iter().map(Bound::vip).collect();
         wishes.bindings.retain(|one| !theirs.contains(&one.vip()));
-        wishes.owned.retain(|vip| !theirs.contains(vip));
+        for vip in &theirs {
+            Arc::make_mut(&mut wishes.owned).remove(vip);
+        }
         let claimed = bound.iter().map(|one| one.address).collect();
         self.told.send_if_modified(|told| {
             let differs = *told != claimed;

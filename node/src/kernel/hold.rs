@@ -27,6 +27,10 @@ impl KernelThread {
     /// does not wait for ever: a VIP that serves in part is better than none, and another director
     /// that does better gets it.
     pub(super) fn hold_back(&mut self, desired: &mut Desired) {
+        if desired.state.config.virtual_servers.is_empty() {
+            self.hold = None;
+            return;
+        }
         let new = |one: &Binding| !self.bound.contains(&one.vip());
         let news: BTreeSet<Zoned> =
             desired.bindings.iter().filter(|one| new(one)).map(Binding::vip).collect();

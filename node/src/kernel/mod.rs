@@ -11,6 +11,7 @@ pub(crate) mod lifetime;
 mod lookout;
 mod neighbours;
 mod obstacles;
+mod refresh;
 mod routing;
 mod unable;
 mod way_home;
@@ -28,6 +29,7 @@ use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_lease::holding::Order;
+use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
 use crate::thread::die;
@@ -35,7 +37,6 @@ use crate::wake;
 use aftercare::Aftercare;
 use claims::Claims;
 use hold::Hold;
-use lifetime::lifetime;
 use lookout::Lookout;
 use neighbours::{announced, taken};
 use routing::Router;
@@ -53,6 +54,7 @@ const OTHERS_EVERY: Duration = Duration::from_secs(5);
 pub(crate) struct Inputs {
     /// As the configuration calls this director.
     pub(crate) name: String,
+    pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) desired: watch::Receiver<Desired>,
     pub(crate) programmed: watch::Sender<u64>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
@@ -87,6 +89,7 @@ struct KernelThread {
     kernel: Kernel,
     router: Router,
     valid_lifetime: Duration,
+    state: watch::Receiver<Arc<State>>,
     desired: watch::Receiver<Desired>,
     programmed: watch::Sender<u64>,
     eligibility: watch::Sender<Eligibility>,
@@ -132,6 +135,7 @@ impl KernelThread {
             router,
             valid_lifetime: inputs.ttl + BEYOND_TTL,
             aftercare: Aftercare::new(desired.clone(), pin_dir),
+            state: inputs.state,
             desired,
             programmed,
             eligibility,
@@ -179,15 +183,11 @@ impl KernelThread {
                 _ = refresh.tick() => {
                     // Whatever event was missed; that a tcx link went has none.
                     self.look(true).await?;
-                    self.refresh().await;
+                    self.refresh_in_slices().await?;
                 }
                 changed = self.desired.changed() => {
                     if changed.is_err() { return Ok(()) }
                     self.follow().await?;
-                    let judged = self.judged.as_ref().map(Arc::as_ptr);
-                    if judged != Some(Arc::as_ptr(&self.desired.borrow().state.config)) {
-                        self.tell_ability();
-                    }
                 }
                 changed = self.services_ready.changed(), if held.is_some() => {
                     if changed.is_err() { return Ok(()) }
@@ -196,7 +196,7 @@ impl KernelThread {
                 () = wake::at(held) => self.pass().await?,
                 changed = renewed(&mut self.open) => {
                     if changed.is_err() { return Ok(()) }
-                    self.refresh().await;
+                    self.refresh(&self.bound).await;
                 }
                 event = changes.next() => {
                     lookout.look |= self.claims.ends_with(&event);
@@ -242,7 +242,7 @@ impl KernelThread {
     }
 
     async fn announce_due(&mut self) {
-        let (bindings, open) = self.wished();
+        let Desired { bindings, open, .. } = self.desired.borrow().clone();
         // Where no fence stops a frame, the lifetime that is left does.
         let lasting = self.lifetimes(&bindings, &open);
         let held: BTreeMap<Zoned, &Binding> = bindings
@@ -266,6 +266,10 @@ impl KernelThread {
         match serial {
             Some(serial) => drop(self.programmed.send_replace(serial)),
             None => self.pass().await?,
+        }
+        let judged = self.judged.as_ref().map(Arc::as_ptr);
+        if judged != Some(Arc::as_ptr(&self.desired.borrow().state.config)) {
+            self.tell_ability();
         }
         Ok(())
     }
@@ -302,7 +306,7 @@ impl KernelThread {
             Ok(report) => {
                 if self.open.is_some() {
                     // No address may go on living on the time of a lease that it has left.
-                    self.refresh().await;
+                    self.refresh(&self.bound).await;
                 }
                 self.programmed.send_replace(desired.serial);
                 // Where something went wrong, nobody knows what is left of what was bound before.
@@ -361,51 +365,6 @@ impl KernelThread {
         self.bound.retain(|vip| !missing.contains(vip));
         bindings.retain(|one| !missing.contains(&one.vip()));
         Ok(())
-    }
-
-    /// The newest wishes for addresses, and the leases that they are for.
-    fn wished(&self) -> (Vec<Binding>, BTreeMap<GroupId, Epoch>) {
-        let desired = self.desired.borrow();
-        (desired.bindings.clone(), desired.open.clone())
-    }
-
-    /// How long the addresses of each group may stay without another renewal of the lease that
-    /// they were wished under; a later one may cover others. A group that is missing has no time
-    /// left.
-    fn lifetimes(
-        &self,
-        bindings: &[Binding],
-        open: &BTreeMap<GroupId, Epoch>,
-    ) -> BTreeMap<GroupId, Duration> {
-        let groups = bindings.iter().map(|one| one.group);
-        let Some(leases) = &self.open else {
-            return groups.map(|group| (group, self.valid_lifetime)).collect();
-        };
-        let (leases, now) = (leases.borrow(), boot_now());
-        let left = groups.filter_map(|group| {
-            let lease = leases.get(&group).filter(|one| open.get(&group) == Some(&one.epoch))?;
-            Some((group, lifetime(lease.until, now)?))
-        });
-        left.collect()
-    }
-
-    /// Renews lifetimes.
-    async fn refresh(&self) {
-        // What is held back is not bound by this.
-        let (mut bindings, open) = self.wished();
-        bindings.retain(|one| self.bound.contains(&one.vip()));
-        let mut by_lifetime: BTreeMap<Duration, Vec<Binding>> = BTreeMap::new();
-        let lifetimes = self.lifetimes(&bindings, &open);
-        for one in bindings {
-            if let Some(left) = lifetimes.get(&one.group) {
-                by_lifetime.entry(*left).or_default().push(one);
-            }
-        }
-        for (left, some) in by_lifetime {
-            if let Err(error) = self.kernel.refresh(&some, left).await {
-                tracing::warn!(%error, "addresses were not refreshed");
-            }
-        }
     }
 
     async fn announce(&self, bindings: &[Binding]) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::plan::{Announced, Binding};
 use leasehold_model::{Epoch, GroupId, Zoned};
-use leasehold_node_core::member::{Desired, instances_of};
+use leasehold_node_core::member::{Desired, places};
 use leasehold_raft::state::State;
 
 /// The addresses that neighbours may take for another's: those that were bound just now, and those
@@ -28,7 +28,11 @@ pub(super) fn announced<'a>(
     bindings: &[&'a Binding],
 ) -> Vec<Announced<'a>> {
     let config = &state.config;
-    let instances = instances_of(config, director);
+    let groups: BTreeSet<GroupId> = bindings.iter().map(|one| one.group).collect();
+    let concerned = state.instances().filter(|(_, group, ..)| groups.contains(group));
+    let garps: BTreeMap<Zoned, _> = concerned
+        .flat_map(|(.., one, _)| places(one, director).map(|(_, vip)| (vip, one.garp)))
+        .collect();
     let apart = |address: IpAddr| {
         let us = match address {
             IpAddr::V4(_) => config.global.garp_interval_us,
@@ -37,8 +41,7 @@ pub(super) fn announced<'a>(
         Duration::from_micros(us.unwrap_or(0).into())
     };
     let all = bindings.iter().map(|one| {
-        let instance = instances.get(&one.vip()).and_then(|name| config.instances.get(*name));
-        let own = instance.map(|instance| instance.garp).unwrap_or_default();
+        let own = garps.get(&one.vip()).copied().unwrap_or_default();
         Announced {
             vip: one.vip(),
             interface: &one.interface,

@@ -120,6 +120,18 @@ impl Unable {
         }
     }
 
+    /// Backing off protects a healthy holder. An instance that has none is tried every second.
+    pub(super) fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: Instant) {
+        for (_, one) in self.complaints.iter_mut().filter(|(name, _)| is_unheld(name)) {
+            one.due = one.due.min(now + FIRST);
+        }
+    }
+
+    /// Why the instance can't be served, as far as that is known.
+    pub(super) fn why(&self, name: &str) -> Option<&String> {
+        self.complaints.get(name).filter(|one| !one.proved && one.failed > 0).map(|one| &one.why)
+    }
+
     /// What to try now.
     pub(super) fn due(&self, now: Instant) -> Vec<String> {
         let due = self.timeouts().filter(|(_, due)| *due <= now);
@@ -199,6 +211,18 @@ mod tests {
         one.handle_try("web", &config(1), Ok(()), now);
         assert!(!complains(&one));
         assert_eq!(one.poll_timeout(), None);
+    }
+
+    #[test]
+    fn tries_do_not_back_off_while_nobody_holds_the_instance() {
+        let (now, mut one) = (Instant::now(), Unable::default());
+        for _ in 0..9 {
+            one.handle_try("web", &config(1), refused(), now);
+        }
+        one.handle_unheld(|name| name == "mail", now);
+        assert_eq!(one.poll_timeout(), Some(now + LONGEST));
+        one.handle_unheld(|name| name == "web", now);
+        assert_eq!(one.poll_timeout(), Some(now + FIRST));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 mod lateness;
 mod suspend;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,7 +48,12 @@ pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
     let mut programmed = inputs.programmed.clone();
     let Some(serial) = holding::run(member, &mut machine, inputs).await else { return };
     let unbound = tokio::time::timeout(UNBIND_WITHIN, programmed.wait_for(|done| *done >= serial));
-    if machine.settings.fencing == Fencing::Nothing || matches!(unbound.await, Ok(Ok(_))) {
+    let is_clean = machine.settings.fencing == Fencing::Nothing
+        || tokio::select! {
+            unbound = unbound => matches!(unbound, Ok(Ok(_))),
+            never = machine.keep_beating() => match never {},
+        };
+    if is_clean {
         machine.guard.goodbye();
     } else {
         tracing::warn!("addresses may be bound still: leaving them to the guard");
@@ -70,10 +76,8 @@ impl Host for Machine {
     fn beat(&mut self, member: &Member, leading: bool) -> BootNanos {
         let every = self.settings.timing.renew_interval;
         let farewells = self.farewells.borrow().clone();
-        let vips = member.fenced().keys().map(|vip| &vip.address);
-        if !self.guard.charge(member.state(), vips, leading, &farewells) {
-            self.guard.beat(boot_now(), every / 2);
-        }
+        self.guard.charge(member.state(), member.fenced(), leading, farewells);
+        self.guard.beat(boot_now(), every / 2);
         self.guard.beaten().max(boot_now().before(every)).after(every)
     }
 
@@ -88,6 +92,14 @@ impl Host for Machine {
 }
 
 impl Machine {
+    /// Unbinding may take longer than a ttl, and the guard must not take that for a hang.
+    async fn keep_beating(&mut self) -> Infallible {
+        loop {
+            self.guard.beat(boot_now(), Duration::ZERO);
+            tokio::time::sleep(self.settings.timing.renew_interval).await;
+        }
+    }
+
     fn write(&mut self, write: impl FnOnce(&mut Fence, &mut Gate) -> Result<(), FenceError>) {
         if let Some((fence, gate)) = &mut self.fence {
             write(fence, gate).unwrap_or_else(|error| fatal(&error));

@@ -110,6 +110,9 @@ impl Teller {
             tokio::select! {
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
+                    // Leases count when they open or close here, not when the log moves them.
+                    let state = self.inputs.state.borrow_and_update();
+                    if Arc::ptr_eq(&state.config, &self.config) { continue }
                 }
                 changed = self.inputs.eligibility.changed() => {
                     if changed.is_err() { return }

@@ -102,7 +102,7 @@ mod tests {
         let (config, faults) = document::parse_toml("s.toml", &text);
         let config = config.unwrap_or_else(|| panic!("{faults:?}")).into();
         let groups = [("web".to_owned(), WEB), ("mail".to_owned(), MAIL)].into();
-        State { config, groups, ..State::default() }
+        State { config, groups: std::sync::Arc::new(groups), ..State::default() }
     }
 
     fn refused() -> BTreeMap<GroupId, String> {

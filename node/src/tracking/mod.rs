@@ -76,7 +76,11 @@ pub(crate) async fn run(inputs: Inputs) {
         }
         tracker.report(&eligibility);
         tracker.tell(&numbers);
-        tracker.give_up(&state.borrow().held_by(node), &mut given_up, &orders);
+        if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
+            // A copy: Raft can't publish a state while this one is borrowed.
+            let state = state.borrow().clone();
+            tracker.give_up(&state.held_by(node), &mut given_up, &orders);
+        }
         let due = tracker.poll_timeout();
         let pause = due.map_or(Duration::MAX, |due| due.since(boot_now()));
         tokio::select! {

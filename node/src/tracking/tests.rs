@@ -93,7 +93,7 @@ impl World {
         let mut state = State { config: Arc::new(self.config.clone()), ..State::default() };
         if let Some(epoch) = epoch {
             let lease = Lease { holder: Some(NodeId(1)), epoch: Epoch(epoch), ..Lease::default() };
-            state.groups.insert("VI_1".to_owned(), GroupId(1));
+            Arc::make_mut(&mut state.groups).insert("VI_1".to_owned(), GroupId(1));
             state.leases.insert(GroupId(1), lease);
         }
         self.state.send_replace(Arc::new(state));

@@ -62,6 +62,10 @@ pub(crate) async fn run(inputs: Inputs) {
             (Ok(receiver), Ok(transmitter)) => break (receiver, transmitter),
             (Err(error), _) | (_, Err(error)) => pause(&error).await,
         }
+        // The lease thread has ended, and the stop waits for this one.
+        if inputs.open.has_changed().is_err() {
+            return;
+        }
     };
     let reported = inputs.eligibility.subscribe();
     let mut thread = VrrpThread {
@@ -107,7 +111,7 @@ struct VrrpThread {
 #[derive(PartialEq)]
 struct Followed {
     config: Arc<Config>,
-    groups: BTreeMap<String, GroupId>,
+    groups: Arc<BTreeMap<String, GroupId>>,
     interfaces_up: BTreeSet<String>,
     priority_delta: BTreeMap<String, i16>,
 }
@@ -367,8 +371,8 @@ impl VrrpThread {
         let one = self.routers.at(index);
         let master = one.router.foreign_master(now);
         // A director's advert may be here before the log says who holds the lease.
-        let twice = Duration::from_millis(one.router.settings().expected.interval_ms.into());
-        let lasting = master.filter(|it| now.since(it.since) >= twice);
+        let interval = Duration::from_millis(one.router.settings().expected.interval_ms.into());
+        let lasting = master.filter(|it| now.since(it.since) >= interval);
         if let Some(master) = lasting.filter(|it| one.told != Some(it.source)) {
             tracing::error!(
                 "{}: {} sends adverts of virtual router {} with priority {}, and is no director",

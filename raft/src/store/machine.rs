@@ -190,7 +190,7 @@ fn tell_grants(state: &State, index: u64) {
     if !tracing::enabled!(target: GRANTS, tracing::Level::DEBUG) {
         return;
     }
-    for (name, group) in &state.groups {
+    for (name, group) in state.groups.iter() {
         let Some(lease) = state.leases.get(group).filter(|lease| lease.epoch.0 == index) else {
             continue;
         };

@@ -21,7 +21,7 @@ pub struct Desired {
     /// Their routes and rules.
     pub routing: BTreeMap<GroupId, Routing>,
     /// Every VIP that is ours to remove where `bindings` lacks it.
-    pub owned: BTreeSet<Zoned>,
+    pub owned: Arc<BTreeSet<Zoned>>,
     /// The groups whose leases are open, and which lease of theirs.
     pub open: BTreeMap<GroupId, Epoch>,
     /// What these groups serve, among all else.
@@ -63,9 +63,11 @@ impl Desired {
         state: &Arc<State>,
         (node, name): (NodeId, &str),
         leases: &OpenLeases,
+        owned: &Arc<BTreeSet<Zoned>>,
         lingering: &Lingering,
     ) -> Desired {
-        let mut wishes = Desired { state: state.clone(), ..Desired::default() };
+        let mut wishes =
+            Desired { state: state.clone(), owned: owned.clone(), ..Desired::default() };
         for held in state
             .held_by(node)
             .iter()
@@ -80,10 +82,6 @@ impl Desired {
             wishes.bindings.extend(bound);
             wishes.macvlans.extend(macvlan);
         }
-        let ours = state.instances().filter(|(.., one, lease)| !is_left_to_others(one, lease));
-        let ours = ours.flat_map(|(.., instance, _)| places(instance, name));
-        wishes.owned = ours.map(|(_, vip)| vip).collect();
-        wishes.owned.extend(lingering.vips());
         wishes.awaited = lingering.0.values().copied().max().unwrap_or(0);
         wishes
     }

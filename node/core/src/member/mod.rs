@@ -10,7 +10,7 @@ mod given_up;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,11 +105,13 @@ pub struct Member {
     holder: Holder,
     state: Arc<State>,
     fenced: Fenced,
+    /// The keys of `fenced`, shared by every [`Desired`] until they change.
+    owned: Arc<BTreeSet<Zoned>>,
     /// Those of `fenced` that left the configuration.
     lingering: Lingering,
     open: OpenLeases,
     /// Why a surrendered group is given up.
-    causes: BTreeMap<GroupId, Cause>,
+    causes: BTreeMap<(GroupId, Epoch), Cause>,
     given_up: GivenUp,
     /// What the kernel was last asked for, and when.
     desired: Desired,
@@ -133,6 +135,7 @@ impl Member {
             holder: Holder::new(settings.timing, now),
             settings,
             state: Arc::default(),
+            owned: Arc::new(adopted.keys().copied().collect()),
             fenced: adopted,
             lingering: Lingering::default(),
             open: OpenLeases::new(),
@@ -155,6 +158,7 @@ impl Member {
         let same_addresses = Arc::ptr_eq(&self.state.config, &state.config)
             && self.state.retiring == state.retiring
             && !state.config.instances.values().any(yields);
+        self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
         if !same_addresses {
             self.fence_addresses();
@@ -199,7 +203,8 @@ impl Member {
     /// This node is to give these groups up.
     pub fn handle_surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
         for (group, cause) in groups {
-            self.causes.insert(*group, *cause);
+            let lease = self.state.leases.get(group);
+            self.causes.extend(lease.map(|lease| ((*group, lease.epoch), *cause)));
             self.holder.handle_surrender(*group, now);
         }
         self.advance(false, now);
@@ -238,9 +243,10 @@ impl Member {
         &self.state
     }
 
+    /// The addresses behind the fence.
     #[must_use]
-    pub fn fenced(&self) -> &Fenced {
-        &self.fenced
+    pub fn fenced(&self) -> &Arc<BTreeSet<Zoned>> {
+        &self.owned
     }
 
     /// False on a witness.
@@ -275,6 +281,7 @@ impl Member {
         vips.extend(self.lingering.vips().map(|vip| (*vip, CLOSED)));
         let differs = vips != self.fenced;
         if differs {
+            self.owned = Arc::new(vips.keys().copied().collect());
             self.fenced.clone_from(&vips);
             self.kernel(KernelCommand::Fence(vips));
         }
@@ -323,7 +330,7 @@ impl Member {
     /// where only virtual servers changed.
     fn bind(&mut self, now: BootNanos) {
         let director = (self.settings.node, self.settings.name.as_str());
-        let next = Desired::of(&self.state, director, &self.open, &self.lingering);
+        let next = Desired::of(&self.state, director, &self.open, &self.owned, &self.lingering);
         let same_addresses = self.desired.binds_as(&next) && self.desired.serial >= next.awaited;
         let same_servers = self.desired.serves_as(&self.state);
         let rested = self.desired_at.after(REST);
@@ -349,7 +356,7 @@ impl Member {
         }
         let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
         for lease in self.given_up.take(in_effect) {
-            let cause = self.causes.get(&lease.0).copied().unwrap_or(Cause::Stopped);
+            let cause = self.causes.get(&lease).copied().unwrap_or(Cause::Stopped);
             by_cause.entry(cause).or_default().push(lease);
         }
         let together = if self.state.format_read() > 1 { usize::MAX } else { 1 };

@@ -109,3 +109,18 @@ fn a_removed_address_leaves_the_fence_only_after_it_is_unbound() {
     assert_eq!(bench.configure("192.0.2.2"), "fence:2 bind:1");
     assert_eq!(bench.programmed(), "fence:1 bind:1");
 }
+
+/// The leader names no successor for a lease that was yielded.
+#[test]
+fn the_cause_of_a_release_does_not_outlive_its_epoch() {
+    let mut bench = Bench::holding(Fencing::Program);
+    bench.member.handle_surrender(&[(GROUP, Cause::Yielded)], bench.now);
+    let cause = Cause::Yielded;
+    bench.apply(Command::Release { group: GROUP, epoch: Epoch(4), next: Some(NODE), cause });
+    bench.state.leases.get_mut(&GROUP).unwrap().handover = Some(NodeId(2));
+    bench.member.handle_applied(Arc::new(bench.state), bench.now);
+    let mut commands = std::iter::from_fn(|| bench.member.poll_command());
+    assert!(
+        commands.any(|one| matches!(one, MemberCommand::Release { cause: Cause::Stopped, .. }))
+    );
+}

@@ -215,7 +215,7 @@ impl<'a> Board<'a> {
         let candidates = self.candidates(slot).filter(|(node, standing)| among(*node, standing));
         let rank = |(node, standing): &(NodeId, &Standing)| {
             (
-                *pin == Some(*node) && standing.soundness > Soundness::Behind,
+                *pin == Some(*node) && self.is_ready(slot, *node),
                 standing.fitness(),
                 *holder == Some(*node),
                 Reverse(self.load(*node)),

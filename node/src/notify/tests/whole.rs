@@ -73,7 +73,7 @@ impl Daemon {
 fn state(config: Config) -> State {
     let mut state = State { cluster: "c1".to_owned(), ..State::default() };
     for name in config.instances.keys() {
-        state.groups.insert(name.clone(), GroupId(1));
+        Arc::make_mut(&mut state.groups).insert(name.clone(), GroupId(1));
     }
     let lease = Lease { cause: Cause::Moved, ..Lease::default() };
     state.leases.insert(GroupId(1), lease);

@@ -108,7 +108,7 @@ impl State {
         }
         let groups = self.groups_of(config);
         self.retire_departing(index, config, &groups);
-        self.groups = groups;
+        self.groups = Arc::new(groups);
         let kept: BTreeSet<GroupId> = self.groups.values().copied().collect();
         self.leases.retain(|group, _| kept.contains(group));
         self.pins.retain(|group, _| kept.contains(group));

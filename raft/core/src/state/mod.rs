@@ -47,7 +47,7 @@ pub struct State {
     #[serde(default, skip_serializing_if = "nothing_noted")]
     pub history: Arc<History>,
     /// The group of each instance in `config`; those of a sync group share one.
-    pub groups: BTreeMap<String, GroupId>,
+    pub groups: Arc<BTreeMap<String, GroupId>>,
     /// Numbers of groups are not reused: a late packet of an old group must not meet a new one.
     pub next_group: u32,
     /// One for each group in `groups`.

@@ -33,8 +33,11 @@ impl Elsewhere {
 impl State {
     /// The group, instance and lease of every instance, by name.
     pub fn instances(&self) -> impl Iterator<Item = (&str, GroupId, &Instance, &Lease)> {
-        self.config.instances.iter().filter_map(|(name, instance)| {
-            let group = *self.groups.get(name)?;
+        // Both maps are sorted by name, so one walk pairs them.
+        let mut groups = self.groups.iter().peekable();
+        self.config.instances.iter().filter_map(move |(name, instance)| {
+            while groups.next_if(|(other, _)| *other < name).is_some() {}
+            let (_, &group) = groups.next_if(|(other, _)| *other == name)?;
             Some((name.as_str(), group, instance, self.leases.get(&group)?))
         })
     }

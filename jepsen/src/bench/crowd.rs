@@ -1,0 +1,72 @@
+//! What a client sees when one VIP moves while the cluster serves many others.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Plan, instance};
+use leasehold_lab::{Lan, Result, Returns, now_ns};
+
+use super::{pass, spread};
+
+const WATCHED: &str = "VI_1";
+const SOON: Duration = Duration::from_secs(60);
+
+/// A link has room for 255 virtual routers.
+const PER_LINK: usize = 250;
+
+/// No multiple of a second, so that moves meet every phase of the daemons' periodic work.
+const PAUSE: Duration = Duration::from_millis(730);
+
+pub const HEAD: &str =
+    "| instances | silence of a move in ms: min / median / max | duplicates |\n| --- | --- | --- |";
+
+/// Moves one of `instances` from director to director; returns a row of the table.
+///
+/// # Errors
+/// Where the cluster does not come up, or the VIP does not arrive.
+pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
+    let vip = IpAddr::from([192, 168, 1, 100]);
+    let cluster = Cluster::start(&Plan::new(binary))?;
+    let others = instances.saturating_sub(1);
+    let _links: Vec<Lan> =
+        (0..others.div_ceil(PER_LINK)).map(|nth| link(&cluster, nth)).collect::<Result<_>>()?;
+    let crowd: String = (0..others).map(bystander).collect();
+    cluster.apply("toml", &(instance(WATCHED, 88, &[vip]) + &crowd))?;
+    let mut holder = cluster.wait_for_holder(WATCHED)?;
+    // Until the first takeovers have been announced.
+    pass(Duration::from_secs(8))?;
+    let (mut silences, mut duplicates) = (Vec::new(), 0);
+    for _ in 0..moves {
+        holder = (holder + 1) % cluster.nodes().len();
+        let next = &cluster.nodes()[holder];
+        let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+        observer.wait_for(vip, None, SOON)?;
+        let begun = now_ns();
+        cluster.cli(0, &["move", WATCHED, "--to", &next.name])?;
+        observer.wait_for(vip, Some(next.port.mac), SOON)?;
+        pass(PAUSE)?;
+        let seen = observer.stop()?;
+        silences.extend(seen.worst_outage(begun).map(|outage| outage.length_ns as f64 / 1e6));
+        duplicates += seen.duplicates(vip, Returns::AtMost(0)).len();
+    }
+    Ok(format!("| {instances} | {} | {duplicates} |", spread(&silences)))
+}
+
+fn link(cluster: &Cluster, nth: usize) -> Result<Lan> {
+    let name = format!("v{nth}");
+    let lan = Lan::new(&name, &format!("10.{nth}.0.0/16"), None)?;
+    for (number, node) in (1..).zip(cluster.nodes()) {
+        lan.attach(&node.host, &name, number)?;
+    }
+    Ok(lan)
+}
+
+/// An instance that stays where it is. Each director is preferred for a third of them.
+fn bystander(nth: usize) -> String {
+    let (link, vrid, director) = (nth / PER_LINK, nth % PER_LINK + 1, nth % 3 + 1);
+    format!(
+        "[instance.V{nth}]\nvirtual_router_id = {vrid}\ninterface = \"v{link}\"\npriority = 100\n\
+         virtual_ipaddress = [\"10.{link}.1.{vrid}/16\"]\ndirector.ds{director}.priority = 150\n"
+    )
+}

@@ -1,0 +1,81 @@
+//! Renews the lifetimes of bound addresses, so that the kernel keeps them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::plan::Binding;
+use leasehold_model::{Epoch, GroupId, Zoned};
+use tokio::time::Instant;
+
+use super::KernelThread;
+use super::lifetime::lifetime;
+
+/// Addresses that are renewed without a pause.
+const SLICE: usize = 64;
+
+/// Takeovers may interrupt a refresh for so long. Then it runs to its end, or a flood of changes
+/// would let addresses expire.
+const YIELDS_FOR: Duration = Duration::from_millis(300);
+
+impl KernelThread {
+    /// Renews all lifetimes. A takeover waits for one slice, not for thousands of addresses.
+    pub(super) async fn refresh_in_slices(&mut self) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        let all: Vec<Zoned> = self.bound.iter().copied().collect();
+        for slice in all.chunks(SLICE) {
+            self.refresh(&slice.iter().copied().collect()).await;
+            let is_ready =
+                self.hold.is_some() && self.services_ready.has_changed().unwrap_or(false);
+            let is_new = self.desired.has_changed().unwrap_or(false);
+            if (is_ready || is_new) && begun.elapsed() < YIELDS_FOR {
+                self.follow().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Renews the lifetimes of those `vips` that are still desired and bound. To renew any other
+    /// would bind it.
+    pub(super) async fn refresh(&self, vips: &BTreeSet<Zoned>) {
+        let (bindings, lifetimes) = {
+            let desired = self.desired.borrow();
+            let is_due = |vip: Zoned| vips.contains(&vip) && self.bound.contains(&vip);
+            let bindings: Vec<_> =
+                desired.bindings.iter().filter(|one| is_due(one.vip())).cloned().collect();
+            let lifetimes = self.lifetimes(&bindings, &desired.open);
+            (bindings, lifetimes)
+        };
+        let mut by_lifetime: BTreeMap<Duration, Vec<Binding>> = BTreeMap::new();
+        for one in bindings {
+            if let Some(left) = lifetimes.get(&one.group) {
+                by_lifetime.entry(*left).or_default().push(one);
+            }
+        }
+        for (left, some) in by_lifetime {
+            if let Err(error) = self.kernel.refresh(&some, left).await {
+                tracing::warn!(%error, "addresses were not refreshed");
+            }
+        }
+    }
+
+    /// How long the addresses of each group may stay without another renewal of the lease that
+    /// they were wished under; a later one may cover others. A group that is missing has no time
+    /// left.
+    pub(super) fn lifetimes(
+        &self,
+        bindings: &[Binding],
+        open: &BTreeMap<GroupId, Epoch>,
+    ) -> BTreeMap<GroupId, Duration> {
+        let groups = bindings.iter().map(|one| one.group);
+        let Some(leases) = &self.open else {
+            return groups.map(|group| (group, self.valid_lifetime)).collect();
+        };
+        let (leases, now) = (leases.borrow(), boot_now());
+        let left = groups.filter_map(|group| {
+            let lease = leases.get(&group).filter(|one| open.get(&group) == Some(&one.epoch))?;
+            Some((group, lifetime(lease.until, now)?))
+        });
+        left.collect()
+    }
+}
