@@ -1,5 +1,5 @@
-//! What an instance's adverts say at one director, and how they leave: the configuration, and what
-//! of it only this machine knows. The daemon speaks by it, and the guard says farewell by it.
+//! The content and addressing of an instance's VRRP adverts at one director, from the configuration
+//! and this machine's addresses. Used by the vrrp thread, and by the guard for its last advert.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,21 +15,21 @@ use leasehold_model::{
 use leasehold_node_core::placement;
 use serde::{Deserialize, Serialize};
 
-/// A director that the configuration does not name speaks with the lowest priority there is; 0
-/// means that nobody does (RFC 9568, 5.2.4).
+/// The priority that a spare director advertises. It can't use 0, which means that the master has
+/// stopped (RFC 9568, 5.2.4).
 const LOWEST: u8 = 1;
 
-/// IPv6 addresses beside both headers in 1500 bytes.
+/// How many IPv6 addresses fit into 1500 bytes, after the IPv6 and VRRP headers.
 const LISTED_V6: usize = (1500 - 40 - 8) / 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Spoken {
-    /// Where adverts are heard.
+    /// The interface that receives adverts.
     pub(crate) interface: String,
-    /// Where they leave: they have the virtual MAC address, if there is one (RFC 9568, 7.3).
+    /// The interface that sends adverts: the macvlan, if any (RFC 9568, 7.3), unless `xmit_base`.
     pub(crate) leaves_by: String,
     pub(crate) family: Family,
-    /// Where adverts are heard; absent with `unicast_peer`.
+    /// The multicast group; absent with `unicast_peer`.
     pub(crate) group: Option<IpAddr>,
     pub(crate) source: Option<IpAddr>,
     /// The group, or each peer that is not this director.
@@ -47,9 +47,9 @@ pub(crate) struct Spoken {
     up: bool,
 }
 
-/// Where adverts may come from. An interface is looked at once, however many instances are on it.
+/// Source addresses for adverts. Each interface is read once, however many instances use it.
 pub(crate) struct Sources {
-    /// The addresses of all instances: no advert comes from one.
+    /// The VIPs of all instances, which are never used as a source.
     vips: BTreeSet<IpAddr>,
     found: BTreeMap<(String, Family), Option<IpAddr>>,
 }
@@ -67,8 +67,8 @@ impl Sources {
 }
 
 impl Spoken {
-    /// What `director` speaks, whose tracking adds `delta` to its priority. `known` is what it spoke
-    /// before: that source is kept as long as nothing suggests another.
+    /// The adverts of `director`, whose tracking adds `delta` to its priority. `known` is the
+    /// previous value: its source is kept unless that became a VIP or the interface changed.
     pub(crate) fn new(
         global: &Global,
         instance: &Instance,
@@ -196,7 +196,7 @@ pub(crate) struct Farewell {
     interval_ms: u32,
     addresses: Vec<IpAddr>,
     auth: Option<Auth>,
-    /// Of the last advert that is known of.
+    /// The authentication sequence number of the last known advert.
     sequence: u32,
     ttl: u8,
     checksum_as_v2: bool,
@@ -234,8 +234,8 @@ impl Farewell {
 
 /// The addresses that an advert names.
 ///
-/// RFC 9568, 5.2.9: "For IPv6, the first address MUST be the IPv6 link-local address associated with
-/// the Virtual Router." And keepalived reads no more of an advert than a link carries at once.
+/// RFC 9568, 5.2.9: "For IPv6, the first address MUST be the IPv6 link-local address associated
+/// with the Virtual Router." The list is cut because keepalived reads only one MTU of an advert.
 fn listed(all: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let is_first =
         |one: &IpAddr| matches!(one, IpAddr::V6(address) if address.is_unicast_link_local());

@@ -14,7 +14,7 @@ use crate::out;
 const INSTANCE: &str = "VI_1";
 const VIP: &str = "192.168.1.100";
 
-/// Of the real servers' network; it moves with the VIP.
+/// The real servers' default gateway; it moves with the VIP.
 const GATEWAY: &str = "10.9.0.254";
 
 const FAULTS: [Fault; 6] = [
@@ -35,7 +35,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
             bail!("demo needs {program}: apt-get install {package}");
         }
     }
-    // What a demo that was interrupted left behind.
+    // Remove what an interrupted demo left behind.
     leasehold_lab::sweep();
     let binary = std::env::current_exe().context("this program's path")?;
     out::note(
@@ -103,7 +103,7 @@ fn configuration() -> String {
     )
 }
 
-/// Who answered so many requests, in their order.
+/// Sends `times` requests, and lists which real server answered each.
 fn answers(cluster: &Cluster, vip: IpAddr, times: usize) -> String {
     let one = |_| web::ask(&cluster.client, vip).unwrap_or_else(|| "nobody".to_owned());
     (0..times).map(one).collect::<Vec<_>>().join(" ")

@@ -54,7 +54,7 @@ impl Channels for Dialer {
     }
 }
 
-/// Connects to a member from a command, which knows VIPs only by their short lifetimes.
+/// Connects to a member from a CLI command, which knows VIPs only by their short lifetimes.
 pub(crate) async fn from_command(endpoint: Endpoint) -> anyhow::Result<Channel> {
     let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
     open(endpoint, read_sources(|address| !address.own).await, limit).await

@@ -1,7 +1,7 @@
-//! Lines for standard error, which may be closed, or a pipe that nobody reads.
+//! Non-blocking logging to standard error, which may be closed, or a pipe that nobody reads.
 //!
-//! Whoever logs hands a line on and goes on: one thread writes, and it alone waits where nobody
-//! reads. What is too much for the line is counted, and that is said once lines flow again.
+//! Logging only queues a line. One thread writes, and only that thread can block. Lines that don't
+//! fit into the queue are dropped, and their number is logged once writing resumes.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ use tracing_subscriber::fmt::MakeWriter;
 /// Lines that may wait.
 const WAITING: usize = 4096;
 
-/// What a process that ends allows its last lines.
+/// How long an exiting process waits for its last lines to be written.
 const FLUSHED_WITHIN: Duration = Duration::from_millis(200);
 
 static WRITER: OnceLock<SyncSender<Message>> = OnceLock::new();
@@ -22,7 +22,7 @@ static LOST: AtomicU64 = AtomicU64::new(0);
 
 enum Message {
     Line(Vec<u8>),
-    /// Answered when all before it is written.
+    /// Answered when all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn start() -> io::Result<Log> {
     let (lines, received) = sync_channel(WAITING);
     let thread = std::thread::Builder::new().name("log".to_owned());
     thread.spawn(move || write(&received, &mut io::stderr(), &LOST))?;
-    // A second start would have a thread without lines.
+    // If called twice, the first writer stays and the second thread ends.
     let _ = WRITER.set(lines);
     Ok(Log)
 }
@@ -50,7 +50,7 @@ pub(crate) fn flush() -> bool {
 fn write(received: &Receiver<Message>, to: &mut impl Write, lost: &AtomicU64) {
     for message in received {
         match message {
-            // Where nobody listens any more there is nobody to tell.
+            // If standard error is closed, there is nowhere to report that.
             Message::Line(line) => drop(to.write_all(&line)),
             Message::Flush(answer) => {
                 let _ = answer.try_send(());

@@ -1,9 +1,9 @@
-//! The only place that prints: data to stdout, words to stderr.
+//! The only place that prints: data to stdout, messages to stderr.
 
 use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
-/// A reader that went away is no error.
+/// Prints `text`, ending in a newline. A closed pipe, as with `| head`, is no error.
 pub(crate) fn data(text: &str) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| match text.ends_with('\n') {
@@ -16,7 +16,7 @@ pub(crate) fn data(text: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Data that may be nothing at all.
+/// Like [`data`], but prints no newline for an empty text.
 pub(crate) fn text(text: &str) -> anyhow::Result<()> {
     if text.is_empty() { Ok(()) } else { data(text) }
 }
@@ -26,12 +26,12 @@ pub(crate) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
-/// One line: what, why, and where the refusal knows it, what to do.
+/// Prints the error and its causes on one line: what failed, why, and if known, what to do.
 pub(crate) fn fail(error: &anyhow::Error) -> ExitCode {
     let mut line = String::new();
     for one in error.chain() {
         let text = one.to_string();
-        // Many an error tells its cause by itself.
+        // Many errors already include their cause in their own message.
         if !line.contains(&text) {
             line.push_str(if line.is_empty() { "leasehold: " } else { ": " });
             line.push_str(&text);

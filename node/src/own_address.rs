@@ -23,9 +23,9 @@ fn resolve(address: &str) -> anyhow::Result<Vec<SocketAddr>> {
     Ok(found.with_context(|| format!("{address}: its host has no address"))?.collect())
 }
 
-/// The address of `listen`, where this machine does not have it.
+/// The IP address of `listen`, if this machine does not have it.
 pub(crate) fn lacks(listen: &str) -> Option<IpAddr> {
-    // A name without an address is the resolver's affair.
+    // A name that does not resolve is a DNS problem, not a lost address.
     let wanted: Vec<IpAddr> = resolve(listen).ok()?.iter().map(SocketAddr::ip).collect();
     let own = own_addresses();
     let here = |ip: &IpAddr| ip.is_loopback() || own.contains(ip);
@@ -40,8 +40,8 @@ pub(crate) fn check_here(listen: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What is wrong where this machine does not have the address of `listen`, and what to do.
-/// `peers` are others of the cluster, as host:port, and `vips` what is no address of a machine.
+/// A message for the operator if this machine lacks the address of `listen`. It suggests the source
+/// address towards `peers` (host:port) as the new one, unless that is among `vips`.
 pub(crate) fn notice<'a>(
     name: &str,
     listen: &str,

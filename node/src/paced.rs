@@ -1,22 +1,21 @@
-//! The replicated state for whoever need not wake for every entry.
+//! The replicated state for threads that need not wake for every log entry.
 //!
-//! A change wakes at once, and those that follow closely wake once, after a rest: a burst of writes
-//! does not wake a dozen threads for each. What is read is always the newest, never older than what
-//! the lease thread acts on.
+//! The first change wakes readers at once; further changes within [`REST`] cause one more wake-up.
+//! So a burst of writes does not wake a dozen threads for each. A read always returns the newest
+//! state, never older than what the lease thread acts on.
 
 use leasehold_node_core::member::REST;
 use tokio::sync::watch::error::RecvError;
 use tokio::sync::watch::{self, Ref};
 
-/// A [`watch::Receiver`] that is not woken more often than that.
+/// A [`watch::Receiver`] that wakes at most once per [`REST`].
 #[derive(Debug)]
 pub(crate) struct Paced<T> {
     wake: watch::Receiver<()>,
     newest: watch::Receiver<T>,
 }
 
-/// Follows `source` until it ends, or nobody listens. What `source` has not seen counts as a
-/// change.
+/// Follows `source` until it closes or all readers are gone. An unseen value counts as a change.
 pub(crate) fn paced<T>(source: watch::Receiver<T>) -> Paced<T>
 where
     T: Send + Sync + 'static,
@@ -44,13 +43,13 @@ impl<T> Paced<T> {
     }
 
     pub(crate) fn borrow_and_update(&mut self) -> Ref<'_, T> {
-        // First the wake: a change in between wakes once more.
+        // Clear the wake-up before reading, so that a change in between is not missed.
         self.wake.mark_unchanged();
         self.newest.borrow_and_update()
     }
 
-    /// Whether there is something newer than what was read with
-    /// [`borrow_and_update`](Self::borrow_and_update), woken for or not.
+    /// Whether the value has changed since [`borrow_and_update`](Self::borrow_and_update), even if
+    /// the wake-up is still to come.
     pub(crate) fn is_outdated(&self) -> bool {
         self.newest.has_changed().unwrap_or(false)
     }

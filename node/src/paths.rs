@@ -1,4 +1,4 @@
-//! Where a node keeps what outlives its daemon and ends with the boot.
+//! The paths of state that survives a restart of the daemon, but not a reboot.
 
 use std::path::{Path, PathBuf};
 

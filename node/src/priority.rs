@@ -1,5 +1,5 @@
-//! The daemon and its guard come before ordinary work, so that a machine whose processors are all
-//! busy loses no lease; so do the scripts by whose results a lease is given.
+//! Raises the scheduling priority of the daemon and its guard, so that a machine with busy
+//! processors loses no lease. Scripts whose results decide who gets a lease inherit it.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +13,10 @@ const ORDINARY: i32 = 0;
 
 static RAISED: AtomicBool = AtomicBool::new(false);
 
-/// For the first thread, before it starts others: they inherit it. A value that somebody chose for
-/// this process stays as it is.
+/// Call this on the main thread before it starts others, which inherit the value. A nice value that
+/// an operator has set is left alone.
 pub(crate) fn raise() {
-    // Linux has a value for each thread, and so for the one that calls.
+    // On Linux the nice value is per thread: this reads the caller's.
     if getpriority_process(None) != Ok(ORDINARY) {
         return;
     }
@@ -25,16 +25,16 @@ pub(crate) fn raise() {
         return;
     }
     RAISED.store(true, Ordering::Relaxed);
-    // A service has a session of its own. Where the kernel shares the processors among sessions
-    // (sched_autogroup_enabled), it compares this one's value with that of others.
+    // A service has its own session. With sched_autogroup_enabled the kernel shares processors
+    // among sessions first, so the session's nice value must be set too.
     if getsid(None) == Ok(getpid()) {
-        // Not every kernel has it.
+        // Not every kernel has autogroups.
         let _ = fs::write("/proc/self/autogroup", URGENT.to_string());
     }
 }
 
-/// Gives a program that was just started, and all that it started meanwhile, the ordinary value.
-/// Only afterwards: a fork holds up every thread of the daemon, so it has to be over soon.
+/// Resets a newly started program's process group to ordinary priority. Not before the fork: that
+/// holds up every thread of the daemon, so it has to be quick.
 pub(crate) fn lower(group: Pid) {
     if RAISED.load(Ordering::Relaxed) {
         // It may have ended already.

@@ -1,8 +1,7 @@
-//! What an earlier start of this node left in the kernel, and how it goes.
+//! Removes what an earlier start of this node left in the kernel.
 //!
-//! The log is about to hear that this node answers for nothing, or an operator's service manager
-//! is. Until a lease says otherwise that must be so, whatever the earlier start was: one with the
-//! program for a fence, or one without.
+//! This runs before the log, or a service manager, learns that this node answers for no VIP. That
+//! must then be true, whether or not the earlier start used the BPF fence.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -35,10 +34,10 @@ fn bindable(state: &State, node: NodeId) -> BTreeSet<IpAddr> {
     configured.map(|vip| vip.address).chain(leaving.map(|one| one.vip.address)).collect()
 }
 
-/// Closes the program that is pinned here, if there is one, and unbinds the VIPs that it knows.
+/// Closes the BPF fence pinned at `pin_dir`, if there is one, and unbinds its VIPs.
 ///
-/// A process that was killed while it pinned left half of it: nothing was ever opened by that,
-/// and no VIP is known to it. `complain` hears of it.
+/// A process killed while pinning leaves an incomplete fence. That was never opened and has no
+/// VIPs, so it is only reported to `complain`.
 pub(crate) async fn strip_program(
     pin_dir: &Path,
     complain: impl FnOnce(&str),
@@ -58,10 +57,10 @@ pub(crate) async fn strip_program(
     }
 }
 
-/// Waits until the leases that the fence is open for are over. Where daemon and guard were both
-/// killed, nobody else is given one before: to close it earlier would only silence the VIPs.
+/// Waits for the fence's last deadline. If daemon and guard were both killed, no other director
+/// gets the leases before then, so closing earlier would only lengthen the outage.
 pub(crate) async fn outlast_leases(pin_dir: &Path) {
-    // A fence that can't be read is open for nothing that this could wait for.
+    // A fence that can't be read has no deadline to wait for.
     if let Ok(Some(deadline)) = last_deadline(pin_dir) {
         tokio::time::sleep(deadline.since(boot_now())).await;
     }
@@ -74,10 +73,10 @@ fn last_deadline(pin_dir: &Path) -> Result<Option<BootNanos>, FenceError> {
     groups.into_iter().try_fold(None, |last, group| Ok(last.max(gate.deadline(group)?)))
 }
 
-/// Takes the fence down after an end in good order: from then on it would only stop other programs
-/// from serving the VIPs here.
+/// Removes the fence after a clean stop: from then on it would only keep other programs from
+/// serving the VIPs here.
 ///
-/// Not while one of them is bound: another director may hold it, and two machines would answer.
+/// Refuses while a VIP is bound: another director may hold it, and two machines would answer.
 pub(crate) async fn free(pin_dir: &Path) -> anyhow::Result<()> {
     if !pin_dir.exists() {
         return Ok(());
@@ -95,11 +94,11 @@ pub(crate) async fn free(pin_dir: &Path) -> anyhow::Result<()> {
     Fence::remove(pin_dir).context("taking the fence down")
 }
 
-/// Frees the VIPs for other programs after whatever end: no director serves them any more. An
-/// address that another program has bound meanwhile stays.
+/// Frees the VIPs for other programs, however the daemon ended. Only for when no director serves
+/// them any more. An address that another program has bound meanwhile stays.
 pub(crate) async fn abandon(pin_dir: &Path) -> anyhow::Result<()> {
     outlast_leases(pin_dir).await;
-    // Where it is not whole, nothing was ever bound behind it.
+    // Nothing was ever bound behind an incomplete fence.
     if let Ok(mut gate) = Gate::adopt(pin_dir) {
         gate.close_all()?;
         let bound = Addresses::open()?.read().await?;

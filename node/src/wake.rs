@@ -1,10 +1,10 @@
-//! Waking up at an instant that there may not be.
+//! Sleeping until an optional deadline.
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::BootNanos;
 use tokio::time::Instant;
 
-/// Resolves at the instant; never where there is none.
+/// Resolves at the instant; never for `None`.
 pub(crate) async fn at(instant: Option<Instant>) {
     match instant {
         Some(instant) => tokio::time::sleep_until(instant).await,
@@ -12,7 +12,7 @@ pub(crate) async fn at(instant: Option<Instant>) {
     }
 }
 
-/// The same, by the clock that also runs while the machine sleeps.
+/// Like [`at`], for an instant of `CLOCK_BOOTTIME`.
 pub(crate) async fn at_boot(instant: Option<BootNanos>) {
     match instant {
         Some(instant) => tokio::time::sleep(instant.since(boot_now())).await,

@@ -1,5 +1,5 @@
-//! Keeps where this node listens and where the cluster looks for it the same, and says so where
-//! this machine has lost the address.
+//! Keeps this node's listen address and its address in the log the same, and warns if this machine
+//! has lost that address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -30,18 +30,18 @@ use crate::paced::{Paced, paced};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// A peer that is up answers a question within this.
+/// A running peer answers a request within this.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// A leader has it committed within this.
+/// A leader commits a change of address within this.
 const TOLD_WITHIN: Duration = Duration::from_secs(10);
 
-/// What the rest of the daemon has to do with it.
+/// The daemon's access to the address keeper and the data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     orders: mpsc::Sender<Order>,
     notice: watch::Receiver<Option<String>>,
-    /// Locked for this process for as long as anybody has it.
+    /// The data directory stays locked for this process as long as any clone exists.
     directory: Arc<Mutex<Directory>>,
 }
 
@@ -52,7 +52,7 @@ struct Order {
 }
 
 impl Handle {
-    /// What keeps the others from this node, and what to do about it.
+    /// Why peers can't reach this node, and what to do about it.
     pub(crate) fn notice(&self) -> Option<String> {
         self.notice.borrow().clone()
     }
@@ -70,7 +70,7 @@ impl Handle {
         with(&self.directory, move |directory| directory.take_certificate(&pem)).await
     }
 
-    /// Has this node listen at `address` too, and returns once it does, and will after a restart.
+    /// Makes this node listen at `address` too. Returns once it does, and the address is saved.
     pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {
         let (answer, done) = oneshot::channel();
         let stopping = || anyhow!("this node is stopping");
@@ -79,7 +79,7 @@ impl Handle {
     }
 }
 
-/// `first` is where this node listens at its start. Gives all that peers may come in by.
+/// Starts the keeper. The receiver yields every listener for peers, beginning with `first`.
 pub(crate) fn spawn(
     directory: Directory,
     group: Group,
@@ -117,7 +117,7 @@ pub(crate) fn spawn(
     Ok((handle, listeners))
 }
 
-/// Has this node look for the others where the log says that they are.
+/// Keeps the addresses at which this node dials its peers in step with the log.
 async fn find_members(
     identity: Arc<Identity>,
     directory: Arc<Mutex<Directory>>,
@@ -144,7 +144,7 @@ async fn find_members(
     }
 }
 
-/// Works on the data directory, apart from the runtime's threads: that waits for the disk.
+/// Runs `work` on a blocking thread, because it waits for the disk.
 async fn with<T: Send + 'static>(
     directory: &Arc<Mutex<Directory>>,
     work: impl FnOnce(&mut Directory) -> Result<T, Error> + Send + 'static,
@@ -170,9 +170,9 @@ struct Keeper {
     name: String,
     incarnation: u64,
     listens: String,
-    /// All that it listens on until its next start.
+    /// Every address that this node listens on. None is closed before the next start.
     bound: BTreeSet<SocketAddr>,
-    /// Where the cluster looked for this node when that was last seen to agree with `listens`.
+    /// This node's address in the log when that was last reconciled with `listens`.
     agreed: Option<String>,
     say: watch::Sender<Option<String>>,
 }
@@ -198,7 +198,7 @@ impl Keeper {
         }
     }
 
-    /// Does what can be done, and gives what is left for a person to do.
+    /// Reconciles the listen address with the log. Returns a notice if an operator has to act.
     async fn look(&mut self) -> anyhow::Result<Option<String>> {
         let state = self.group.state().borrow().clone();
         let peers = self.peers(&state);
@@ -226,7 +226,7 @@ impl Keeper {
         Ok(notice)
     }
 
-    /// Apart from the runtime's threads, since a resolver may take its time.
+    /// A notice if this machine lacks its listen address. Blocking thread: DNS may be slow.
     async fn notice(
         &self,
         state: &State,
@@ -241,7 +241,7 @@ impl Keeper {
         tokio::task::spawn_blocking(look).await.context("looking at this machine's addresses")
     }
 
-    /// Where the others are. A node that never heard a leader knows whom it met when it joined.
+    /// The peers' addresses: from the log, or if that is still empty, as saved at the join.
     fn peers(&self, state: &State) -> Vec<(NodeId, String)> {
         let members = state.members.iter().map(|(id, one)| (*id, one.address.clone()));
         let mut peers: Vec<_> = members.collect();
@@ -254,8 +254,8 @@ impl Keeper {
         peers
     }
 
-    /// Where the cluster looks for this node. The log tells while a leader reaches this node; one
-    /// that is looked for elsewhere has to ask.
+    /// This node's address as the cluster records it. The local log is current only while a leader
+    /// reaches this node; otherwise, as after a change of address, the peers are asked.
     async fn record(&self, state: &State, peers: &[(NodeId, String)]) -> Option<String> {
         let committed = self.group.status().committed;
         if self.group.has_leader() && committed.is_some_and(|index| state.applied >= index) {
@@ -269,7 +269,7 @@ impl Keeper {
             };
             let Ok(Some(status)) = timeout(ANSWER_WITHIN, asked).await else { continue };
             let cluster = &status["cluster"];
-            // One that lags, or has no leader either, may tell of what is over.
+            // A peer that lags, or has no leader either, may give an outdated address.
             if cluster["applied"].as_u64() < Some(state.applied) || cluster["leader"].is_null() {
                 continue;
             }
@@ -284,14 +284,14 @@ impl Keeper {
         self.dialer.open(peer, address, self.group.silence()).await
     }
 
-    /// Has the leader record where this node listens. Which of the peers leads is not known here:
-    /// the others refuse.
+    /// Has the leader record where this node listens. The leader is not known here, so each peer is
+    /// tried in turn; followers refuse.
     async fn tell(&self, peers: &[(NodeId, String)]) -> anyhow::Result<()> {
         let command = Command::Address { node: self.node, address: self.listens.clone() };
         if self.group.leadership().borrow().is_leader {
             return accepted(self.group.propose_local(command).await?.outcome);
         }
-        // The log may know only an earlier version of this node, which could not read the command.
+        // `Started` first: the log may list this node with a format too old for `command`.
         let started =
             Command::Started { node: self.node, incarnation: self.incarnation, format: FORMAT };
         let requests = [
@@ -320,14 +320,14 @@ impl Keeper {
         Err(why)
     }
 
-    /// Listens at `address` too, and notes it as this node's. Connections that there are, and
-    /// peers that have not heard of it yet, go on at the old one until the next start.
+    /// Listens at `address` too, and saves it as this node's. The old address stays open until the
+    /// next start, for existing connections and for peers that don't know the new one yet.
     async fn listen(&mut self, address: String) -> anyhow::Result<()> {
         if address == self.listens {
             return Ok(());
         }
         own_address::check_here(&address)?;
-        // Back to one that it has not left yet, or the same under another name.
+        // Bound already if this is an earlier address, or the same one under another name.
         let mut named = address.to_socket_addrs()?;
         let more = match named.any(|one| self.bound.contains(&one)) {
             true => None,

@@ -11,12 +11,12 @@ use leasehold_raft::state::State;
 use super::address;
 use crate::dial::Dialer;
 
-/// There are years to do it in.
+/// No hurry: renewal is due years before the certificate expires.
 const LOOK_AGAIN: Duration = Duration::from_secs(60 * 60);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Until there is another, which the next start uses.
+/// Runs until the certificate is renewed. The next start uses the new one.
 pub(super) async fn keep(
     dialer: Arc<Dialer>,
     address: address::Handle,

@@ -1,4 +1,4 @@
-//! Keeps room on the disk for the log, and has the leader know where there is none.
+//! Reserves disk space for the log, and reports to the leader when the disk is full.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the log is told of this daemon: that it has started, and which entries it can read.
+//! Records in the log that this daemon has started, and which entry format it can read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use leasehold_raft::state::{Command, FORMAT, Outcome};
 
 use crate::thread;
 
-/// Between attempts to find a leader that takes it.
+/// The pause between attempts to get a proposal accepted.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until the daemon ends.
@@ -21,7 +21,7 @@ pub(crate) async fn run(group: Group, settings: Settings, incarnation: u64) {
     repeat(&group, Command::Started { node, incarnation, format: FORMAT }).await;
 }
 
-/// Tells the log of the cluster's founding, where this is it, and of this start.
+/// Founds the cluster if this is its first node, and records this start in the log.
 async fn introduce(group: &Group, settings: Settings, incarnation: u64) {
     if settings.node == NodeId(1) {
         match group.found().await {
@@ -55,7 +55,7 @@ async fn introduce(group: &Group, settings: Settings, incarnation: u64) {
                 if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
                     return;
                 }
-                // A refusal is no answer yet: the entry that admitted this node may lie ahead.
+                // Retry after a refusal: the entry that admits this node may still be ahead.
                 if matches!(proposed.outcome, Outcome::Refused(_)) {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -68,9 +68,9 @@ async fn introduce(group: &Group, settings: Settings, incarnation: u64) {
     }
 }
 
-/// A member of the first release takes an entry in without the format that `started` names. So, while
-/// a cluster is upgraded node by node, that is said again whenever a member has started or another
-/// leads, until everybody is known to read the latest.
+/// A member running the first release applies `started` but drops its format number. So during a
+/// rolling upgrade, `started` is proposed again whenever a member restarts or the leader changes,
+/// until all members are known to read the latest format.
 async fn repeat(group: &Group, started: Command) {
     let (mut state, mut leadership) = (group.state(), group.leadership());
     let mut known = None;

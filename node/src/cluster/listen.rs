@@ -1,7 +1,7 @@
 //! Where peers reach this node.
 //!
-//! The address need not be there yet: after a power cut a director is up before its network is, and
-//! one that ended for that would be missing when its peers come back.
+//! The address need not exist yet: after a power cut a director may be up before its network. If it
+//! exited for that reason, it would be missing when its peers come back.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use crate::own_address::own_addresses;
 
-/// Connections that may wait to be taken up.
+/// Connections that may wait to be accepted.
 const BACKLOG: u32 = 1024;
 
 /// Listens on the first address of `listen` that can be listened on.
@@ -41,7 +41,7 @@ pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
 fn bind_to(address: SocketAddr) -> std::io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
-    // Means IPv6 too.
+    // This option covers IPv6 too.
     setsockopt(&socket, IpFreebind, &true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)

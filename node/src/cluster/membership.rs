@@ -1,9 +1,8 @@
 //! Raft's own membership follows the replicated state: whoever was admitted becomes a learner,
 //! and a voter once it has caught up; whoever was removed goes.
 //!
-//! Driven by the difference of the two, by the leader of the moment: a change that was interrupted
-//! is taken up by the next one. [`membership`](leasehold_node_core::membership) says which step can
-//! be taken.
+//! The current leader reconciles the two, so the next leader resumes an interrupted change.
+//! [`membership`](leasehold_node_core::membership) says which step can be taken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,11 +18,11 @@ use leasehold_raft::state::State;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// A step that waits for longer is told of: a member may be about to start.
+/// A blocked step is logged only after this long: a member may be about to start.
 const TOLD_AFTER: Duration = Duration::from_secs(10);
 
-/// How long after its election a leader leaves the members alone: it asks the voters that elected
-/// it when they last acknowledged another, and must not have changed who they are by then.
+/// How long a new leader leaves the membership alone. It first asks the voters when they last
+/// acknowledged an earlier leader, and these must still be the voters that elected it.
 pub(crate) fn settled(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
@@ -45,7 +44,7 @@ pub(crate) async fn follow(group: Group, timing: Timing) {
             }
         };
         tell(&group, &steps, &mut waiting);
-        // One that failed makes way for the others.
+        // Steps that failed go last, so that they don't block the others.
         let next = steps.ready.into_iter().min_by_key(|step| failed.get(step).copied());
         let taken = match next {
             Some(step) if take(&group, step).await => {
@@ -64,7 +63,7 @@ pub(crate) async fn follow(group: Group, timing: Timing) {
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
-            // A learner catches up without an event of ours.
+            // Poll: no event says that a learner has caught up.
             () = tokio::time::sleep(LOOK_AGAIN) => {}
         }
     }
@@ -87,7 +86,7 @@ pub(crate) fn standing(group: &Group, silence: Duration) -> Standing {
     }
 }
 
-/// Logs what has been waiting for long, once. `waiting`: since when; absent where that was told.
+/// Logs each long-blocked step once. `waiting`: since when it is blocked; `None` once logged.
 fn tell(group: &Group, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
     let now = boot_now();
     waiting.retain(|step, _| steps.waiting.iter().any(|(one, _)| one == step));
@@ -118,8 +117,8 @@ fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> Strin
     format!("{} must run, or be removed,", names.join(", "))
 }
 
-/// Why `node` can't lose its vote now, if it can't: without it those that answered `within` that time
-/// would elect nobody.
+/// Why `node` can't lose its vote now, if so: without it, the voters that answered `within` that
+/// time would be no majority.
 pub(crate) fn needs(group: &Group, within: Duration, node: NodeId) -> Option<String> {
     let missing = standing(group, within).misses(node)?;
     let state = group.state().borrow().clone();
@@ -154,7 +153,7 @@ async fn take(group: &Group, step: Step) -> bool {
             tracing::info!(%node, "was brought {step}");
             true
         }
-        // Another has to take this node's vote away.
+        // A leader can't take away its own vote: the next leader has to.
         Err(MembershipError::Leads(_)) => {
             if let Some(to) = group.successor()
                 && let Err(error) = group.transfer_leadership(to).await

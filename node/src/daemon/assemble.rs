@@ -309,7 +309,7 @@ impl Daemon {
         };
         let (stop, stopped) = watch::channel(false);
         let wait = |mut stopped: watch::Receiver<bool>| async move {
-            // A sender that is gone means the same.
+            // A dropped sender also means stop.
             let _ = stopped.wait_for(|stop| *stop).await;
         };
         let (peers_stop, local_stop) = (wait(stopped.clone()), wait(stopped));

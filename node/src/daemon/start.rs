@@ -1,4 +1,4 @@
-//! Bringing the daemon up. What can be refused is refused before anything is held.
+//! Starts the daemon. Every check that can refuse the start runs before any lease is held.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) struct Settings {
     pub(crate) operators: Handle,
 }
 
-/// What stops a director's answers whatever has become of its processes.
+/// What stops a director from answering for VIPs, even if its processes hang or die.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FenceKind {
     Bpf,
@@ -61,7 +61,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let store = open_store(&mut directory)?;
     let listener = listen::bind(&directory.settings().listen)?;
     let socket = directory.listen_for_clients()?;
-    // Last of what can be refused, and before anything that could take a lease up.
+    // The fence loads after all other checks, and before anything that could take a lease.
     let fencing = match (role, settings.fence) {
         (Role::Director, FenceKind::Bpf) => Fencing::Program,
         (Role::Director, FenceKind::AddressLifetime) => Fencing::Lifetime,
@@ -86,14 +86,14 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let parts =
         Parts { first_report, dialer, directory, timing, fencing, fence, group, listener, socket };
     let running = assemble(parts, &settings.operators)?;
-    // As a task: the thread that is here now would be woken at each change of openraft's metrics.
+    // Spawned as a task, or the main thread would wake at each change of openraft's metrics.
     tokio::spawn(stop::until_told(running)).await.context("what waits for the daemon's end")?
 }
 
 async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
     Ok(match role {
         Role::Director => Eligibility {
-            // The leader must not take a director that has not looked yet for one without links.
+            // Read now, or the leader would conclude that all this director's links are down.
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
             ways: Some(Ways { looking: true, ..Ways::default() }),
             ..Eligibility::default()
@@ -102,7 +102,7 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
     })
 }
 
-/// Before the log hears of this start, which ends every lease of earlier ones.
+/// Unbinds what earlier starts left. Must precede the `Started` entry, which ends their leases.
 async fn clear_remainders(
     directory: &Directory,
     timing: &Timing,
@@ -116,7 +116,7 @@ async fn clear_remainders(
     remainders::unbind(directory).await?;
     match fence {
         FenceKind::Bpf => Ok(()),
-        // Nobody would open it any more, and it would drop all traffic of the VIPs that it knows.
+        // A leftover BPF fence would never be opened again, and drop all traffic of its VIPs.
         FenceKind::AddressLifetime => remainders::free(&pins).await,
     }
 }
@@ -140,8 +140,8 @@ fn timing(directory: &mut Directory, profile: Option<Profile>) -> anyhow::Result
     Ok(timing)
 }
 
-/// Loads the fence, or adopts the one that an earlier start left, and closes it: nothing that
-/// start held may answer once this one says so.
+/// Loads the fence, or adopts the one that an earlier start left, and closes it: the earlier
+/// start's VIPs must be silent before the log ends their leases.
 fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
     let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(|error| {
         if matches!(error, FenceError::Load(_)) {

@@ -1,5 +1,5 @@
-//! Until the daemon is told to stop, and how it then stops: leases first, the fence with them, and
-//! leadership next.
+//! Waits for the signal to stop, then stops in order: closes the fence and releases the leases,
+//! hands the leadership over, and ends the threads.
 
 use std::process::Child;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::paths::pin_dir;
 use crate::remainders;
 use crate::thread::{Thread, die};
 
-/// After this, the fence closes by itself what could not be handed over.
+/// How long a stop waits for its releases to commit. After that, the leases expire by their ttl.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 
-/// What clients of the control socket get to read their last answer.
+/// How long clients of the control socket get to read their last answer.
 const FAREWELL_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) struct Running {
@@ -33,7 +33,7 @@ pub(crate) struct Running {
     pub(super) orders: mpsc::Sender<Order>,
     pub(super) guard: Child,
     pub(super) lease: Thread,
-    /// In the order in which they end, each once those before it have nothing more to say.
+    /// In the order in which they end: each ends when earlier ones have dropped their channels.
     pub(super) threads: Vec<(&'static str, Thread)>,
     pub(super) serving: Serving,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Serving {
     pub(super) peers: JoinHandle<anyhow::Result<()>>,
     pub(super) local: JoinHandle<anyhow::Result<()>>,
     pub(super) stop: watch::Sender<bool>,
-    /// Told first: whoever watches this node should go to another.
+    /// Set first, so that clients that watch this node move to another member.
     pub(super) ending: watch::Sender<bool>,
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut child_ended = signal(SignalKind::child())?;
-    // It may have ended before anybody listened.
+    // The guard may have exited before the SIGCHLD handler was installed.
     check_guard(&mut running.guard)?;
     // No service manager, no notification: both are fine.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
@@ -70,8 +70,8 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
     stop(running).await
 }
 
-/// A daemon without a guard would still be fenced, only later: start again from a clean state, as
-/// with any other part that fails.
+/// Ends the daemon if its guard has exited. The fence would still close without a guard, only
+/// later; but as with any part that fails, a clean restart is preferred.
 fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
     match guard.try_wait().context("asking after the guard")? {
         Some(status) => die(&format!("the guard ended ({status})")),
@@ -105,14 +105,14 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     for (name, thread) in threads {
         join(thread, name).await?;
     }
-    // Nobody of this node opens the fence or binds any more.
+    // No thread opens the fence or binds addresses any more, so the fence can be removed.
     if let Err(error) = remainders::free(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
     serving.stop.send_replace(true);
     group.shutdown().await;
     serving.peers.abort();
-    // Answers under way, and farewells, should arrive.
+    // Let control clients receive their pending answers and the notice of the stop.
     let mut local = serving.local;
     if tokio::time::timeout(FAREWELL_WITHIN, &mut local).await.is_err() {
         local.abort();

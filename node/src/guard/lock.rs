@@ -8,7 +8,7 @@ use anyhow::Context;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// A guard has work for milliseconds, unless its daemon hangs in the kernel.
+/// A guard finishes in milliseconds, unless its daemon hangs in the kernel.
 const PREDECESSOR_WITHIN: Duration = Duration::from_secs(15);
 
 fn open(data_dir: &Path) -> anyhow::Result<File> {
@@ -24,8 +24,7 @@ pub(super) fn take(data_dir: &Path) -> anyhow::Result<Flock<File>> {
         .context("guard: another guard is at work in this data directory")
 }
 
-/// Waits until the guard of an earlier daemon has finished: it would take away what this one
-/// takes up.
+/// Waits for the previous daemon's guard to exit: its cleanup would undo what this daemon binds.
 pub(crate) async fn wait_for_predecessor(data_dir: &Path) -> anyhow::Result<()> {
     let file = open(data_dir)?;
     let lock = tokio::task::spawn_blocking(move || Flock::lock(file, FlockArg::LockExclusive));

@@ -39,7 +39,7 @@ pub(crate) struct Charge {
 pub(crate) struct Leases {
     /// All that the log gives to this node, open or not: a dead daemon will open none.
     pub(crate) held: Vec<(GroupId, Epoch)>,
-    /// This daemon leads the group.
+    /// This daemon is the Raft leader.
     pub(crate) leading: bool,
     /// The other members, and where they listen.
     pub(crate) peers: Vec<(NodeId, String)>,

@@ -1,10 +1,10 @@
-//! `leasehold guard`: a small process that finishes what its daemon can't.
+//! `leasehold guard`: a small process that cleans up when its daemon dies or hangs.
 //!
-//! It reads beats from a pipe. When the pipe ends or the beats stop, it first kills the daemon and
-//! waits until it is gone, because a hung daemon that woke later would reopen the fence under the
-//! next holder. Then it closes the fence, tells the group which leases are over, and unbinds the
-//! addresses. It takes a moment where the ttl would take a second; where it too is killed, the
-//! fence's deadlines do the same work later.
+//! The guard reads heartbeats from a pipe. When the pipe closes or the beats stop, it first kills
+//! the daemon and waits until it is gone, because a hung daemon that woke later would reopen the
+//! fence under the next holder. Then it closes the fence, tells the peers which leases are over,
+//! and unbinds the addresses. So a failover need not wait for the ttl. If the guard is killed too,
+//! the fence still closes at its deadlines.
 
 mod lock;
 mod message;
@@ -33,14 +33,14 @@ use message::{Charge, Line};
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     pub(crate) daemon: i32,
-    /// Absent where no program is the fence.
+    /// Where the BPF fence is pinned, if this node has one.
     pub(crate) pin_dir: Option<PathBuf>,
     /// Silence that means a hung daemon, while the guard itself is awake.
     pub(crate) hung_after: Duration,
 }
 
 pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
-    // The daemon's terminal and its service manager signal it, not its guard.
+    // Signals from the terminal or the service manager are meant for the daemon, not its guard.
     nix::unistd::setsid().context("guard: setsid")?;
     ignore_termination()?;
     let _lock = lock::take(&settings.data_dir)?;
@@ -62,16 +62,15 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
             }
         }
     } else {
-        // It died before this process came up, and held nothing then. Its number may be
-        // another's by now.
+        // The daemon died before the guard came up, holding nothing. Its pid may be reused by now.
         Charge::default()
     };
     finish(gate.as_mut(), identity, &charge, &services)
 }
 
-/// Where the whole machine stands still, as a virtual one does that is moved, guard and daemon wake
-/// at once, and by any clock the daemon was silent for long. So silence is counted in looks that
-/// the guard was awake for: it loses one by sleeping, and the daemon has the rest to beat again.
+/// The daemon counts as hung after this many poll timeouts in a row. A clock would not do: after a
+/// pause of the whole machine, such as a VM migration, it shows a long silence. Counted this way,
+/// the pause costs one timeout, and the daemon has the others to beat again.
 const LOOKS: u32 = 8;
 
 enum End {
@@ -132,7 +131,7 @@ fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
     }
 }
 
-/// Nothing is logged before it is done: whoever should read the log may be what is stuck.
+/// Cleans up after the dead daemon. Logs only at the end: the log's reader may be what is stuck.
 fn finish(
     gate: Option<&mut Gate>,
     identity: Identity,
@@ -152,7 +151,7 @@ fn finish(
             Some(gate) => {
                 gate.close_all().context("guard: closing the fence")?;
                 say_farewell(&charge.farewells);
-                // The leases are over: the addresses may take their time.
+                // The fence is closed, so release first: unbinding may be slow.
                 let told = report::tell_peers(identity, charge).await;
                 strip(Some(gate), charge, services).await?;
                 told
@@ -174,10 +173,10 @@ fn finish(
     })
 }
 
-/// Adverts of priority 0: whoever only knows VRRP need not wait.
+/// Sends adverts of priority 0, so that plain VRRP routers need not wait for their timeout.
 fn say_farewell(farewells: &[Farewell]) {
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    // Without a socket they are not said, and waited for.
+    // Without a socket, those routers fall back on their timeout.
     let Ok(mut transmitter) = Transmitter::open() else { return };
     for one in farewells {
         let advert = one.advert(unix);
@@ -188,7 +187,7 @@ fn say_farewell(farewells: &[Farewell]) {
 async fn strip(gate: Option<&mut Gate>, charge: &Charge, services: &Path) -> anyhow::Result<()> {
     let stripped = leasehold_dataplane::strip(gate, &charge.vips).await;
     stripped.context("guard: unbinding addresses")?;
-    // Last: nobody reaches them any more, and the disk may be what is stuck.
+    // Virtual servers go last: no client reaches them any more, and the disk may be what is stuck.
     leasehold_dataplane::clear(services).context("guard: removing virtual servers")
 }
 

@@ -95,7 +95,7 @@ impl GuardPipe {
         self.beaten
     }
 
-    /// Says that the daemon lives, unless it was said less than `apart` ago.
+    /// Sends a heartbeat, unless the last was sent less than `apart` ago.
     pub(crate) fn beat(&mut self, now: BootNanos, apart: Duration) {
         if now >= self.beaten.after(apart) {
             self.write(&Line::Beat);
@@ -118,7 +118,7 @@ impl GuardPipe {
             match nix::unistd::write(&self.pipe, &self.pending) {
                 Ok(written) => drop(self.pending.drain(..written)),
                 Err(nix::errno::Errno::EINTR) => {}
-                // Full, or the guard is gone: whoever waits for the child starts another.
+                // Full: the next write retries. Or the guard is gone, which ends the daemon.
                 Err(_) => return,
             }
         }

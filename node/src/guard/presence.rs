@@ -15,7 +15,7 @@ pub(crate) fn any_here() -> Option<i32> {
     pid?.parse().ok()
 }
 
-/// `words` are a command line as the kernel tells it: each ends in a zero.
+/// `words` is the content of `/proc/PID/cmdline`: each argument ends in a NUL.
 fn is_guard(words: &[u8]) -> bool {
     let mut words = words.split(|byte| *byte == 0);
     words.nth(1) == Some(b"guard") && words.any(|word| word == b"--hung-after-ms")

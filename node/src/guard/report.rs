@@ -1,4 +1,4 @@
-//! Telling the group that a daemon is dead.
+//! Tells the peers that this node's daemon is dead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,24 +15,24 @@ use tokio::task::JoinSet;
 use super::message::Charge;
 use crate::dial::{Dialer, read_sources};
 
-/// After this, the group has noticed by itself.
+/// After this, the cluster has noticed by itself.
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// A peer that is up answers a handshake within this.
 const HANDSHAKE: Duration = Duration::from_millis(200);
 
-/// What became of telling each peer.
+/// The result of the call to each peer.
 pub(super) type Told = Vec<(NodeId, anyhow::Result<()>)>;
 
-/// Tells every peer at once. Where the daemon led, the first that can be reached is asked to stand
-/// for election; the rest would wait until they notice by themselves.
+/// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
+/// stand for election at once, which saves the election timeout.
 pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     // The VIPs are still bound, behind a closed fence: a connection from one would get nowhere.
     let sources = read_sources(|one| charge.vips.contains(&one.address));
     let sources = tokio::time::timeout(HANDSHAKE, sources).await.unwrap_or_default();
     let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
     let mut calls = JoinSet::new();
-    // Whether somebody was asked already, or nobody has to be.
+    // True once a peer was asked to stand for election, or if no election is needed.
     let asked = Arc::new(AtomicBool::new(!charge.leases.leading));
     for (peer, address) in charge.leases.peers.iter().cloned() {
         let request = DaemonDiedRequest {
@@ -46,7 +46,7 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     let mut told = Told::new();
     let all = async {
         while let Some(done) = calls.join_next().await {
-            // A call that panicked told nobody, like one that is still under way at the end.
+            // A call that panicked counts as unanswered, like one that times out.
             told.extend(done.ok());
         }
     };
@@ -70,7 +70,7 @@ async fn tell(
     let told = async move {
         let channel = dialer.open(peer, &address, HANDSHAKE / 2);
         let channel = tokio::time::timeout(HANDSHAKE, channel).await??;
-        // The first to get here.
+        // Only the first peer to connect stands for election.
         request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
         LeaseClient::new(channel).daemon_died(request).await?;
         anyhow::Ok(())

@@ -1,4 +1,4 @@
-//! The checks of the configuration, each a task that asks for ever and tells what changes.
+//! Runs each configured health check as a task that probes for ever and reports changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,30 +20,30 @@ use super::method::{self, Method, Outcome};
 use crate::tracking::Numbers;
 use crate::wake;
 
-/// From one check's beginning to the next one's, where many begin together.
+/// Checks that start together are staggered by this much.
 const BEGIN_APART: Duration = Duration::from_micros(200);
 
 /// One check's place: virtual server, real server, and which of its checks.
 type Place = (Name, SocketAddr, usize);
 
-/// What a check says, and which one said it: its place may be another's by then.
+/// A check's report. `number` identifies the task, which may have been replaced at `place` since.
 pub(super) struct Heard {
     place: Place,
     number: u64,
     said: Said,
-    /// Of one that is down.
+    /// Why the probe failed, or could not be made.
     pub(super) why: Option<String>,
 }
 
-/// A check as it is to be carried out. Where any of it changes, another takes its place.
+/// All settings of a check. If any of them changes, the check's task is replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) check: Check,
     pub(super) virtualhost: Option<String>,
     alpha: bool,
-    /// Who programs run as, for those that have one.
+    /// For `MISC_CHECK`: the default user and group of its program.
     pub(super) alerts: Option<Alerts>,
-    /// The file that it goes by.
+    /// For `FILE_CHECK`: the tracked file.
     pub(super) file: Option<TrackFile>,
     ha_suspend: bool,
 }
@@ -66,7 +66,7 @@ pub(super) struct Checks {
     shared: Shared,
 }
 
-/// What every check has.
+/// What all check tasks share.
 #[derive(Clone)]
 struct Shared {
     tell: mpsc::Sender<Heard>,
@@ -90,7 +90,7 @@ impl Checks {
         }
     }
 
-    /// Ends the checks that the configuration has no more, and begins those that it has anew.
+    /// Reconciles the running checks with the configuration.
     pub(super) fn follow(&mut self, config: &Config) {
         let wanted = wanted(config);
         let mut before: BTreeMap<(Name, SocketAddr), Vec<(Wanted, Said)>> = BTreeMap::new();
@@ -149,7 +149,7 @@ impl Checks {
         });
     }
 
-    /// Whose finding it may change. Absent where another check has taken its place.
+    /// Records a report, and returns the real server concerned. `None` if the check was replaced.
     pub(super) fn hear(&mut self, heard: Heard) -> Option<RealName> {
         let one = self.running.get_mut(&heard.place).filter(|one| one.number == heard.number)?;
         one.said = heard.said;
@@ -173,8 +173,8 @@ impl Checks {
     }
 }
 
-/// What a check begins with: what the same one said in another place, or else, of the same real
-/// server asked in another way, what all that asked it before said together.
+/// A new check's first verdict, from the real server's previous checks: that of an identical check
+/// (the list was reordered, say), or else the combined verdict of all of them.
 fn inherited(wanted: &Wanted, known: &[(Wanted, Said)]) -> Option<Verdict> {
     let same = known.iter().find(|(one, _)| one == wanted);
     let said = same.map_or(known, std::slice::from_ref);
@@ -189,7 +189,7 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
             for (index, check) in real.checks.iter().enumerate() {
                 let (mut alerts, mut file) = (None, None);
                 match &check.kind {
-                    // Of these, who programs run as: nothing else changes a check.
+                    // Only user and group: other alert settings must not restart the check.
                     CheckKind::Misc(_) => {
                         let Alerts { script_user, script_group, .. } = config.global.alerts.clone();
                         alerts = Some(Alerts { script_user, script_group, ..Alerts::default() });
@@ -224,15 +224,15 @@ struct One {
     place: Place,
     number: u64,
     checker: Checker,
-    /// This machine could not ask the last time.
+    /// The last probe could not be made, through a fault of this machine.
     hindered: bool,
-    /// Present where it may have to pause.
+    /// Present with `ha_suspend`, under which the check may have to pause.
     suspended: Option<watch::Receiver<Suspended>>,
     shared: Shared,
 }
 
 impl One {
-    /// Asks for ever, and tells every change of what it says.
+    /// Probes for ever, and reports the first result and every change.
     async fn run(mut self) {
         loop {
             if self.is_suspended() {
@@ -267,7 +267,7 @@ impl One {
         }
     }
 
-    /// One that can't be asked stays what it was, for as long as that may be: it is said once.
+    /// True if probing has just become impossible. That is logged once, and the verdict stays.
     fn is_hindered_anew(&mut self, outcome: &Outcome) -> bool {
         let ((service, _), real, _) = &self.place;
         match (outcome, self.hindered) {
@@ -290,7 +290,7 @@ impl One {
         self.suspended.as_mut().is_some_and(|all| all.borrow_and_update().contains(name))
     }
 
-    /// Absent at the end of the thread.
+    /// Probes once. `None` if the thread is ending.
     async fn ask(&mut self) -> Option<Outcome> {
         let socket = match self.method.has_socket() {
             true => Some(self.shared.sockets.acquire().await.ok()?),
@@ -323,7 +323,7 @@ impl One {
     }
 }
 
-/// Resolves when others pause than before; never for what never pauses.
+/// Resolves when the set of suspended virtual servers changes; never without `ha_suspend`.
 async fn changed(suspended: &mut Option<watch::Receiver<Suspended>>) {
     match suspended {
         // Without a sender the thread is at its end, and this task with it.

@@ -1,13 +1,11 @@
 //! `FILE_CHECK`: the number in a tracked file, as keepalived's checkers count it.
 //!
 //! With weight 0 the real server is up while the number is 0, or with `reverse` while it is not.
-//! Otherwise the number times the weight is added to the real server's weight. The -254 at which
-//! an instance has a fault does not count here: keepalived's limit for checkers is the least
-//! number of 32 bits, and a real server whose weight comes to nothing only takes no new
-//! connections. There are no retries: the number is what it is.
+//! Otherwise the number times the weight is added to the real server's weight. An instance has a
+//! fault at -254, but a check fails only at `i32::MIN`, as in keepalived; a real server whose
+//! weight falls to 0 just takes no new connections. There are no retries.
 //!
-//! The files are read by the thread that tracks, which tells each change in its
-//! [`Numbers`](crate::tracking::Numbers).
+//! The tracking thread reads the files, and publishes their [`Numbers`](crate::tracking::Numbers).
 
 use leasehold_dataplane::checker::Effect;
 use leasehold_model::{FileCheck, TrackFile};
@@ -17,7 +15,7 @@ use super::method::Outcome;
 /// keepalived's `IPVS_WEIGHT_FAULT`.
 const FAULT: i64 = i32::MIN as i64;
 
-/// What the number in `file` says to the check.
+/// The check's outcome when `file` contains `number`.
 pub(super) fn judge(check: &FileCheck, file: &TrackFile, number: i64) -> Outcome {
     let name = &check.track_file;
     let (weight, reverse) = weight(check, file);
@@ -39,8 +37,8 @@ pub(super) fn judge(check: &FileCheck, file: &TrackFile, number: i64) -> Outcome
     }
 }
 
-/// A weight of the check's own stands alone; `reverse` of either where it has none. Without any
-/// it is 1.
+/// Weight and `reverse`: both the check's, if it sets a weight. Otherwise the file's weight
+/// (default 1), reversed if the check or the file says so.
 fn weight(check: &FileCheck, file: &TrackFile) -> (i64, bool) {
     let own = check.weight;
     match own.weight {

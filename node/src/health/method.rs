@@ -1,4 +1,4 @@
-//! What one check asks: the network, a program, or the number in a file.
+//! How a health check probes: over the network, by a program, or by the number in a file.
 
 use std::net::SocketAddr;
 
@@ -11,13 +11,13 @@ use super::checks::Wanted;
 use super::{file, misc};
 use crate::tracking::Numbers;
 
-/// What asking once came to, in words for people where it did not pass.
+/// The result of one probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Passed(Effect),
-    /// And why, in words that follow the name of what was asked.
+    /// The reason, worded to follow the name of what was probed.
     Failed(String),
-    /// This machine could not ask, and why: no verdict about the real server.
+    /// Why this machine could not probe. Says nothing about the real server.
     Unknown(String),
 }
 
@@ -34,7 +34,7 @@ impl Outcome {
 pub(super) enum Method {
     Network(Box<Prober>),
     Program(Box<misc::Program>),
-    /// With what the configuration has for the file.
+    /// The check, and the configuration of its tracked file.
     File(FileCheck, Option<Box<TrackFile>>),
 }
 
@@ -58,7 +58,7 @@ impl Method {
         }
     }
 
-    /// Whether it is also asked when a number changes.
+    /// File checks also run whenever the number in a tracked file changes.
     pub(super) fn is_file(&self) -> bool {
         match self {
             Self::File(..) => true,
@@ -85,7 +85,7 @@ impl Method {
     }
 }
 
-/// The number in a file is what it is: neither retries nor a random beginning.
+/// Turns retries, rise and warmup off for file checks: a second reading would give the same.
 pub(super) fn plain(check: &Check) -> Check {
     match check.kind.file() {
         Some(_) => Check { retry: 0, rise: 1, warmup_ms: Some(0), ..check.clone() },

@@ -1,11 +1,10 @@
-//! `MISC_CHECK`: a program of the operator's that ends well, or not.
+//! `MISC_CHECK`: a health check by the exit status of an operator's program.
 //!
-//! As keepalived: 0 is well, and any other status a failure; with `misc_dynamic` 2 to 255 are
-//! well too, and the real server's weight is the status less 2, until a 0 says that it is what is
-//! configured. One that a signal ends, or that runs out of its time, has failed. It gets no
-//! arguments beyond its line and no words of ours in its environment. What can't even be started is
-//! this machine's fault and not the real server's: keepalived drops such a check when it reads its
-//! configuration.
+//! As in keepalived, status 0 passes and any other fails. With `misc_dynamic`, 2 to 255 pass too
+//! and set the real server's weight to the status minus 2; 0 restores the configured weight. Death
+//! by a signal or a timeout fails. The program gets no extra arguments or variables. If it can't be
+//! started, that is this machine's fault and not the real server's: keepalived drops such a check
+//! when it reads its configuration.
 
 use std::time::Duration;
 
@@ -17,12 +16,12 @@ use tokio::time::timeout;
 use super::method::Outcome;
 use crate::script::{Ended, Job, Leftover, Turn, WordsError, run_check};
 
-/// Starts at once, apart from others' programs: what hangs here must not hold these up.
+/// Limits concurrent starts. Not shared, so that starts that hang here delay no other scripts.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
-/// Programs that run at once. A check whose turn it is waits for one to end or to be killed, as
-/// long as its own may take, and its time begins then. What can't be killed counts no more: the
-/// programs of other checks would wait for it for ever.
+/// Limits the programs that run at once. A check waits for a permit for up to its timeout, and then
+/// has its full timeout to run. An unkillable program gives its permit back, or other checks would
+/// wait for it for ever.
 static RUNNING: Semaphore = Semaphore::const_new(RUN);
 const RUN: usize = 256;
 
@@ -31,13 +30,12 @@ pub(super) struct Program {
     job: Result<Job, WordsError>,
     dynamic: bool,
     running: &'static Semaphore,
-    /// What could not be ended in the turn before, and what that turn came to. There are never
-    /// two at once.
+    /// The previous run and its outcome, if it could not be killed. No new run starts beside it.
     left: Option<(Leftover, Outcome)>,
 }
 
 impl Program {
-    /// `delay_loop_ms` is the check's, and its time where it has none of its own.
+    /// `delay_loop_ms`, the check's interval, is the default timeout.
     pub(super) fn new(check: &MiscCheck, delay_loop_ms: u32, alerts: &Alerts) -> Self {
         let limit = check.timeout_ms.unwrap_or(delay_loop_ms).max(1);
         let limit = Duration::from_millis(u64::from(limit));
@@ -45,7 +43,7 @@ impl Program {
         Self { job, dynamic: check.dynamic, running: &RUNNING, left: None }
     }
 
-    /// Runs it once, to its end or that of its time. Whoever drops the future kills it.
+    /// Runs the program once, until it exits or times out. Dropping the future kills it.
     pub(super) async fn ask(&mut self) -> Outcome {
         let job = match &self.job {
             Ok(job) => job.clone(),

@@ -1,8 +1,7 @@
-//! The thread that checks real servers: every director does, whoever holds what.
+//! The health thread. Every director checks all real servers, whichever leases it holds.
 //!
-//! A fresh holder starts from results that it has. Nothing here can hold up a lease: questions are
-//! tasks of this thread alone, programs run as processes of their own, and files are read by the
-//! thread that tracks.
+//! So a new holder has results at once. Nothing here can hold up a lease: probes are tasks of this
+//! thread alone, programs are separate processes, and the tracking thread reads the files.
 
 mod checks;
 mod file;
@@ -33,24 +32,24 @@ use checks::{Checks, Heard};
 use sight::Reasons;
 use telling::{Look, Telling};
 
-/// Questions under way at once. Each has a socket, and the daemon needs some for itself.
+/// The most probes at once. Each needs a socket, and the daemon needs some for itself.
 pub(crate) const AT_ONCE: usize = 4096;
 
-/// Answers that may wait: a check that finds no room waits with its next question.
+/// The capacity of the result queue. When it is full, checks delay their next probe.
 const ANSWERS: usize = 1024;
 
 pub(crate) struct Inputs {
     pub(crate) state: Paced<Arc<State>>,
-    /// Whose holder checks is said by `ha_suspend`, and whose tells by `omega`.
+    /// With `ha_suspend` only the holder checks; with `omega` it notifies when its lease ends.
     pub(crate) open: watch::Receiver<OpenLeases>,
-    /// What is in tracked files.
+    /// The numbers in tracked files.
     pub(crate) numbers: watch::Receiver<Numbers>,
     pub(crate) health: watch::Sender<Health>,
     pub(crate) reasons: watch::Sender<Reasons>,
     pub(crate) sources: Sources,
-    /// How many may be open.
+    /// How many sockets the checks may have open at once.
     pub(crate) sockets: usize,
-    /// Where what changes is told.
+    /// To the notify thread.
     pub(crate) server_changes: ServerChangeSender,
 }
 
@@ -70,8 +69,8 @@ pub(crate) async fn run(inputs: Inputs) {
     };
     loop {
         let held_until = thread.health.borrow().poll_timeout();
-        // What is told along with a change has the lease that is open then: leases come first.
-        // Answers may come without a pause, and so come last.
+        // Leases come first, because a notification carries the epoch that is open at the time.
+        // Check results come last, because a steady stream of them would starve the rest.
         tokio::select! {
             biased;
             changed = open.changed() => {
@@ -163,7 +162,7 @@ impl Thread {
         let Some(name) = self.checks.hear(heard) else { return };
         let config = self.config.clone();
         let Some((server, real)) = config.real_server(&name) else { return };
-        // Before the verdict: whoever sees that asks for the reason.
+        // Publish the reason first: a reader that sees the verdict looks the reason up.
         if let Some(why) = why {
             self.reasons.send_modify(|all| drop(all.insert(name, why)));
         }
@@ -176,7 +175,7 @@ impl Thread {
         }
     }
 
-    /// Of those that are kept down for a while, the while is over.
+    /// Judges the real servers again whose hold-down time is over.
     fn let_go(&mut self) {
         let mut names = BTreeSet::new();
         self.health.send_if_modified(|health| {

@@ -1,7 +1,7 @@
-//! What this director's checks find down, for the leader: a bounded summary, seldom said.
+//! Reports to the leader which real servers fail this director's health checks.
 //!
-//! Each report is a renewal, and what it says travels with every one after it. So it names so many
-//! real servers and no more, and however often they come and go, it changes a few times a second.
+//! Each change of the report triggers a renewal, and every later renewal carries the report. So it
+//! names a limited number of real servers, and changes at most a few times a second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use tokio::sync::watch;
 
 use crate::paced::Paced;
 
-/// Why each real server was last found down, as its check put it. May hold some that are up.
+/// Why each real server last failed a check. May include servers that are up again.
 pub(crate) type Reasons = BTreeMap<RealName, String>;
 
-/// Between two reports.
+/// The minimum time between two reports.
 const REPORT_APART: Duration = Duration::from_millis(200);
 
 pub(crate) struct Inputs {
@@ -31,7 +31,7 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(mut inputs: Inputs) {
-    // What is not checked yet is not seen: nothing is said before the first look at health.
+    // Report nothing before the health thread has first published its state.
     while inputs.health.changed().await.is_ok() {
         let health = inputs.health.borrow_and_update().clone();
         let config = inputs.state.borrow_and_update().config.clone();
@@ -46,13 +46,13 @@ pub(crate) async fn run(mut inputs: Inputs) {
             one.down = Some(now);
             differs
         });
-        // What changes meanwhile is in the next one.
+        // Changes during the pause go into the next report.
         tokio::time::sleep(REPORT_APART).await;
     }
 }
 
-/// The real servers of `config` that `health` finds down: the first in the order of the
-/// configuration by name, with what `why` says of each, and the number of the others.
+/// The real servers that are down: the first `Down::NAMED_MAX` in configuration order, each with
+/// its reason from `why`, and a count of the rest.
 pub(crate) fn summary(
     config: &Config,
     health: &Health,

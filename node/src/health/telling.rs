@@ -1,5 +1,5 @@
-//! What the thread that checks has to tell: each change of a real server or a quorum goes to the
-//! thread that tells, by a line that nobody here waits at.
+//! Passes each change of a real server or a quorum from the health thread to the notify thread,
+//! through a queue that never blocks the sender.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,18 +15,18 @@ use crate::notify::{ServerChange, ServerChangeSender};
 pub(super) struct Telling {
     reporter: Reporter,
     server_changes: ServerChangeSender,
-    /// What is served here.
+    /// The virtual servers that this node serves.
     served: BTreeSet<Name>,
     /// The groups whose holders serve each virtual server.
     homes: BTreeMap<Name, BTreeSet<GroupId>>,
-    /// Of the leases that are open here.
+    /// The epochs of the leases that are open here.
     open: BTreeMap<GroupId, Epoch>,
-    /// Of the lease by which each virtual server was served at the last look: what is given up or
-    /// removed is told with it, whether a lease or the configuration is the reason.
+    /// The epoch under which each virtual server was served at the last `look`. Events still need
+    /// it after the lease has ended or the server has left the configuration.
     served_by: BTreeMap<Name, Epoch>,
 }
 
-/// All that there is to look at.
+/// The current facts from which events are derived.
 #[derive(Clone, Copy)]
 pub(super) struct Look<'a> {
     pub(super) config: &'a Config,
@@ -48,7 +48,7 @@ impl Telling {
         }
     }
 
-    /// Another configuration, or other groups of the same instances.
+    /// The configuration or the grouping of instances has changed.
     pub(super) fn handle_config(&mut self, config: &Config, groups: &BTreeMap<String, GroupId>) {
         let homes = config.homes();
         self.homes.clear();
@@ -60,8 +60,7 @@ impl Telling {
         self.serve(config, groups);
     }
 
-    /// Tells what follows where others than before are open here, or have another epoch; whether
-    /// it is so.
+    /// Sends the events that follow if the open leases or their epochs have changed. True if so.
     pub(super) fn handle_open(&mut self, look: Look<'_>, open: &OpenLeases) -> bool {
         let open: BTreeMap<_, _> =
             open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
@@ -69,7 +68,7 @@ impl Telling {
         if self.open == open {
             return false;
         }
-        // A lease that ended and came back since is told to have ended, as if it had been seen.
+        // A new epoch means that the old lease ended unseen: send the events of that end first.
         let same =
             |group: &GroupId, epoch: &Epoch| self.open.get(group).is_none_or(|one| one == epoch);
         let lasting: BTreeMap<_, _> = open
@@ -95,12 +94,12 @@ impl Telling {
         self.served = served(config, groups, &open);
     }
 
-    /// Whose leases are open here.
+    /// The groups whose leases are open here.
     pub(super) fn open(&self) -> BTreeSet<GroupId> {
         self.open.keys().copied().collect()
     }
 
-    /// Tells what is different from what was told last.
+    /// Sends an event for everything that has changed since the last events.
     pub(super) fn look(&mut self, look: Look<'_>) {
         self.reporter.handle_facts(&facts(look, &self.served));
         self.tell(look.reasons);
@@ -108,7 +107,7 @@ impl Telling {
         self.served_by = self.homes.keys().filter_map(now).collect();
     }
 
-    /// The same, of these virtual servers alone.
+    /// Like `look`, for these virtual servers only.
     pub(super) fn look_at(&mut self, look: Look<'_>, names: &BTreeSet<Name>) {
         let servers = look.config.virtual_servers.iter();
         for server in servers.filter(|server| names.contains(&server.key())) {
@@ -117,7 +116,7 @@ impl Telling {
         self.tell(look.reasons);
     }
 
-    /// The same, of one real server and the quorum that it counts for.
+    /// Like `look`, for one real server and its virtual server's quorum.
     pub(super) fn look_at_one(
         &mut self,
         look: Look<'_>,
@@ -135,7 +134,7 @@ impl Telling {
         }
     }
 
-    /// Of the lease by which it is served here, or was until now; 0: of none.
+    /// The epoch under which the event's virtual server is served here, or just was; else 0.
     fn epoch(&self, event: &Event) -> Epoch {
         let epoch = match event.cause {
             Cause::GivenUp | Cause::Removed => self.served_by.get(&event.server).copied(),
@@ -144,7 +143,7 @@ impl Telling {
         epoch.unwrap_or_default()
     }
 
-    /// Of several leases, the greatest; none: it is not served here.
+    /// The highest epoch of the open leases that serve this virtual server, if any.
     fn open_epoch(&self, name: &Name) -> Option<Epoch> {
         let homes = self.homes.get(name).into_iter().flatten();
         homes.filter_map(|group| self.open.get(group)).copied().max()
@@ -156,7 +155,7 @@ fn facts<'a>(look: Look<'a>, served: &'a BTreeSet<Name>) -> Facts<'a> {
     Facts { config, health, overrides, served }
 }
 
-/// In words, with what the check said that failed.
+/// The event's cause as text, with the reason if a health check failed.
 fn cause(event: &Event, reasons: &Reasons) -> String {
     let said = match (event.cause, event.subject) {
         (Cause::Standing(Standing::Failed), Subject::RealServer(address)) => {

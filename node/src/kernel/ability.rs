@@ -1,4 +1,4 @@
-//! What this director says it can't serve, and how it proves that it can again.
+//! Reports the instances that this director can't serve, and proves by trial binds when it can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,11 +16,11 @@ use super::lookout::{changed, unheard};
 use super::obstacles::{Machine, obstacles};
 use super::{KernelThread, is_among};
 
-/// Addresses of this machine that a report names: it travels with every renewal.
+/// The most own addresses that a report lists, since every renewal carries the report.
 const OWN_NAMED: usize = 32;
 
 impl KernelThread {
-    /// What of it can't be served. Where the fence has a hole, all.
+    /// The bindings that the kernel lacks; all of them if any interface is not fenced.
     pub(super) async fn missing(&mut self, bindings: &[Binding]) -> anyhow::Result<Vec<Binding>> {
         let fence = self.kernel.fence.as_ref().map(Fence::unguarded).transpose();
         if !fence.is_ok_and(|unguarded| unguarded.is_none_or(|some| some.is_empty())) {
@@ -29,7 +29,7 @@ impl KernelThread {
         Ok(missing(bindings, &self.kernel.read().await?))
     }
 
-    /// Leases that can't be served, each with the reason, are another's to serve.
+    /// Reports why these bindings failed, and surrenders their leases to other directors.
     pub(super) fn give_up<'a>(&mut self, lost: impl IntoIterator<Item = (&'a Binding, &'a str)>) {
         let mut lost = lost.into_iter().peekable();
         if lost.peek().is_none() {
@@ -54,7 +54,8 @@ impl KernelThread {
         }
     }
 
-    /// What can't be unbound keeps this node from opening anything, where nothing else closes it.
+    /// Reports every instance that is not open here as unservable. For when unbinding fails and
+    /// there is no BPF fence, so that nothing else could silence an address.
     pub(super) fn decline(&mut self, desired: &Desired, why: &str) {
         let config = &desired.state.config;
         let groups = desired.state.groups.iter();
@@ -64,7 +65,7 @@ impl KernelThread {
         self.tell_ability();
     }
 
-    /// Other fences drop these addresses here, and no others.
+    /// Records which VIPs other nodes' fences drop on this machine, and surrenders their leases.
     pub(super) fn handle_fenced(&mut self, fenced: BTreeMap<Zoned, String>) {
         let news = fenced.iter().filter(|(vip, _)| !self.fenced.contains_key(vip));
         for why in news.map(|(_, why)| why).collect::<BTreeSet<_>>() {
@@ -80,8 +81,7 @@ impl KernelThread {
         self.surrender(lost);
     }
 
-    /// Tells the leader which interfaces are up. Returns those whose neighbours have to be told
-    /// again.
+    /// Reports which interfaces are up. Returns the interfaces whose VIPs must be announced again.
     pub(super) async fn report_interfaces(&mut self) -> anyhow::Result<BTreeSet<String>> {
         let links = links::list(self.kernel.addresses.handle()).await?;
         let up: BTreeSet<String> =
@@ -113,7 +113,7 @@ impl KernelThread {
         };
         let (config, now) = (&state.config, Instant::now());
         let before = std::mem::replace(&mut self.judged, is_known.then(|| config.clone()));
-        // Without a fence, what is bound for a try would answer.
+        // No trial binds without the BPF fence: the addresses would answer.
         if is_known && before.is_none() && self.kernel.fence.is_some() {
             self.unable.handle_start(config, now);
         }
@@ -167,8 +167,7 @@ impl KernelThread {
         });
     }
 
-    /// Binds what could not be served or is bound here for the first time, behind its closed fence,
-    /// and takes it away.
+    /// Runs the trials that are due: binds the VIPs behind their closed fence, then unbinds them.
     pub(super) async fn try_out(&mut self) -> anyhow::Result<()> {
         let (config, now) = (self.desired.borrow().state.config.clone(), Instant::now());
         let is_there = |name: &String| {
@@ -204,8 +203,8 @@ impl KernelThread {
         Ok(())
     }
 
-    /// Those of `names` that can't be served, and why. `None` where the fence has newer wishes, which
-    /// are on their way here.
+    /// Binds the VIPs of the instances `names`, and returns the instances that failed, and why.
+    /// `None` if the fence already follows a newer desired state than this thread has seen.
     async fn attempt(
         &mut self,
         names: &[String],
@@ -213,7 +212,7 @@ impl KernelThread {
         let desired = self.desired.borrow().clone();
         let state = &desired.state;
         if self.kernel.fence.is_none() {
-            // Whatever is bound would answer: that the last pass went well has to do.
+            // A trial bind would answer clients, so a successful last pass must do as proof.
             let why = "addresses can't be bound or unbound";
             let failed = names.iter().filter(|_| self.carried_out.is_none());
             return Ok(Some(failed.map(|name| (name.clone(), why.to_owned())).collect()));
@@ -227,14 +226,14 @@ impl KernelThread {
             if state.leases.get(group).is_some_and(|lease| is_left_to_others(instance, lease)) {
                 continue;
             }
-            // An interface with the virtual MAC address would draw the holder's traffic here, by
-            // whatever it says as it comes up: its addresses are tried on the one below.
+            // A macvlan sends packets as it comes up, which would draw the traffic for the virtual
+            // MAC address away from the holder. So the trial binds on the parent interface.
             let macvlan = Macvlan::of(instance, &self.name);
             let macvlan = macvlan.as_ref().filter(|_| desired.open.contains_key(group));
             let vips = instance.vips().filter(|vip| !retiring.contains(&vip.address));
             tried.extend(bindings(instance, macvlan, &self.name, *group, vips));
         }
-        // An open lease is served by passes, which wait for its services.
+        // Leave new addresses of open leases to `pass`, which waits for their services.
         let left_out = |one: &Binding| {
             desired.open.contains_key(&one.group) && !self.bound.contains(&one.vip())
         };
@@ -255,8 +254,7 @@ impl KernelThread {
     }
 }
 
-/// Those that an instance has to do with at the director called `name`, but for the one that is made
-/// for its virtual MAC address.
+/// The interfaces that an instance uses at the director `name`, not counting its macvlan.
 fn interfaces(instance: &Instance, name: &str) -> BTreeSet<String> {
     let own = instance.vips().map(|vip| instance.interface_of(vip, name).to_owned());
     own.chain([instance.interface_at(name).to_owned()]).collect()

@@ -1,5 +1,5 @@
-//! What is looked at after a takeover, and may take its time: settings that make VIPs misbehave,
-//! and others on this machine or its links that stand in their way.
+//! Checks after a takeover that need not be quick: sysctls that make VIPs misbehave, other nodes'
+//! fences on this machine, and other machines that answer for a VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,19 +13,19 @@ use leasehold_model::Zoned;
 use leasehold_node_core::member::Desired;
 use tokio::sync::{mpsc, watch};
 
-/// A machine on the link answers a question at once.
+/// How long to wait for replies to an ARP request or a neighbour solicitation.
 const RIVALS_ANSWER_WITHIN: Duration = Duration::from_millis(300);
 
-/// Addresses that the fences of other nodes drop here, and the words for it.
+/// VIPs that other nodes' fences drop on this machine, each with a message for the operator.
 type Fenced = BTreeMap<Zoned, String>;
 
 pub(crate) struct Aftercare {
     desired: watch::Receiver<Desired>,
     /// Where this node's fence is pinned, if it has one.
     pin_dir: Option<PathBuf>,
-    /// Interfaces whose settings were looked at.
+    /// Interfaces whose sysctls were checked already.
     judged: BTreeSet<String>,
-    /// The newest look counts: one waits at most.
+    /// Results of scans for other fences. Holds one, so only one scan is pending at a time.
     found: mpsc::Sender<Fenced>,
     fenced: mpsc::Receiver<Fenced>,
 }
@@ -42,12 +42,12 @@ impl Aftercare {
         self.look_for_other_fences();
     }
 
-    /// Resolves when a look for other fences is over.
+    /// Resolves with the result of a scan for other fences.
     pub(crate) async fn fenced(&mut self) -> Option<Fenced> {
         self.fenced.recv().await
     }
 
-    /// Says once what makes VIPs on an interface misbehave.
+    /// Warns, once per interface, of sysctls that make VIPs misbehave.
     fn judge_settings(&mut self, taken: &[Binding]) {
         for one in taken {
             if self.judged.insert(one.interface.clone()) {
@@ -58,15 +58,15 @@ impl Aftercare {
         }
     }
 
-    /// The fence of a node that is no more, of this machine's, would go on dropping our VIPs, held
-    /// here or not.
+    /// Starts a scan for fences that former nodes left on this machine. Such a fence drops our
+    /// VIPs' traffic, whoever holds the lease.
     pub(crate) fn look_for_other_fences(&self) {
         let Some(pin_dir) = self.pin_dir.clone() else { return };
-        // While another look is under way, its answer will do.
+        // If a scan is pending already, its result will do.
         let Ok(found) = self.found.clone().try_reserve_owned() else { return };
         let vips = self.desired.borrow().owned.clone();
         let ours = move |vip: &Zoned| vips.contains(vip);
-        // It asks the kernel for every program that is loaded.
+        // Slow: the scan lists every BPF program in the kernel.
         tokio::task::spawn_blocking(move || match Fence::obstructing(&pin_dir, ours) {
             Ok(others) => {
                 let mut fenced = Fenced::new();
@@ -85,8 +85,8 @@ impl Aftercare {
         });
     }
 
-    /// Nobody else in the cluster answers now. A machine outside of it may, and the fence can't
-    /// stop that one: all there is to do is to say so.
+    /// Logs machines outside the cluster that answer for these VIPs too. No other director does by
+    /// now, but the fence can't stop an outsider.
     fn look_for_rivals(&self, taken: &[Binding]) {
         let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
         for one in taken {
@@ -96,10 +96,10 @@ impl Aftercare {
             let desired = self.desired.clone();
             tokio::task::spawn_blocking(move || {
                 let heard = probe::who_answers(&interface, &addresses, RIVALS_ANSWER_WITHIN);
-                // A copy: whoever reads the log may be slow, and the lease thread writes here.
+                // Clone: logging may be slow, and a held borrow would block the lease thread.
                 let desired = desired.borrow().clone();
                 for (address, rivals) in heard.unwrap_or_default() {
-                    // It may be another director's by now.
+                    // The VIP may have moved to another director during the probe.
                     if desired.bindings.iter().any(|one| one.address == address) {
                         let rivals: Vec<_> = rivals.iter().map(ToString::to_string).collect();
                         tracing::error!(

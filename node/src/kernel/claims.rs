@@ -1,8 +1,8 @@
-//! Addresses that another program of this machine serves, where the configuration yields to such a
-//! program: while a pair moves from keepalived, that runs on the same machines.
+//! VIPs that another program on this machine serves, for instances that yield to a foreign master.
+//! During a migration from keepalived, both run on the same machines.
 //!
-//! What it sends does not come back to this machine, so it is known by what it binds. It hears our
-//! adverts here too, and takes an address only where it is the fitter router or hears nobody.
+//! That program's adverts are not looped back, so it is detected by the addresses it binds. It does
+//! hear our adverts, and takes a VIP only if its priority is higher or it hears no master.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,9 +15,9 @@ use leasehold_node_core::member::{Desired, yields};
 use tokio::sync::watch;
 
 pub(super) struct Claims {
-    /// For the thread that speaks VRRP.
+    /// The claimed VIPs, for the vrrp thread.
     told: watch::Sender<BTreeSet<IpAddr>>,
-    /// Those that the fence does not stop.
+    /// The claimed VIPs that the fence does not block.
     free: BTreeSet<IpAddr>,
 }
 
@@ -26,7 +26,7 @@ impl Claims {
         Self { told, free: BTreeSet::new() }
     }
 
-    /// Takes what others serve out of the wishes for this kernel.
+    /// Removes the VIPs that another program has bound from the desired state, and publishes them.
     pub(super) async fn leave(&mut self, wishes: &mut Desired, kernel: &Kernel) {
         let instances = wishes.state.config.instances.values().filter(|one| yields(one));
         let vips: BTreeSet<IpAddr> =
@@ -39,7 +39,7 @@ impl Claims {
             }
         }
         bound.retain(|one| one.own && vips.contains(&one.address));
-        // What it announced while the fence stopped it, nobody heard.
+        // Announce newly unfenced VIPs: the fence dropped the program's own announcements.
         let free = bound.iter().filter(|one| !wishes.owned.contains(&one.vip()));
         let news = free.clone().filter(|one| !self.free.contains(&one.address));
         let news = news.map(|one| (one.interface.as_str(), one.address));

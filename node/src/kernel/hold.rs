@@ -15,17 +15,17 @@ const SERVICES_WITHIN: Duration = Duration::from_secs(1);
 
 /// New addresses that wait for their services.
 pub(super) struct Hold {
-    /// Not longer than until here.
+    /// When they are bound even without their services.
     pub(super) until: Instant,
-    /// The wishes that first had all of them.
+    /// The serial of the first desired state that had all of `vips`.
     serial: u64,
     vips: BTreeSet<Zoned>,
 }
 
 impl KernelThread {
-    /// A new address waits until its services are in the kernel, or clients would be refused. It
-    /// does not wait for ever: a VIP that serves in part is better than none, and another director
-    /// that does better gets it.
+    /// Removes new addresses from `desired` until their services are in the kernel, or clients
+    /// would be refused. The wait is limited: a VIP that serves in part is better than none. The
+    /// instance is then reported as impaired, so that a sounder director gets it.
     pub(super) fn hold_back(&mut self, desired: &mut Desired) {
         if desired.state.config.virtual_servers.is_empty() {
             self.hold = None;
@@ -42,7 +42,7 @@ impl KernelThread {
                 vips: news.clone(),
             },
         };
-        // Newer wishes for what is behind them may come for ever: these were put once.
+        // Wait for the hold's serial, not the newest: services may keep changing for ever.
         if news.is_empty() || *self.services_ready.borrow_and_update() >= hold.serial {
             return;
         }
@@ -57,7 +57,7 @@ impl KernelThread {
         let late = desired.state.groups.iter().filter(|(_, group)| groups.contains(group));
         let why = "its virtual servers are not in the kernel yet";
         let late: Vec<_> = late.map(|(name, _)| (name.clone(), why.to_owned())).collect();
-        // The thread that is late withdraws this when it comes round.
+        // The services thread withdraws this report when it catches up.
         self.eligibility.send_if_modified(|one| {
             let before = one.impaired.len();
             one.impaired.extend(late);

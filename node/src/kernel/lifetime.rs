@@ -1,10 +1,10 @@
 //! `--fence address-lifetime`: for kernels that give us no BPF.
 //!
-//! The kernel removes an address when its lifetime ends, to the second and up to another late, so
-//! a lifetime ends well before its lease. What is lost: lifetimes are counted from the instant of
-//! their writing, so a process that is frozen between reading the clock and writing prolongs its
-//! address by as long; a machine that was suspended wakes with what remained of a lifetime, since
-//! the kernel does not count the time between; and packets on their way are not held back.
+//! The kernel removes an address when its lifetime ends. It counts whole seconds and may be a
+//! second late, so a lifetime ends well before its lease. This is weaker than the BPF fence. A
+//! lifetime counts from when it is written, so a freeze between reading the clock and writing
+//! extends it by the length of the freeze. Lifetimes stand still during a suspend, so a machine
+//! wakes with its addresses bound. And packets already on their way are not held back.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use anyhow::bail;
 use leasehold_model::BootNanos;
 use leasehold_raft::lease::Timing;
 
-/// How late the kernel may remove an address, and a second for the whole number that it takes.
+/// How late the kernel may remove an address, plus a second because it counts whole seconds.
 const LATE: Duration = Duration::from_secs(2);
 
 /// What rounding down to whole seconds takes off a lifetime, at most.
 const ROUNDING: Duration = Duration::from_secs(1);
 
-/// Refuses timing that is too quick for a clock of seconds: an address ends so much before its
-/// lease that the loss of a leader would cost a healthy holder its VIPs.
+/// Refuses a ttl that is too short for lifetimes in whole seconds: addresses would expire so long
+/// before their lease that the loss of a leader would cost a healthy holder its VIPs.
 pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
     let least = timing.leader_loss() + timing.margin + LATE + ROUNDING;
     if timing.ttl < least {

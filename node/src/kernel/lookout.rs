@@ -1,4 +1,4 @@
-//! What happened on this machine, as far as it is a reason to look.
+//! Decides which netlink events make the kernel thread reconcile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use leasehold_model::Zoned;
 
 use super::is_among;
 
-/// What events asked for. Many events make one look.
+/// The work that events have asked for: `look` to reconcile, `links` to reread interfaces too.
 #[derive(Default)]
 pub(super) struct Lookout {
     pub(super) look: bool,
@@ -17,8 +17,8 @@ pub(super) struct Lookout {
 }
 
 impl Lookout {
-    /// `bound`: what the last pass left so. It may be wanted again by the time of the next.
-    /// `owned`: every VIP; its lifetime is renewed all the time, which is no news.
+    /// `bound`: the VIPs that the last pass left bound; the next may still want them. `owned`:
+    /// whether an address is a VIP. Each refresh of a VIP's lifetime is an event to be ignored.
     pub(super) fn hear(
         &mut self,
         event: Event,
@@ -26,7 +26,7 @@ impl Lookout {
         owned: impl Fn(&IpAddr) -> bool,
     ) {
         match event {
-            // The machine's own address may have come behind a VIP of its subnet.
+            // A new address of the machine may have become secondary to a VIP of its subnet.
             Event::AddressAdded { address } => self.look |= !owned(&address),
             Event::AddressRemoved { address } => self.look |= is_among(bound, &address),
             Event::Filters => self.look = true,
@@ -38,8 +38,8 @@ impl Lookout {
     }
 }
 
-/// Interfaces that came, went, rose, fell, or are others by the same name. Those that a director made
-/// for a virtual MAC address tell nothing of the machine.
+/// Interfaces that appeared, vanished, went up or down, or were replaced under the same name. Our
+/// own macvlans are ignored: they say nothing about the machine.
 pub(super) fn changed(
     before: &BTreeMap<String, Link>,
     now: &BTreeMap<String, Link>,

@@ -1,7 +1,7 @@
-//! The thread that makes the kernel's addresses what the lease thread wants, and announces them.
+//! The kernel thread: reconciles addresses with the desired state, and announces them.
 //!
-//! It is driven by levels, never by events alone: every pass compares what should be with what is.
-//! It may be slow, since the fence, which it never touches, decides what answers.
+//! It is level-triggered: every pass compares the desired with the actual state, so a missed event
+//! does no harm. It may be slow, since the fence, which it never opens, decides what answers.
 
 mod ability;
 mod aftercare;
@@ -42,17 +42,17 @@ use neighbours::{announced, taken};
 use routing::Router;
 use unable::Unable;
 
-/// An address outlives whoever renews it by the ttl and this, so it answers until its lease ends. An
-/// interface that appears after the daemon's death has no fence, so this is short.
+/// With the BPF fence, an address's lifetime is the ttl plus this, so that it outlasts its lease.
+/// Kept short, because an interface that appears after the daemon's death has no fence.
 const BEYOND_TTL: Duration = Duration::from_secs(2);
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
-/// Between two looks for fences of other nodes, of which no event tells.
+/// How often to scan for other nodes' fences; no event announces them.
 const OTHERS_EVERY: Duration = Duration::from_secs(5);
 
-/// What the thread hears and tells.
+/// The thread's settings and channels.
 pub(crate) struct Inputs {
-    /// As the configuration calls this director.
+    /// This director's name in the configuration.
     pub(crate) name: String,
     pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) desired: watch::Receiver<Desired>,
@@ -61,11 +61,11 @@ pub(crate) struct Inputs {
     pub(crate) orders: mpsc::Sender<Order>,
     /// Where this node's fence is pinned, if it has one.
     pub(crate) pin_dir: Option<PathBuf>,
-    /// Where the addresses' lifetime is the fence: until when each lease is good.
+    /// The leases' deadlines. Present only with `--fence address-lifetime`.
     pub(crate) open: Option<watch::Receiver<OpenLeases>>,
-    /// The serial of the wishes whose services are in the kernel, or can't be.
+    /// The last serial of `desired` whose services are in the kernel, or have failed.
     pub(crate) services_ready: watch::Receiver<u64>,
-    /// Instances whose neighbours may believe another.
+    /// Instances to announce again, because neighbours may have learned another router's MAC.
     pub(crate) reannounce: mpsc::Receiver<String>,
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
@@ -101,20 +101,20 @@ struct KernelThread {
     claims: Claims,
     /// What the last pass left bound.
     bound: BTreeSet<Zoned>,
-    /// The leases that it was for.
+    /// The leases that were open in the last pass.
     taken: BTreeMap<GroupId, Epoch>,
-    /// What the last pass was asked for, where it did all of it.
+    /// The desired state of the last pass, if that carried out all of it.
     carried_out: Option<Desired>,
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
     announcements: Announcements,
     /// Instances that could not be served, or have to be tried first.
     unable: Unable,
-    /// What was last compared with this machine. Absent: the configuration is not known yet.
+    /// The configuration last checked for obstacles. `None` until the first one is known.
     judged: Option<Arc<Config>>,
     /// The interfaces as they were last seen.
     links: BTreeMap<String, Link>,
-    /// VIPs that the fences of other nodes drop, and the words for it.
+    /// VIPs that other nodes' fences drop, each with a message for the operator.
     fenced: BTreeMap<Zoned, String>,
     /// VIPs that are this machine's own addresses as well.
     own_vips: BTreeSet<IpAddr>,
@@ -165,11 +165,11 @@ impl KernelThread {
         let mut others = tokio::time::interval(OTHERS_EVERY);
         others.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut lookout = Lookout::default();
-        // Before the interfaces: what was not tried here yet is not to be taken from others.
+        // Report untried instances first: with its interfaces up, this node could preempt them.
         self.tell_ability();
         self.report_interfaces().await?;
         let eligibility = self.eligibility.clone();
-        // It asks a program.
+        // May block: the test for IPVS runs `modprobe`.
         tokio::task::spawn_blocking(move || {
             let ipvs = Some(leasehold_dataplane::ipvs::is_available());
             eligibility.send_modify(|one| one.ipvs = ipvs);
@@ -179,9 +179,9 @@ impl KernelThread {
                 (self.announcements.poll_timeout(), self.hold.as_ref().map(|hold| hold.until));
             tokio::select! {
                 biased;
-                // Whatever else there is to do: what is not refreshed goes.
+                // Before all other work: an address whose lifetime is not refreshed expires.
                 _ = refresh.tick() => {
-                    // Whatever event was missed; that a tcx link went has none.
+                    // Covers missed events, and the removal of a tcx link, which sends none.
                     self.look(true).await?;
                     self.refresh_in_slices().await?;
                 }
@@ -216,12 +216,12 @@ impl KernelThread {
         }
     }
 
-    /// Compares everything with what it should be.
+    /// Reconciles, and updates this node's report. `links`: reads the interfaces again first.
     async fn look(&mut self, links: bool) -> anyhow::Result<()> {
         let unheard = if links { self.report_interfaces().await? } else { BTreeSet::new() };
         self.pass().await?;
         self.tell_ability();
-        // Neighbours behind a link that came back may have missed us.
+        // Neighbours on a link that came back may have missed our announcements.
         let desired = self.desired.borrow().clone();
         let doubted: Vec<_> =
             desired.bindings.iter().filter(|one| unheard.contains(&one.interface)).collect();
@@ -230,7 +230,7 @@ impl KernelThread {
         Ok(())
     }
 
-    /// Another announced the addresses of this instance.
+    /// Another router has advertised this instance: schedules new announcements of its VIPs.
     fn doubt(&mut self, name: &str) {
         let desired = self.desired.borrow().clone();
         let Some(instance) = desired.state.config.instances.get(name) else { return };
@@ -243,7 +243,7 @@ impl KernelThread {
 
     async fn announce_due(&mut self) {
         let Desired { bindings, open, .. } = self.desired.borrow().clone();
-        // Where no fence stops a frame, the lifetime that is left does.
+        // Without the BPF fence nothing drops a late announcement, so check the lease's time here.
         let lasting = self.lifetimes(&bindings, &open);
         let held: BTreeMap<Zoned, &Binding> = bindings
             .iter()
@@ -255,8 +255,8 @@ impl KernelThread {
         self.announce(&due).await;
     }
 
-    /// New wishes. Where they differ in what is behind the addresses only, nothing is to be done.
-    /// That an address which leaves the fence is gone is not believed without a look.
+    /// Handles a new desired state. Skips the pass if only virtual servers changed, but never while
+    /// a VIP waits to leave the fence: only a pass proves that it is unbound.
     async fn follow(&mut self) -> anyhow::Result<()> {
         let serial = {
             let wishes = self.desired.borrow_and_update();
@@ -278,7 +278,7 @@ impl KernelThread {
         let whole = self.desired.borrow_and_update().clone();
         self.carried_out = None;
         let mut desired = whole.clone();
-        // What is bound now may be lost before it is said to be bound.
+        // Publish the groups before binding: a lease may end before this pass does.
         let wanted: BTreeSet<GroupId> = desired.bindings.iter().map(|one| one.group).collect();
         self.bound_groups.send_if_modified(|told| {
             let before = told.len();
@@ -288,7 +288,7 @@ impl KernelThread {
         self.hold_back(&mut desired);
         self.claims.leave(&mut desired, &self.kernel).await;
         self.router.withdraw(&whole.routing).await;
-        // The fence is hung on new ones before anything is bound there.
+        // Macvlans come first, so that the fence is attached before anything is bound to them.
         let failed = self.router.raise(&whole.macvlans).await;
         let (stranded, others): (Vec<Binding>, Vec<Binding>) =
             desired.bindings.into_iter().partition(|one| failed.contains_key(&one.interface));
@@ -305,11 +305,11 @@ impl KernelThread {
         let added: Vec<Binding> = match made {
             Ok(report) => {
                 if self.open.is_some() {
-                    // No address may go on living on the time of a lease that it has left.
+                    // An address that changed groups must not keep its old lease's lifetime.
                     self.refresh(&self.bound).await;
                 }
                 self.programmed.send_replace(desired.serial);
-                // Where something went wrong, nobody knows what is left of what was bound before.
+                // Only on success: after a failure, old addresses may still be bound.
                 self.bound_groups.send_if_modified(|told| {
                     let before = told.len();
                     told.retain(|group| whole.bindings.iter().any(|one| one.group == *group));
@@ -319,20 +319,20 @@ impl KernelThread {
                 let bound: BTreeSet<Zoned> = report.bound.into_iter().collect();
                 taken(&desired, &bound, &self.taken)
             }
-            // The fence was given newer wishes already. They are on their way here too.
+            // The fence already follows a newer desired state, which will trigger another pass.
             Err(DataplaneError::Unfenced { address, .. }) => {
                 tracing::debug!(%address, "not behind the fence any more");
                 return Ok(());
             }
             Err(error) => {
                 self.handle_failure(&error, &whole, &mut desired.bindings).await?;
-                // Among the rest are some that were bound just now.
+                // Announce all that remain: some of them were bound just now.
                 desired.bindings
             }
         };
         self.taken.clone_from(&whole.open);
         if !added.is_empty() {
-            // Binding took time, and where no fence stops a frame, time may be up.
+            // A lease may have expired during binding, and only a BPF fence would drop its frames.
             let lasting = self.lifetimes(&added, &desired.open);
             let added: Vec<_> =
                 added.into_iter().filter(|one| lasting.contains_key(&one.group)).collect();
@@ -347,7 +347,7 @@ impl KernelThread {
         Ok(())
     }
 
-    /// Not all was bound or unbound: leaves those of `bindings` that are.
+    /// After a failed reconcile: gives up the bindings that are missing, and keeps the rest.
     async fn handle_failure(
         &mut self,
         error: &DataplaneError,
@@ -369,7 +369,7 @@ impl KernelThread {
 
     async fn announce(&self, bindings: &[Binding]) {
         if let Err(error) = self.kernel.announce(bindings).await {
-            // It is repeated anyway.
+            // Announcements are repeated anyway.
             tracing::warn!(%error, "announcement failed");
         }
     }
@@ -380,7 +380,7 @@ impl KernelThread {
     }
 }
 
-/// Says what others did to addresses that were bound `before`.
+/// Logs repairs: VIPs that were bound `before` and had vanished, and VIPs that were reordered.
 fn told(report: &Report, before: &BTreeSet<Zoned>) {
     let changed = |vip: &Zoned| report.unbound.contains(vip);
     let gone = report.bound.iter().filter(|one| before.contains(*one) && !changed(one));
@@ -396,13 +396,13 @@ fn told(report: &Report, before: &BTreeSet<Zoned>) {
     }
 }
 
-/// Events of addresses don't say on which link.
+/// Matches `address` in any zone, because address events don't name their link.
 fn is_among(vips: &BTreeSet<Zoned>, address: &IpAddr) -> bool {
     let at = |zone| Zoned { address: *address, zone };
     vips.range(at(0)..=at(u32::MAX)).next().is_some()
 }
 
-/// Resolves when a lease was renewed whose addresses' lifetime has to follow.
+/// Resolves when a lease's deadline changes; never with the BPF fence.
 async fn renewed(
     leases: &mut Option<watch::Receiver<OpenLeases>>,
 ) -> Result<(), watch::error::RecvError> {

@@ -1,4 +1,4 @@
-//! Which addresses the neighbours are told of.
+//! Which VIPs to announce to the neighbours, by gratuitous ARP or neighbour advertisement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,8 +9,8 @@ use leasehold_model::{Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, places};
 use leasehold_raft::state::State;
 
-/// The addresses that neighbours may take for another's: those that were bound just now, and those
-/// whose lease is another than before, since it may have been away meanwhile.
+/// The bindings to announce: those just `bound`, and those whose lease has a new epoch since
+/// `before`, because another director may have held them in between.
 pub(super) fn taken(
     desired: &Desired,
     bound: &BTreeSet<Zoned>,

@@ -1,5 +1,5 @@
-//! What keeps an instance from this machine and shows without a lease: a director that says so at
-//! once is not given a VIP that it would only drop.
+//! Reasons why this machine can't serve an instance that show without binding anything. Reporting
+//! them at once keeps the leader from granting a VIP that this director would only drop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +8,17 @@ use leasehold_model::{Config, Zoned};
 
 /// What is known of this machine.
 pub(super) struct Machine<'a> {
-    /// As the configuration calls this director.
+    /// This director's name in the configuration.
     pub(super) name: &'a str,
-    /// Interfaces that are there, and not made by a director for a virtual MAC address.
+    /// The existing interfaces, except macvlans that a director created.
     pub(super) interfaces: &'a BTreeSet<&'a str>,
     /// Whether the kernel refuses IPv6 addresses on an interface.
     pub(super) refuses_ipv6: &'a dyn Fn(&str) -> bool,
-    /// VIPs that the fence of another node drops, and the words for it.
+    /// VIPs that another node's fence drops, each with a message for the operator.
     pub(super) fenced: &'a BTreeMap<Zoned, String>,
 }
 
-/// The instances that it can't serve, and why.
+/// The instances that `machine` can't serve, and why.
 pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, String> {
     let mut refused: BTreeMap<String, bool> = BTreeMap::new();
     let mut found = BTreeMap::new();

@@ -59,9 +59,8 @@ impl KernelThread {
         }
     }
 
-    /// How long the addresses of each group may stay without another renewal of the lease that
-    /// they were wished under; a later one may cover others. A group that is missing has no time
-    /// left.
+    /// The lifetime to give each group's addresses; groups with no time left are omitted. Only the
+    /// epoch in `open` counts, since a later lease of the group may cover other addresses.
     pub(super) fn lifetimes(
         &self,
         bindings: &[Binding],

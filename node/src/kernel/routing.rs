@@ -1,7 +1,7 @@
 //! What the leases that are open need beside their addresses: routes and rules, and interfaces with
 //! a virtual MAC address.
 //!
-//! A route that can't be added costs no VIP: it is said once, and tried again with each look.
+//! A route that can't be added costs no VIP: the error is logged once, and each pass retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +18,11 @@ pub(super) struct Router {
     routes: Routes,
     macvlans: Macvlans,
     way_home: WayHome,
-    /// None was wanted, and the last look left none.
+    /// The last pass wanted no macvlans and left none.
     flat: bool,
-    /// The last look found nothing of ours.
+    /// The last pass found no routes or rules of ours.
     bare: bool,
-    /// What was said, and still is so.
+    /// Errors that were logged and still persist.
     said: BTreeSet<String>,
 }
 
@@ -34,8 +34,8 @@ impl Router {
         Ok(Self { routes, macvlans, way_home, flat: false, bare: false, said: BTreeSet::new() })
     }
 
-    /// Deletes interfaces that no open lease wants, and makes what is missing. Returns why some are
-    /// not as they should be, by name: no address may be bound to what stands in the place of one.
+    /// Reconciles the macvlans. Returns those that failed, by name, with the reason: no address may
+    /// be bound to such a name, which may be somebody else's interface.
     pub(super) async fn raise(&mut self, wanted: &[Macvlan]) -> BTreeMap<String, String> {
         if self.flat && wanted.is_empty() {
             return BTreeMap::new();
@@ -51,7 +51,7 @@ impl Router {
         }
     }
 
-    /// Removes what no open lease wants. To be called before addresses are unbound.
+    /// Removes routes and rules that no open lease wants. Call it before addresses are unbound.
     pub(super) async fn withdraw(&mut self, wanted: &BTreeMap<GroupId, Routing>) {
         let mut wanted = merged(wanted.values());
         wanted.routes.extend_from_slice(self.way_home.routes());
@@ -69,8 +69,8 @@ impl Router {
         }
     }
 
-    /// Adds what is missing of the leases whose addresses are all bound: one may be a route's
-    /// source.
+    /// Adds missing routes and rules once all of a lease's VIPs are bound: a route may have a VIP
+    /// as its source.
     pub(super) async fn lay(
         &mut self,
         wanted: &BTreeMap<GroupId, Routing>,

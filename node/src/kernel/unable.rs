@@ -1,9 +1,9 @@
-//! The instances whose addresses this director could not serve, or has not bound yet, and when it
-//! tries them.
+//! The instances that this director failed to serve or has not bound yet, and the backoff of their
+//! trials.
 //!
-//! A director takes nothing from a holder that serves well before it has proved that it can serve
-//! it too: by a try behind the closed fence, which no client notices. After a lease or a try that
-//! failed, nothing but such a proof makes it eligible again; time alone would not.
+//! A trial binds the VIPs behind the closed fence, which no client notices. After a start, a
+//! director must pass one before it takes an instance from a healthy holder. After a failed lease
+//! or trial, only a successful trial makes it eligible again; time alone does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,32 +11,32 @@ use std::time::Duration;
 use leasehold_model::{Config, Instance};
 use tokio::time::Instant;
 
-/// Until the first try; each one that fails doubles the wait.
+/// The backoff before the first trial; each failed trial doubles it.
 const FIRST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Where a try went well and the lease that followed did not, tries prove little: this long, and
-/// twice as long after each such lease.
+/// The backoff after a lease failed although its trial had passed, so that trials prove little.
+/// Doubles each time that happens.
 const DECEIVED: Duration = Duration::from_secs(60);
 const DECEIVED_LONGEST: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default)]
 pub(super) struct Unable {
     complaints: BTreeMap<String, Complaint>,
-    /// Those of the daemon's start that were not bound since, and when they are tried.
+    /// Instances known at the daemon's start and not bound since, with when their trial is due.
     untried: BTreeMap<String, Instant>,
 }
 
 #[derive(Debug)]
 struct Complaint {
     why: String,
-    /// What was asked of it.
+    /// The instance's configuration when it failed.
     instance: Option<Instance>,
-    /// Tries that failed.
+    /// Trials that failed.
     failed: u32,
-    /// Leases that failed after a try had gone well.
+    /// Leases that failed after a trial had passed.
     deceived: u32,
-    /// The last try went well: it is remembered for what a lease makes of that.
+    /// The last trial passed. The complaint is not reported, but kept in case the next lease fails.
     proved: bool,
     due: Instant,
 }
@@ -59,12 +59,12 @@ impl Unable {
         self.untried = config.instances.keys().map(|name| (name.clone(), now)).collect();
     }
 
-    /// It is bound here for a lease.
+    /// The instance is bound here under a lease, so it needs no trial.
     pub(super) fn handle_served(&mut self, name: &str) {
         self.untried.remove(name);
     }
 
-    /// A try ended so.
+    /// Records the outcome of a trial.
     pub(super) fn handle_try(
         &mut self,
         name: &str,
@@ -89,7 +89,7 @@ impl Unable {
         }
     }
 
-    /// It could not be tried: the fence has newer wishes, which are on their way.
+    /// The trial could not run: an interface is missing, or a newer desired state is on its way.
     pub(super) fn postpone(&mut self, name: &str, now: Instant) {
         let complaint = self.complaints.get_mut(name).map(|one| &mut one.due);
         for due in complaint.into_iter().chain(self.untried.get_mut(name)) {
@@ -97,7 +97,7 @@ impl Unable {
         }
     }
 
-    /// Something changed on this machine that concerns some instances.
+    /// Interfaces have changed: resets the backoff of the instances that this `concerns`.
     pub(super) fn handle_change(&mut self, concerns: impl Fn(&Instance) -> bool, now: Instant) {
         let concerned = |one: &Complaint| one.instance.as_ref().is_some_and(&concerns);
         self.complaints.retain(|_, one| !(one.proved && concerned(one)));
@@ -107,7 +107,7 @@ impl Unable {
         self.untried.values_mut().for_each(|due| *due = now);
     }
 
-    /// What left the configuration is forgotten, and what changed in it is tried at once.
+    /// Forgets instances that left the configuration, and makes changed ones due at once.
     pub(super) fn handle_config(&mut self, config: &Config, now: Instant) {
         self.complaints.retain(|name, _| config.instances.contains_key(name));
         self.untried.retain(|name, _| config.instances.contains_key(name));
@@ -132,7 +132,7 @@ impl Unable {
         self.complaints.get(name).filter(|one| !one.proved && one.failed > 0).map(|one| &one.why)
     }
 
-    /// What to try now.
+    /// The instances whose trial is due.
     pub(super) fn due(&self, now: Instant) -> Vec<String> {
         let due = self.timeouts().filter(|(_, due)| *due <= now);
         due.map(|(name, _)| name.clone()).collect()
@@ -154,7 +154,7 @@ impl Unable {
         complaints.map(|(name, one)| (name, &one.why))
     }
 
-    /// Those that are not to be taken from a holder that serves well, yet.
+    /// The instances that this director must not yet take from a healthy holder.
     pub(super) fn untried(&self) -> BTreeSet<String> {
         self.untried.keys().cloned().collect()
     }

@@ -1,5 +1,5 @@
-//! The route to a VIP's network, where this director lost its own: put back for as long as the VIP is
-//! here.
+//! Restores this director's route to a VIP's network if it was removed, for as long as the VIP is
+//! bound here.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use leasehold_dataplane::way::way;
 use leasehold_model::Zoned;
 use tokio::time::Instant;
 
-/// Somebody may remove a route at any time. The kernel thread passes by once a second at least.
+/// A route may be removed at any time. Just under the second between the kernel thread's passes.
 const LOOK_EVERY: Duration = Duration::from_millis(900);
 
 pub(super) struct WayHome {
     addresses: Addresses,
-    /// What is missing, as the last look found it.
+    /// The routes that the last check found missing.
     routes: Vec<KernelRoute>,
-    /// What that look was for, and when it was.
+    /// The VIPs that the last check covered, and when it ran.
     looked: Option<(BTreeSet<Zoned>, Instant)>,
 }
 
@@ -32,7 +32,7 @@ impl WayHome {
         &self.routes
     }
 
-    /// Looks again, where that is due. `bound` are the VIPs that are here.
+    /// Checks for missing routes, if the `bound` VIPs have changed or the last check is old.
     pub(super) async fn look(&mut self, bindings: &[Binding], bound: &BTreeSet<Zoned>) {
         let fresh = |(of, at): &(_, Instant)| of == bound && at.elapsed() < LOOK_EVERY;
         if self.looked.as_ref().is_some_and(fresh) {
@@ -40,7 +40,7 @@ impl WayHome {
         }
         match self.missing(bindings, bound).await {
             Ok(routes) => self.routes = routes,
-            // What was found before stands.
+            // Keep the previous result.
             Err(error) => tracing::debug!(%error, "whether routes are missing is not known"),
         }
         self.looked = Some((bound.clone(), Instant::now()));
@@ -58,7 +58,7 @@ impl WayHome {
         let here: Vec<Binding> = here.cloned().collect();
         let mut missing = Vec::new();
         for home in homes(&here, &self.addresses.read().await?) {
-            // Where the kernel refuses on purpose, somebody wants it so.
+            // An error may be a deliberate blackhole route: leave that alone.
             let way = way(self.addresses.handle(), home.neighbour).await;
             if !way.is_ok_and(|way| home.is_lost(way)) {
                 continue;

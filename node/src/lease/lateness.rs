@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// The upper ends of the classes that wake-ups are counted in, in microseconds. Later ones have
-/// a class of their own.
+/// The upper bounds of the histogram's buckets, in microseconds. One more bucket counts all later
+/// wake-ups.
 const CLASSES_US: [u64; 13] =
     [10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000];
 
-/// Of all wake-ups since the start.
+/// A histogram of all wake-ups since the daemon started.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lateness {
     max_ns: u64,
@@ -23,7 +23,7 @@ impl Lateness {
         self.counts[class] += 1;
     }
 
-    /// For `status`: the greatest lateness, and how many wake-ups were at most so late.
+    /// For `status`: the maximum, and the cumulative count of each bucket.
     pub(crate) fn json(&self) -> Value {
         let mut sum = 0;
         let up_to = CLASSES_US.iter().zip(&self.counts).map(|(end, count)| {

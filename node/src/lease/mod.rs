@@ -23,16 +23,16 @@ use crate::guard::pipe::GuardPipe;
 pub(crate) use lateness::Lateness;
 pub(crate) use suspend::Suspends;
 
-/// Closing needs no answer from anyone; unbinding takes the kernel some milliseconds.
+/// How long a stop waits for the kernel thread to unbind. The fence is closed by then.
 const UNBIND_WITHIN: Duration = Duration::from_secs(2);
 
-/// This machine, as the lease thread reaches it.
+/// The real [`Host`] of the lease loop: the fence, the guard, and channels to other threads.
 pub(crate) struct Machine {
     pub(crate) settings: Settings,
     /// Absent on a witness, and where the addresses' lifetime is the fence.
     pub(crate) fence: Option<(Fence, Gate)>,
     pub(crate) guard: GuardPipe,
-    /// What the guard says to the neighbours in this node's place.
+    /// The adverts of priority 0 that the guard sends if the daemon dies.
     pub(crate) farewells: watch::Receiver<Arc<Vec<Farewell>>>,
     pub(crate) desired: watch::Sender<Desired>,
     pub(crate) open: watch::Sender<OpenLeases>,

@@ -1,8 +1,9 @@
-//! What this director knows of its ways to clients, for the leader to compare: whom it hears on the
-//! networks of its VIPs, whether their gateways answer, and which addresses and routes it lacks there.
+//! Reports this director's connectivity to clients, for the leader to compare: which directors it
+//! hears on the networks of its VIPs, whether their gateways answer, and which addresses and routes
+//! it lacks there.
 //!
-//! A link can be up and carry nothing: a switch port that lost its VLAN looks like that. So every
-//! director greets every 0.4 s on each of these networks, and says which others it hears.
+//! A link can be up and carry nothing, like a switch port that lost its VLAN. So every director
+//! sends a greeting frame every 0.4 s on each of these networks, and reports whose it receives.
 
 mod way_out;
 
@@ -32,21 +33,21 @@ use way_out::Needs;
 /// Between two greetings.
 const ROUND: Duration = Duration::from_millis(400);
 
-/// Addresses and routes are looked at once in so many of these.
+/// Addresses and routes are checked once in this many rounds.
 const ROUNDS_A_LOOK: u32 = 2;
 
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) cluster: String,
-    /// Of this start of the daemon.
+    /// The number of this start of the daemon.
     pub(crate) incarnation: u64,
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
 }
 
-/// Runs until the daemon stops. Where the kernel gives no sockets, nothing is reported, and no
-/// director is judged by it.
+/// Runs until the daemon stops. If the sockets can't be opened, this director reports nothing and
+/// is left out of the comparison.
 pub(crate) async fn run(inputs: Inputs) {
     let opened = Greeter::open().and_then(|greeter| Ok((greeter, Addresses::open()?)));
     let (greeter, addresses) = match opened {
@@ -79,7 +80,7 @@ pub(crate) async fn run(inputs: Inputs) {
         said: BTreeSet::new(),
     };
     let mut rounds = interval(ROUND);
-    // Rounds that were slept through have nothing to tell.
+    // Don't catch up on missed rounds: they would count as silence of the other directors.
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !reach.inputs.eligibility.borrow().stopping {
         let outcome = tokio::select! {
@@ -99,28 +100,28 @@ struct Reach {
     addresses: Addresses,
     greeting: Greeting,
     rounds: u32,
-    /// The round in which it first looked at the configuration in force.
+    /// The round in which an up-to-date configuration was first checked.
     caught_up: Option<u32>,
     config: Arc<Config>,
     revision: Revision,
     needs: Needs,
-    /// What the last look found.
+    /// The addresses and routes that the last check found missing.
     lacks: Vec<Lack>,
-    /// By interface that the configuration has VIPs on here.
+    /// Which directors are heard on each interface that an instance needs here.
     ears: BTreeMap<String, Ear>,
     gateways: Gateways,
-    /// Where questions to gateways of IPv6 come from, and the interface as it was then.
+    /// By interface: the source address for probing IPv6 gateways, and the link it was read from.
     sources: BTreeMap<String, (Link, Ipv6Addr)>,
-    /// As it was reported last, but for what the present round found.
+    /// The report for the leader, which each round updates.
     ways: Ways,
-    /// What was told, and still is so.
+    /// Problems that were logged and still persist.
     said: BTreeSet<String>,
 }
 
 impl Reach {
     async fn round(&mut self) -> Result<(), DataplaneError> {
         if self.caught_up.is_none() {
-            // What failed when the configuration came is done now.
+            // Retry, in case `follow` failed when the configuration arrived.
             self.follow().await?;
         }
         let links = links::list(self.addresses.handle()).await?;
@@ -132,7 +133,7 @@ impl Reach {
             |node| state.members.get(&node).is_some_and(|one| one.role == Role::Director);
         self.ways.hearing.clear();
         for (name, ear) in &mut self.ears {
-            // One that is down is a fault already.
+            // An interface that is down is reported as a fault already.
             if links.get(name).is_some_and(|link| link.up)
                 && let Some(hearing) = ear.handle_round(is_director)
             {
@@ -140,8 +141,8 @@ impl Reach {
             }
         }
         self.rounds = self.rounds.wrapping_add(1);
-        // After a start it takes nothing from a holder before it has heard directors and gateways on
-        // every link, or their silence is in its report.
+        // After a start, `looking` keeps this director from preempting a holder until it has heard
+        // directors and gateways on every link, or has waited long enough to report their silence.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
         self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
         let answered = self.ask(&links)?;
@@ -151,7 +152,7 @@ impl Reach {
         if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { Ok(()) }
     }
 
-    /// Looks at once at what another configuration asks of this director.
+    /// Checks at once the links, addresses and routes that a new configuration needs here.
     async fn follow(&mut self) -> Result<(), DataplaneError> {
         let state = self.inputs.state.borrow_and_update().clone();
         let own = state.members.get(&self.inputs.node);
@@ -172,7 +173,7 @@ impl Reach {
             self.ears.entry(name.to_owned()).or_default();
         }
         let links = links::list(self.addresses.handle()).await?;
-        // Others miss one that has started again until it greets.
+        // Greet at once: after a restart, the others count this director as lost until it does.
         self.greet(&links)?;
         self.look(&links).await?;
         self.caught_up = self.caught_up.or(caught_up.then_some(self.rounds));
@@ -181,7 +182,7 @@ impl Reach {
     }
 
     async fn look(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
-        // What is not known is held against nobody.
+        // Clear the lacks first: if the check fails, nothing is held against this director.
         let before = std::mem::take(&mut self.lacks);
         let reported = std::mem::take(&mut self.ways.lacks);
         self.lacks = way_out::look(&self.needs, &self.addresses, links, &before).await?;
@@ -209,7 +210,7 @@ impl Reach {
         }
     }
 
-    /// Takes in what gateways said, and asks them again. True where all of them answered.
+    /// Collects the gateways' replies and probes them again. True if all of them had answered.
     fn ask(&mut self, links: &BTreeMap<String, Link>) -> Result<bool, DataplaneError> {
         let answered = self.greeter.answered();
         let up = |interface: &str| links.get(interface).filter(|link| link.up);
@@ -241,7 +242,7 @@ impl Reach {
         outcome
     }
 
-    /// Tells the leader, and the log what is new.
+    /// Updates the report for the leader, and logs new problems.
     fn report(&mut self, error: Option<DataplaneError>) {
         self.inputs.eligibility.send_if_modified(|one| {
             let differs = one.ways.as_ref() != Some(&self.ways);
@@ -261,7 +262,7 @@ impl Reach {
     }
 }
 
-/// The link-local address of `interface`, which is looked for when the interface has changed.
+/// The link-local address of `interface`, cached in `known` until the interface changes.
 fn source(
     known: &mut BTreeMap<String, (Link, Ipv6Addr)>,
     config: &Config,

@@ -1,4 +1,4 @@
-//! What this director lacks to answer the clients of VIPs: addresses and routes that others may have.
+//! Finds the addresses and routes that this director lacks to answer the clients of its VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ pub(super) type Needs = BTreeMap<(String, Network), Need>;
 #[derive(Default)]
 pub(super) struct Need {
     vips: BTreeSet<IpAddr>,
-    /// One of them comes without that network.
+    /// One of the VIPs is a /32 or /128, so binding it adds no route to the network.
     alone: bool,
 }
 
@@ -32,7 +32,7 @@ pub(super) fn needs(config: &Config, director: &str) -> Needs {
     needs
 }
 
-/// Looks at all that is needed. `before` is what the last look found.
+/// Checks the routes for every needed network. `before` is the previous result.
 pub(super) async fn look(
     needs: &Needs,
     addresses: &Addresses,
@@ -52,13 +52,14 @@ pub(super) async fn look(
         let link = links.get(interface).filter(|link| link.up);
         let is_it = |lack: &&Lack| lack.interface == *interface && lack.network == *network;
         let known = before.iter().find(is_it);
-        // What a lease brings with it, by itself or by a script, is no merit of this director's.
+        // Keep a known lack while a VIP is bound: routes that come with the lease, by the VIP's
+        // prefix or by a script, would hide it.
         let here = !need.vips.is_disjoint(&bound);
         let kept = known.filter(|_| here || link.is_none());
         lacks.extend(kept.cloned());
         let Some(link) = link else { continue };
         let Some(near) = beside(vip, *network, &taken) else { continue };
-        // Where the kernel refuses on purpose, somebody wants it so.
+        // An error may be a deliberate blackhole route, which is no lack.
         let (Ok(near), Ok(far)) = (way(handle, near).await, &far[usize::from(vip.is_ipv6())])
         else {
             continue;
@@ -75,7 +76,7 @@ pub(super) async fn look(
             far: *far,
             strict: vip.is_ipv4() && sysctl::drops_detours(interface),
         };
-        // Beside a lack that is kept, only a worse one counts.
+        // If a lack was kept, add only a worse one.
         let is_new = |found: &Shortfall| {
             kept.is_none_or(|kept| !kept.cut_off && *found == Shortfall::Nothing)
         };
@@ -86,7 +87,7 @@ pub(super) async fn look(
     Ok(lacks)
 }
 
-/// Of links that are down nothing can be seen: whether they lead to clients shows when they are up.
+/// A lack for each network whose link is down: its routes can't be checked until it is up.
 pub(super) fn unseen(needs: &Needs, links: &BTreeMap<String, Link>) -> impl Iterator<Item = Lack> {
     let is_up = |name: &String| links.get(name).is_some_and(|link| link.up);
     needs.keys().filter(move |(interface, _)| !is_up(interface)).map(|(interface, network)| {

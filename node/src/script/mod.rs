@@ -1,8 +1,8 @@
-//! Running one program of an operator's, so that nothing it does can hurt the daemon.
+//! Runs an operator's program so that nothing it does can hurt the daemon.
 //!
-//! It gets a process group of its own, nobody's rights, no terminal and a time limit, and nothing
-//! that it writes can hold it up. What may hang before it even runs, which is looking up its user
-//! and its path, happens on a thread that nobody waits for longer than the limit.
+//! The program gets its own process group, an unprivileged user by default, no terminal and a time
+//! limit, and never blocks on its output. Looking up its user and its path may hang, so that
+//! happens on a separate thread, under the same time limit.
 
 mod output;
 mod security;
@@ -29,15 +29,15 @@ use crate::priority;
 use output::Output;
 pub(crate) use security::Unsafe;
 
-/// Where programs named without a slash are looked for; and all of the environment that a
-/// program gets unasked.
+/// The search path for programs named without a slash, and the only environment variable that a
+/// program gets by default.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Whom programs run as where nobody says: the first of these that exists.
+/// If no user is configured, programs run as the first of these that exists.
 const DEFAULT_USERS: [&str; 2] = ["keepalived_script", "nobody"];
 
-/// From the request to end to the kill, and from the kill until nobody waits any longer: a
-/// process in the middle of a disk's or a file server's work dies only after it.
+/// The wait from SIGTERM to SIGKILL, and again from SIGKILL to giving up: a process that is blocked
+/// on a disk or a file server dies only when that I/O ends.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// A program to run, and how.
@@ -48,8 +48,8 @@ pub(crate) struct Job {
     pub(crate) run_as: RunAs,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) timeout: Duration,
-    /// No lease waits for its result: it runs with the ordinary priority, and what it leaves behind
-    /// does, too.
+    /// No lease depends on the result, so the program and its children run at ordinary priority
+    /// instead of the daemon's.
     pub(crate) is_patient: bool,
 }
 
@@ -66,13 +66,13 @@ pub(crate) struct RunAs {
 pub(crate) enum Ended {
     Exited(i32),
     Signalled(i32),
-    /// It ran out of time, and was killed with all that it started in its process group.
+    /// The program timed out, and its whole process group was killed.
     TimedOut,
     /// Why, and what to do.
     NotStarted(String),
 }
 
-/// What follows the program's name.
+/// Worded to follow the program's name: "check.sh exited with 1".
 impl fmt::Display for Ended {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -87,8 +87,7 @@ impl fmt::Display for Ended {
 /// One run of a program.
 pub(crate) struct Turn {
     pub(crate) ended: Ended,
-    /// Of one that exited with another status than 0: whom it ran as, and what it said. Follows
-    /// the words for how it ended.
+    /// After a non-zero exit: the user and the first line of output, worded to follow `ended`.
     pub(crate) details: String,
     pub(crate) left: Option<Leftover>,
 }
@@ -137,30 +136,29 @@ impl Job {
     }
 }
 
-/// What a program left behind when its time was over, if it could not be ended: a start that
-/// hangs in a file server, a process that the kernel does not let go. Resolves when it is gone.
+/// A timed-out run that could not be ended: a start that hangs on a file server, or an unkillable
+/// process. Resolves when it is gone.
 pub(crate) type Leftover = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs it to its end, or to the end of its time. Whoever drops the future kills the program.
+/// Runs the program until it exits or times out. Dropping the future kills it.
 ///
-/// What it leaves running when it ends in time is left alone: a program may start a daemon.
+/// If it exits in time, its children are left alone: a program may start a daemon.
 ///
-/// Starting hangs where a file server does. Starts wait for each other among those that have the
-/// same semaphore: what comes later fails by its time limit, and no more threads are spent on it.
+/// A start hangs if a file server does. `starting` limits the threads that can hang that way:
+/// further starts wait for a permit, and fail by their time limit.
 pub(crate) async fn run(job: Job, starting: &'static Semaphore) -> Ended {
     let over = sleep_until(Instant::now() + job.timeout);
     run_until(job, starting, over).await.ended
 }
 
-/// The same for a check, which is run again and again: not before what is left over is gone.
-/// Many checks say on their standard output why they fail.
+/// Like [`run`], for a repeated check; the caller awaits any [`Leftover`] before the next run.
+/// Reads standard output too, where many checks say why they fail.
 pub(crate) async fn run_check(job: Job, starting: &'static Semaphore) -> Turn {
     let over = sleep_until(Instant::now() + job.timeout);
     turn(job, starting, over, true).await
 }
 
-/// The same, with its time over when `over` resolves, whatever the job says: it is asked to end,
-/// killed, and waited for until it is gone.
+/// Like [`run`], but the program times out when `over` resolves, whatever `job.timeout` says.
 pub(crate) async fn run_until(
     job: Job,
     starting: &'static Semaphore,
@@ -232,7 +230,7 @@ fn ended(status: ExitStatus) -> Ended {
     match (status.code(), status.signal()) {
         (Some(code), _) => Ended::Exited(code),
         (None, Some(signal)) => Ended::Signalled(signal),
-        // Neither can be: the kernel reports an end in one of the two ways.
+        // Unreachable: a process ends with either a status or a signal.
         (None, None) => Ended::NotStarted(format!("it ended without a status: {status}")),
     }
 }
@@ -240,10 +238,10 @@ fn ended(status: ExitStatus) -> Ended {
 /// A program that runs. Dropped, it is killed, and the runtime reaps it.
 struct Program {
     child: Child,
-    /// Absent once the child is reaped: its number may be another's then.
+    /// The process group. `None` once the child is reaped, since its id may then be reused.
     group: Option<Pid>,
     user: String,
-    /// Standard error, and of a check then standard output.
+    /// Standard error and, for a check, standard output.
     outputs: Vec<Output>,
 }
 
@@ -258,8 +256,8 @@ impl Program {
         format!(" as user {}{said}", self.user)
     }
 
-    /// Asks it to end, and ends it. It is not reaped in between, so that the group's number
-    /// stays its own, and what it started dies with it.
+    /// Sends SIGTERM, then SIGKILL, to the process group. The child is not reaped in between, so
+    /// the group's id can't be reused, and SIGKILL still reaches the program's children.
     async fn end(&mut self) {
         self.outputs.iter().for_each(Output::release);
         self.signal(Signal::SIGTERM);
@@ -270,7 +268,7 @@ impl Program {
         }
     }
 
-    /// Waits until it is gone, however long the kernel takes.
+    /// Waits until the child is gone, however long the kernel takes.
     async fn reap(&mut self) {
         if self.group.is_some() && self.child.wait().await.is_ok() {
             self.group = None;
@@ -284,7 +282,7 @@ impl Program {
         }
     }
 
-    /// Returns when it has exited, and leaves it to be reaped.
+    /// Returns when the child has exited, without reaping it.
     async fn exited(&self) {
         use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
         let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | WaitPidFlag::WNOHANG;
@@ -304,7 +302,7 @@ impl Drop for Program {
     }
 }
 
-/// Everything of it may block: name services, file servers, the fork.
+/// Spawns the program. Every step may block: name services, file servers, the fork.
 fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
     let Some((name, arguments)) = job.words.split_first() else {
         return Err(StartError::NotFound(String::new()));

@@ -1,9 +1,8 @@
-//! What a program writes to its standard error or output: its beginning is told, the rest thrown
-//! away.
+//! Captures a program's standard error or output: keeps the beginning and discards the rest.
 //!
-//! A program may leave others running that go on writing there. These must neither wait for a
-//! reader nor die for want of one, also when this daemon is gone: so the program's end of the pipe
-//! is open for reading too, and once the program has ended, what does not fit in is refused.
+//! A program may leave children that go on writing to the pipe. They must neither block nor die of
+//! SIGPIPE, even when this daemon is gone. So the program's end is open for reading too, and
+//! becomes non-blocking once the program has ended.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -16,7 +15,7 @@ use futures::future::join_all;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use tokio::net::unix::pipe::Receiver;
 
-/// Of its first line, how many characters are told.
+/// How many characters of the first line are reported.
 const TOLD_MAX: usize = 200;
 
 /// What is kept, in bytes: empty lines may come first.
@@ -24,7 +23,7 @@ const KEPT_MAX: usize = 4 * TOLD_MAX;
 
 pub(super) struct Output {
     reader: Receiver,
-    /// The program's.
+    /// The program's end of the pipe.
     end: File,
     beginning: Vec<u8>,
 }
@@ -57,7 +56,7 @@ impl Output {
         self.beginning.extend(bytes.iter().take(room));
     }
 
-    /// The first line that says something, once the program has ended.
+    /// The first non-empty line. Call it once the program has ended.
     pub(super) fn line(&mut self) -> Option<String> {
         // The runtime may not know yet that there is something to read.
         let mut bytes = [0; KEPT_MAX];
@@ -69,7 +68,7 @@ impl Output {
         Some(line.chars().filter(|one| !one.is_control()).take(TOLD_MAX).collect())
     }
 
-    /// From now on nobody waits for room in the pipe.
+    /// Makes the program's end non-blocking: writes to a full pipe fail from now on.
     pub(super) fn release(&self) {
         if let Ok(flags) = fcntl(&self.end, FcntlArg::F_GETFL) {
             let flags = OFlag::from_bits_retain(flags) | OFlag::O_NONBLOCK;
@@ -78,7 +77,7 @@ impl Output {
     }
 }
 
-/// Takes in what the program writes, so that it never waits. It is for the caller to end.
+/// Drains the pipes, so that the program never blocks. Runs until the caller drops it.
 pub(super) async fn listen(outputs: &mut [Output]) -> Infallible {
     join_all(outputs.iter_mut().map(Output::listen)).await;
     pending().await

@@ -1,4 +1,4 @@
-//! What root runs, only root may be able to change (keepalived's `enable_script_security`).
+//! Root runs only programs that root alone can change (keepalived's `enable_script_security`).
 
 use std::ffi::OsString;
 use std::fs;
@@ -6,10 +6,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-/// As the kernel's (path_resolution(7)).
+/// The kernel's limit on symbolic links in a path (path_resolution(7)).
 const LINKS_MAX: usize = 40;
 
-/// Why root does not run it.
+/// Why a program may not run as root.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unsafe {
     #[error(
@@ -30,8 +30,8 @@ pub(crate) enum Unsafe {
     Links,
 }
 
-/// Walks the way that the kernel takes, links included: each step must be root's alone. Gives
-/// the path without links, which nobody but root can make mean anything else afterwards.
+/// Resolves `path` as the kernel does, and checks that only root can change each component. Returns
+/// the path without symbolic links, which only root can redirect afterwards.
 pub(super) fn check(path: &Path) -> Result<PathBuf, Unsafe> {
     let mut resolved = PathBuf::from("/");
     step(&resolved)?;
@@ -61,7 +61,7 @@ pub(super) fn check(path: &Path) -> Result<PathBuf, Unsafe> {
     Ok(resolved)
 }
 
-/// The last one first.
+/// The components of `path`, last first.
 fn steps(path: &Path) -> Vec<OsString> {
     let named = path.components().rev().filter_map(|one| match one {
         Component::Normal(name) => Some(name.to_owned()),
@@ -83,7 +83,7 @@ fn step(path: &Path) -> Result<fs::FileType, Unsafe> {
         if found.mode() & 0o002 != 0 {
             return Err(Unsafe::Writable { path, who: "everyone" });
         }
-        // Also where that is root's: the bits may be the mask of an access control list.
+        // Even if the group is root: these bits may be the mask of an access control list.
         if found.mode() & 0o020 != 0 {
             return Err(Unsafe::Writable { path, who: "its group" });
         }

@@ -1,9 +1,8 @@
-//! What this kernel refused of a group's services, and when it is asked again.
+//! The groups whose services this kernel refused, and the backoff for retrying them.
 //!
-//! Only a holder finds out what its kernel takes. One that was refused something keeps its
-//! complaint when the group has gone elsewhere, or it would come back at once. It ends with a proof:
-//! after ever longer waits the services are put once more, while nobody is served by them, and taken
-//! away again.
+//! Only a holder finds out for sure what its kernel accepts. It keeps reporting a failure after the
+//! group has moved away, or the group would come straight back. A successful trial ends the
+//! complaint: the services are programmed while no client uses them, and removed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,12 +11,12 @@ use leasehold_dataplane::service::{self, Health, Key, Service};
 use leasehold_model::{GroupId, Overrides};
 use leasehold_raft::state::State;
 
-/// Until the services of a group that went elsewhere are tried again; each try that fails doubles
-/// the wait.
+/// The first backoff before the services of a group that moved away are retried; each failed trial
+/// doubles it.
 const FIRST: Duration = Duration::from_secs(60);
 const LONGEST: Duration = Duration::from_secs(3600);
 
-/// What a group asks of a kernel, whatever the health of its real servers.
+/// A group's services as configured, regardless of the health of its real servers.
 type Asked = Vec<(Key, Service)>;
 
 #[derive(Debug, Default)]
@@ -32,14 +31,13 @@ struct Complaint {
 }
 
 impl Complaints {
-    /// The groups beside those `served` whose services are to be tried now.
+    /// The groups that are due for a trial and are not `served` here anyway.
     pub(crate) fn due(&self, served: &BTreeSet<GroupId>, now: Instant) -> BTreeSet<GroupId> {
         let due = self.0.iter().filter(|(group, one)| one.due <= now && !served.contains(group));
         due.map(|(group, _)| *group).collect()
     }
 
-    /// A look at the services of the groups in `served`, for clients or as a try, had these
-    /// failures.
+    /// Records the failures of programming the groups in `served`, for clients or as a trial.
     pub(crate) fn handle_look(
         &mut self,
         state: &State,

@@ -1,5 +1,5 @@
-//! Virtual servers whose answers this machine would not pass on: NAT's real servers answer clients by
-//! way of the director, which has to forward.
+//! Detects that this machine would not forward the replies of NAT real servers, which reach their
+//! clients through the director.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use leasehold_model::{Config, Family, Forward, GroupId, Lack, RealServer, Virtua
 use leasehold_node_core::placement::networks;
 use leasehold_raft::state::State;
 
-/// Settings and firewalls change without a word.
+/// Sysctls and firewall rules are polled: no event announces their changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -22,12 +22,12 @@ pub(crate) struct Forwarding {
 }
 
 impl Forwarding {
-    /// The groups that can't be served for it, and why.
+    /// The groups that can't be served without forwarding, and why.
     pub(crate) fn groups(&self) -> impl Iterator<Item = (GroupId, &str)> {
         self.groups.iter().map(|(group, why)| (*group, why.as_str()))
     }
 
-    /// Looks again, and says what is new.
+    /// Checks forwarding again if that is due, and logs newly affected groups.
     pub(crate) fn follow(&mut self, state: &State) {
         if !state.config.virtual_servers.iter().any(translates) {
             return self.groups.clear();
@@ -104,7 +104,7 @@ fn obstacles() -> BTreeMap<Family, String> {
         if let Some(setting) = sysctl::no_forwarding(family) {
             return Some((family, format!("{setting} is 0")));
         }
-        // What rules accept is not known here; without one, nothing passes.
+        // Rules are not evaluated, so only a chain with policy drop and no rules is sure to drop.
         let chain = chains.iter().find(|one| one.all && one.concerns(family))?;
         Some((family, format!("the firewall drops all that is forwarded ({chain})")))
     };

@@ -1,7 +1,7 @@
-//! The thread that makes the kernel's virtual services what leases and health ask for.
+//! The services thread: reconciles the kernel's virtual services with leases and health checks.
 //!
-//! It may be slow, or stand still: a program that hangs, a table of ten thousand. The kernel
-//! thread waits for it before it binds a new address, and only so long.
+//! It may be slow or stuck, on a hanging `nft` or a table of ten thousand entries. The kernel
+//! thread waits for it before binding a new address, but only for a limited time.
 
 mod complaints;
 pub(crate) mod forwarding;
@@ -21,18 +21,18 @@ use rehearsals::Rehearsals;
 
 pub(crate) use virtual_servers::{Loads, VirtualServers};
 
-/// Verdicts come one by one, and a look takes in all that came: they may not fill this thread's
-/// time.
+/// The least pause before a change of health triggers a reconcile. Results arrive one by one, and
+/// would otherwise keep this thread busy all the time.
 const LOOK_APART: Duration = Duration::from_millis(50);
 const LOOK_SHARE: u32 = 4;
 
 pub(crate) struct Inputs {
     pub(crate) desired: watch::Receiver<Desired>,
-    /// The serial of the wishes whose addresses are bound, and others unbound.
+    /// The last serial of `desired` that the kernel thread has carried out.
     pub(crate) programmed: watch::Receiver<u64>,
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
-    /// The serial of the wishes whose services are in the kernel, or can't be.
+    /// The last serial of `desired` whose services are in the kernel, or have failed.
     pub(crate) services_ready: watch::Sender<u64>,
     pub(crate) servers: VirtualServers,
 }
@@ -53,11 +53,11 @@ pub(crate) async fn run(inputs: Inputs) {
 struct Services {
     inputs: Inputs,
     rehearsals: Rehearsals,
-    /// Of the last wishes that services were put for.
+    /// The last serial of `desired` whose services were programmed.
     serial: u64,
-    /// What these do not name is gone too.
+    /// The services that this serial no longer has were removed too.
     retired: bool,
-    /// When a change of health alone is worth a look.
+    /// The earliest time at which a change of health alone triggers a reconcile.
     health_at: Instant,
 }
 
@@ -86,7 +86,7 @@ impl Services {
         }
     }
 
-    /// Services come before the addresses of a takeover.
+    /// Reconciles the services, then lets the kernel thread bind their addresses.
     fn look(&mut self) {
         let begun = Instant::now();
         let desired = self.inputs.desired.borrow_and_update().clone();
@@ -101,7 +101,7 @@ impl Services {
         self.health_at = Instant::now() + LOOK_APART.max(begun.elapsed() * LOOK_SHARE);
     }
 
-    /// They go after the addresses went.
+    /// Removes obsolete services, once the kernel thread has unbound their addresses.
     fn retire(&mut self) {
         if !self.retired && *self.inputs.programmed.borrow_and_update() >= self.serial {
             self.inputs.servers.retire();
@@ -109,9 +109,9 @@ impl Services {
         }
     }
 
-    /// Tells the leader what is served in part only.
+    /// Reports to the leader the instances whose services can't all be served here.
     fn report_impaired(&self, Desired { state, open, .. }: &Desired) {
-        // Of what it holds it knows better.
+        // For groups that are open here, the real result counts instead of the rehearsal.
         let rehearsed = self.rehearsals.groups().filter(|(group, _)| !open.contains_key(group));
         let groups: BTreeMap<GroupId, &str> =
             rehearsed.chain(self.inputs.servers.impaired()).collect();

@@ -12,13 +12,13 @@ use leasehold_dataplane::service::{self, Health, Key, Service, Table};
 use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol};
 use leasehold_raft::state::State;
 
-/// In a burst of changes, the search for new kinds takes one part in so many of the time.
+/// In a burst of changes, the search for new kinds uses about `1 / SEARCH_SHARE` of the time.
 const SEARCH_SHARE: u32 = 20;
 
-/// A kind that failed is tried again so often: somebody may have installed what it needs.
+/// How often a failed kind is retried: somebody may have installed what it needs.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 
-/// Services of one kind need the same of the machine.
+/// Services of one kind need the same kernel modules and programs.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
     family: Family,

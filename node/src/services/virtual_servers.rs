@@ -1,4 +1,4 @@
-//! The kernel's virtual services on this node's account: what is in it, and what it refused.
+//! Programs this node's virtual services into the kernel, and tracks those that it refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,10 +18,10 @@ use super::forwarding::Forwarding;
 /// The services that the kernel had when it was last read, with their counters.
 pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
 
-/// Another's hand leaves no event behind: the kernel is looked at so often.
+/// How often to reconcile anyway: outside changes, as by `ipvsadm`, cause no event.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A look may take one part of so many of this thread's time.
+/// The periodic reconcile uses at most `1 / LOOK_SHARE` of this thread's time.
 const LOOK_SHARE: u32 = 20;
 
 const DRAIN_FOR: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ pub(crate) struct VirtualServers {
     table: Table,
     look_at: Instant,
     loads: watch::Sender<Loads>,
-    /// What was complained of at the last look: it is said once.
+    /// The failures of the last reconcile, so that each is logged only once.
     told: BTreeMap<Key, String>,
     told_of_all: Option<String>,
     told_of_returning: Option<String>,
@@ -44,7 +44,7 @@ pub(crate) struct VirtualServers {
 }
 
 impl VirtualServers {
-    /// The journal of what is in the kernel on this node's account is kept at `path`.
+    /// `path` is the journal, which lists the kernel's services that belong to this node.
     pub(crate) fn open(
         node: NodeId,
         path: &Path,
@@ -66,18 +66,18 @@ impl VirtualServers {
         })
     }
 
-    /// When the kernel should be looked at though nothing changed.
+    /// When the next periodic reconcile is due.
     pub(crate) fn look_at(&self) -> Instant {
         self.look_at
     }
 
-    /// Adds and mends what the open groups serve. To be called before their addresses are bound.
+    /// Adds and repairs the services of the open groups. Call it before their addresses are bound.
     pub(crate) fn put(&mut self, desired: &Desired, health: &Health) {
         let begun = Instant::now();
         let state = &desired.state;
         let config = &state.config;
         let mut served = served_here(self.node, desired);
-        // What was refused is put once more, and goes with the next retirement.
+        // Retry refused services as a trial; the next `retire` removes them again.
         let tried = self.complaints.due(&served, begun);
         served.extend(&tried);
         self.table = service::desired(config, &state.groups, &served, health, &state.overrides);
@@ -91,7 +91,7 @@ impl VirtualServers {
             self.loads.send_replace(Loads::default());
             BTreeMap::new()
         } else {
-            // Noted before it is in the kernel: whoever comes after a crash knows it as ours.
+            // Journal first, so that the cleanup after a crash knows these services as ours.
             let all = self.journal.keys().iter().chain(self.table.keys()).copied().collect();
             let noted = self.journal.write(all).and_then(|()| {
                 let wanted = config.global.lvs_sync_daemon.is_some();
@@ -107,7 +107,7 @@ impl VirtualServers {
         self.look_at = Instant::now() + LOOK_EVERY.max(begun.elapsed() * LOOK_SHARE);
     }
 
-    /// What could not be done, by group.
+    /// Programs the table into the kernel. Returns the failures by group.
     fn carry_out(&mut self, desired: &Desired) -> BTreeMap<GroupId, String> {
         let config = &desired.state.config;
         let open = desired.open.keys().copied().collect();
@@ -122,13 +122,13 @@ impl VirtualServers {
         };
         let choice = config.global.dataplane;
         let put = put(&mut self.balancer, choice, &wishes, &mut self.drains)
-            // A netlink socket that lost an answer, say, is not used again. What comes back is so.
+            // Retry once with a new balancer: the old netlink socket may have lost a reply.
             .or_else(|_| put(&mut self.balancer, choice, &wishes, &mut self.drains));
         match put {
             Ok(Done { failures, unsynced, before, others_persist }) => {
                 self.loads.send_replace(Arc::new(before));
                 self.follow_returning(others_persist);
-                // One that could not be stopped is ours still.
+                // A sync daemon that could not be stopped stays in the journal.
                 if unsynced.is_none() && sync.is_none() {
                     drop(self.journal.note_sync(false));
                 }
@@ -143,7 +143,7 @@ impl VirtualServers {
         }
     }
 
-    /// Where clients with persistence are sent whose real server is to take nothing new.
+    /// Reconciles the sysctl that keeps persistent clients away from real servers of weight 0.
     fn follow_returning(&mut self, others_persist: bool) {
         let why = returning::follow(&self.table, others_persist, &mut self.journal);
         if let Some(why) = why.as_ref().filter(|why| self.told_of_returning.as_ref() != Some(*why))
@@ -153,7 +153,7 @@ impl VirtualServers {
         self.told_of_returning = why;
     }
 
-    /// Says what concerns all services, once.
+    /// Logs an error that affects all services, once.
     fn complain_of_all(&mut self, why: Option<String>) {
         if let Some(why) = why.as_ref().filter(|why| self.told_of_all.as_ref() != Some(*why)) {
             tracing::error!("{why}");
@@ -161,7 +161,7 @@ impl VirtualServers {
         self.told_of_all = why;
     }
 
-    /// Says what is new of these; by group.
+    /// Logs the new failures, and returns the first failure of each group.
     fn complain(&mut self, failures: Failures) -> BTreeMap<GroupId, String> {
         let mut groups = BTreeMap::new();
         for (key, why) in &failures {
@@ -183,7 +183,7 @@ impl VirtualServers {
         failures: BTreeMap<GroupId, String>,
     ) {
         self.complaints.handle_look(&desired.state, served, failures, Instant::now());
-        // This everybody can see.
+        // Forwarding can be checked for every group, held here or not.
         self.forwarding.follow(&desired.state);
     }
 
@@ -212,7 +212,7 @@ impl VirtualServers {
         }
     }
 
-    /// Nothing is served by this node any more, whatever it held.
+    /// Removes all of this node's services, as the daemon stops.
     pub(crate) fn end(&mut self) {
         self.table.clear();
         self.retire();
@@ -224,8 +224,8 @@ impl VirtualServers {
     }
 }
 
-/// Puts the services by the balancer that is configured; what is ours goes from the other one.
-/// One that fails is closed.
+/// Programs the services with the configured balancer (IPVS or nftables); opening one removes our
+/// services from the other. A balancer that fails is closed.
 fn put(
     balancer: &mut Option<(Dataplane, Balancer)>,
     choice: Dataplane,
@@ -241,9 +241,9 @@ fn put(
     Ok(done)
 }
 
-/// The groups whose services belong in this kernel: those that are open, and, where connections
-/// are copied, all: a copied connection is bound to its real server when it comes, or never, and
-/// the kernel tunnels nothing for one that is not bound. No client's packet passes the fence.
+/// The groups whose services belong in this kernel: the open ones, or all with `lvs_sync_daemon`.
+/// The kernel ties a synced connection to its real server on arrival or never, and tunnels nothing
+/// for a connection without one. The fence keeps clients away from groups that are not open.
 fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
     let state = &desired.state;
     if !state.members.contains_key(&node) {

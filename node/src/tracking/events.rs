@@ -1,4 +1,4 @@
-//! The kernel's news of processes: the proc connector (`linux/cn_proc.h`).
+//! Process events from the kernel: the proc connector (`linux/cn_proc.h`).
 //!
 //! ```text
 //!  0                       16                    36      40     44         52
@@ -8,7 +8,7 @@
 //! +-----------------------+---------------------+-------+------+----------+----------------+
 //! ```
 //!
-//! Only root in the machine's first network namespace hears it; elsewhere nothing ever comes.
+//! Only root in the initial network namespace receives these events.
 
 use std::future::pending;
 use std::io;
@@ -35,19 +35,19 @@ pub(super) enum Event {
     Forked {
         parent: u32,
     },
-    /// It runs another program, or calls itself otherwise.
+    /// The process called exec, or changed its name.
     Renamed {
         pid: u32,
     },
     Ended {
         pid: u32,
     },
-    /// There were more than the socket holds.
+    /// The socket's buffer overflowed, and events were lost.
     Lost,
 }
 
 pub(super) struct Events {
-    /// Absent: nothing is to be heard here.
+    /// `None` if process events are not available.
     socket: Option<TokioSocket>,
 }
 
@@ -59,7 +59,7 @@ impl Events {
         Self { socket: socket.ok() }
     }
 
-    /// The next one. May be dropped at any time: what was not returned is not lost.
+    /// The next event. Cancel-safe: dropping the future loses none.
     pub(super) async fn next(&mut self) -> Event {
         while let Some(socket) = &self.socket {
             let mut message = Vec::with_capacity(MESSAGE_MAX);
@@ -106,7 +106,7 @@ fn request() -> Vec<u8> {
     message
 }
 
-/// None: it is about nothing that we follow, threads among it.
+/// `None` for events of no interest, including those of threads.
 fn parse(message: &[u8]) -> Option<Event> {
     let word = |at: usize| {
         let bytes = message.get(at..at + 4)?;
@@ -119,7 +119,7 @@ fn parse(message: &[u8]) -> Option<Event> {
             let (child, group) = (word(KIND + 8)?, word(KIND + 12)?);
             (child == group).then_some(Event::Forked { parent: tgid })
         }
-        // EXEC and COMM. Of the threads, the first has the process's name.
+        // EXEC and COMM. Only the main thread's name is the process's name.
         0x2 | 0x200 if pid == tgid => Some(Event::Renamed { pid }),
         // EXIT.
         0x8000_0000 if pid == tgid => Some(Event::Ended { pid }),

@@ -1,8 +1,8 @@
-//! The numbers in tracked files: read when their directories say that something happened.
+//! Reads the numbers in tracked files whenever inotify reports a change.
 //!
-//! Directories are watched, not files: a file may be missing, or be replaced by a rename. Once a
-//! second the watches are set anew, which costs nothing where they stand, and finds directories
-//! that came, went, or lie behind a symbolic link that was changed.
+//! Directories are watched, not files: a file may be missing, or be replaced by a rename. The
+//! watches are added again every second. That is cheap for existing ones, and catches directories
+//! that were created or removed, or lie behind a symbolic link that was changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -24,17 +24,17 @@ use super::Observed;
 /// In milliseconds.
 const REWATCH: u16 = 1000;
 
-/// What keepalived reads of a file.
+/// How many bytes of a file keepalived reads.
 const BYTES_MAX: u64 = 127;
 
-/// By file: its number, and what is to be said of the text that this was made of.
+/// By file: its number, and a warning if its content is odd.
 pub(super) type Readings = BTreeMap<String, (i64, Option<String>)>;
 
-/// Reads `files` and tells what is in them, at once and whenever it changes. Those in `first`
-/// are written before where their definition says so.
+/// Reads `files` and sends their numbers, at once and on every change. The files named in `first`
+/// get their `init_file` value beforehand, if they have one.
 ///
-/// Every round blocks, and a file server may make it long: then nobody else waits for it, and
-/// the files are what they were.
+/// Each round runs on a blocking thread. If a file server hangs, nothing else waits, and the files
+/// keep their last numbers.
 pub(super) async fn watch(
     task: u64,
     files: BTreeMap<String, TrackFile>,
@@ -71,7 +71,7 @@ pub(super) async fn watch(
 }
 
 struct Watches {
-    /// Absent: there are none to be had, and files are read once a second.
+    /// `None` if inotify is not available: files are then read once a second.
     inotify: Option<Inotify>,
     set: BTreeSet<WatchDescriptor>,
     /// What the files are called in their directories.
@@ -91,8 +91,8 @@ impl Watches {
         Self { inotify: inotify.ok(), set: BTreeSet::new(), names: BTreeSet::new() }
     }
 
-    /// Watches the directories that the files are in now. Says whether these are others than
-    /// before, so that something may have been missed.
+    /// Watches the directories that the files are in now. True if an event may have been missed:
+    /// the directories have changed, or one can't be watched.
     fn set<'a>(&mut self, files: impl Iterator<Item = &'a TrackFile>) -> bool {
         let Some(inotify) = &self.inotify else { return true };
         let mask = AddWatchFlags::IN_CLOSE_WRITE
@@ -111,15 +111,15 @@ impl Watches {
                     Some(Ok(watch)) => {
                         set.insert(watch);
                     }
-                    // A directory that is not there has no file. One that can't be watched,
-                    // because the limit is reached, is read every time.
+                    // A missing directory has no file to read. If a watch fails otherwise, as at
+                    // the inotify limit, the files are read in every round.
                     Some(Err(Errno::ENOENT | Errno::ENOTDIR)) | None => {}
                     Some(Err(_)) => missing = true,
                 }
             }
         }
         for gone in self.set.difference(&set) {
-            // With its directory, a watch goes by itself.
+            // Fails if the directory was deleted, which removes its watch too.
             let _ = inotify.rm_watch(*gone);
         }
         let others = set != self.set;
@@ -127,8 +127,7 @@ impl Watches {
         others || missing
     }
 
-    /// Waits until something may have happened, a second at most. Says whether it has to one of
-    /// the names.
+    /// Waits up to a second for events. True if any may concern a tracked file.
     fn wait(&self) -> bool {
         let watched = self.inotify.as_ref().map(|one| PollFd::new(one.as_fd(), PollFlags::POLLIN));
         let mut watched: Vec<_> = watched.into_iter().collect();
@@ -137,7 +136,7 @@ impl Watches {
         let events = self.inotify.as_ref().and_then(|one| one.read_events().ok());
         events.iter().flatten().any(|event| match &event.name {
             Some(name) => self.names.contains(name),
-            // Events were lost, or a directory was.
+            // The event queue overflowed, or a watched directory is gone.
             None => true,
         })
     }
@@ -162,7 +161,7 @@ fn initialise((name, file): (&String, &TrackFile)) {
     }
 }
 
-/// What is no number for us stays what it was.
+/// A file that can't be read, or has no usable number, keeps its last number.
 fn read_all(files: &BTreeMap<String, TrackFile>, last: &Readings) -> Readings {
     let reading = |(name, file): (&String, &TrackFile)| {
         let last = last.get(name).cloned().unwrap_or_default();
@@ -173,7 +172,7 @@ fn read_all(files: &BTreeMap<String, TrackFile>, last: &Readings) -> Readings {
     files.iter().map(reading).collect()
 }
 
-/// A file that is not there is empty. None: what it has now can't be told.
+/// A missing file reads as empty. `None` on any other error.
 fn read(path: &Path) -> Option<String> {
     let opened = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path);
     let mut text = Vec::new();

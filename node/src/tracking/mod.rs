@@ -1,8 +1,8 @@
-//! What a director watches to know its fitness, on a thread of its own.
+//! The tracking thread: watches the scripts, files and processes that decide a director's fitness.
 //!
-//! It follows the configuration, runs scripts, reads files and counts processes, and reports what
-//! that means for each instance. Nothing here can hold up a lease: what it says is read when a
-//! renewal leaves, and whoever hangs here only says nothing new.
+//! It reports the resulting faults and priority changes for each instance. Nothing here can hold up
+//! a lease: each renewal takes the latest report, so if this thread hangs, the report just stays as
+//! it was.
 
 mod events;
 mod files;
@@ -32,10 +32,10 @@ use crate::paced::Paced;
 use crate::script::split;
 use scripts::Scripts;
 
-/// Observations that may wait: a source that finds no room waits with its next one.
+/// The capacity of the observation queue. When it is full, sources wait.
 const OBSERVED: usize = 256;
 
-/// What a source has seen. `task` is the source's number, by which a late one is told.
+/// What a source has seen. `task` identifies the sender, so that a replaced task is ignored.
 #[derive(Debug)]
 enum Observed {
     Script(scripts::Report),
@@ -43,7 +43,7 @@ enum Observed {
     Processes { task: u64, counts: BTreeMap<String, u32> },
 }
 
-/// By the name of a tracked file, the number in it. One that is not here was not read yet.
+/// The number in each tracked file, by name. Files that were not read yet are missing.
 pub(crate) type Numbers = Arc<BTreeMap<String, i64>>;
 
 pub(crate) struct Inputs {
@@ -53,7 +53,7 @@ pub(crate) struct Inputs {
     pub(crate) eligibility: watch::Sender<Eligibility>,
     /// To the lease thread.
     pub(crate) orders: mpsc::Sender<Order>,
-    /// For those who also go by the numbers in files: `FILE_CHECK`.
+    /// To the health thread, for `FILE_CHECK`.
     pub(crate) numbers: watch::Sender<Numbers>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn run(inputs: Inputs) {
         {
             let now = reported.borrow_and_update();
             if now.stopping {
-                // Programs that run are killed, and nobody asks how fit it is any more.
+                // Returning kills the running scripts; a stopping node's fitness does not matter.
                 return;
             }
             tracker.facts.interfaces_up.clone_from(&now.interfaces_up);
@@ -107,13 +107,13 @@ struct Tracker {
     files: Source<BTreeMap<String, TrackFile>>,
     processes: Source<BTreeMap<String, TrackProcess>>,
     quorums: BTreeMap<String, (TrackProcess, Quorum)>,
-    /// Files that were written at their start, if their definition says so: not again.
+    /// Files for which `init_file` was handled already: it applies only once.
     initialised: BTreeSet<String>,
     facts: Facts,
     verdicts: BTreeMap<String, Verdict>,
 }
 
-/// One task that watches all of a kind; another takes its place where what it watches changes.
+/// The task that watches all tracked files, or all processes. Replaced when `of` changes.
 #[derive(Default)]
 struct Source<Of> {
     of: Of,
@@ -122,7 +122,7 @@ struct Source<Of> {
 }
 
 impl<Of: Default> Source<Of> {
-    /// Ends the task, and makes what comes late from it known as such.
+    /// Aborts the task. Returns its successor's number, by which late messages are ignored.
     fn end(&mut self) -> u64 {
         if let Some(running) = self.running.take() {
             running.abort();
@@ -182,7 +182,7 @@ impl Tracker {
         if processes == self.processes.of {
             return;
         }
-        // How many there are is known only of the same kind of process.
+        // A count stays valid only if the definition of its tracked process is unchanged.
         self.quorums.retain(|name, (old, _)| processes.get(name) == Some(old));
         self.count();
         let task = self.processes.end();
@@ -271,8 +271,8 @@ impl Tracker {
             all.map(|(name, (_, quorum))| (name.clone(), condition(quorum))).collect();
     }
 
-    /// A fault releases at once, also where nobody else can take it. It has been reported, so that
-    /// the instance does not come straight back.
+    /// Surrenders instances with a fault at once, even if no other director can take them. Call it
+    /// after `report`, or the leader would grant them straight back.
     fn give_up(
         &self,
         held: &[Held<'_>],
@@ -286,7 +286,7 @@ impl Tracker {
             let faulty = |verdict: &Verdict| verdict.fault.is_some() && !verdict.pending;
             if self.verdicts.get(one.name).is_some_and(faulty)
                 && given_up.get(&one.group) != Some(&one.epoch)
-                // Where there is no room, the next round tries again.
+                // If the queue is full, the next round tries again.
                 && orders.try_send(Order::Surrender(one.group, Cause::Unserviceable)).is_ok()
             {
                 tracing::warn!(instance = %one.name, "giving it up");
@@ -305,7 +305,7 @@ impl Tracker {
         });
     }
 
-    /// Says what it comes to, where that is something new.
+    /// Judges each instance, and reports its fault, priority change and remark if they changed.
     fn report(&mut self, eligibility: &watch::Sender<Eligibility>) {
         let verdicts = judge(&self.config, &self.name, &self.facts, &self.verdicts);
         for (name, verdict) in &verdicts {

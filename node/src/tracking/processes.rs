@@ -1,8 +1,7 @@
 //! How many processes of each tracked kind run, from /proc.
 //!
-//! What counts is always a scan of the whole table. Where the kernel tells of processes that come
-//! and go (`events`), a scan follows what concerns us; without, and against what was missed, there
-//! is one every second.
+//! Counts always come from a full scan of /proc. A relevant process event (`events`) triggers a
+//! scan. There is also one every second, in case events are missed or not available.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,26 +18,26 @@ use super::events::{Event, Events};
 
 const RESCAN: Duration = Duration::from_secs(1);
 
-/// From one scan to the next, however many events there are.
+/// The minimum time between two scans, however many events there are.
 const SCAN_AFTER: Duration = Duration::from_millis(20);
 
-/// Of a command line.
+/// The most bytes to read of a command line.
 const COMMAND_MAX: u64 = 64 * 1024;
 
 pub(super) type Names = BTreeMap<String, ProcessName>;
 type Counts = BTreeMap<String, u32>;
 
-/// Tells how many there are, at once and whenever that changes.
+/// Sends the process counts, at once and on every change.
 pub(super) async fn watch(task: u64, names: Names, tell: mpsc::Sender<Observed>) {
     let names = Arc::new(names);
     let mut events = Events::open();
     let mut known: Option<Counts> = None;
-    // The kernel tells of an end before the table shows it.
+    // Pids for the next scan to skip: an exit event arrives before /proc shows the exit.
     let mut ended = BTreeSet::new();
     loop {
         let begun = Instant::now();
         let (all, without) = (names.clone(), std::mem::take(&mut ended));
-        // Where a process hangs in the kernel, so may whoever asks for its command line.
+        // Reading the command line of a process that hangs in the kernel may hang too.
         let scanned = tokio::task::spawn_blocking(move || scan(&all, &without)).await;
         let Ok((counts, pids)) = scanned else { return };
         if known.as_ref() != Some(&counts) {
@@ -67,7 +66,7 @@ pub(super) async fn watch(task: u64, names: Names, tell: mpsc::Sender<Observed>)
     }
 }
 
-/// How many of each there are, and which processes these are.
+/// The count for each tracked name, and the pids that matched.
 fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<u32>) {
     let mut counts: Counts = names.keys().map(|name| (name.clone(), 0)).collect();
     let mut pids = BTreeSet::new();
@@ -87,15 +86,14 @@ fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<u32>) {
 }
 
 fn matches_any(pid: u32, names: &Names) -> bool {
-    // A command line may keep its reader waiting: with one that is asked for, scan.
+    // Reading a command line may block: if one is needed, leave that to a scan.
     if names.values().any(ProcessName::is_full) {
         return true;
     }
     look(pid, false).is_some_and(|(comm, _)| names.values().any(|one| one.matches(&comm, &[])))
 }
 
-/// The kernel's name for it, and its command line where that is asked for. None: it is gone, or
-/// a zombie, which is as good as gone.
+/// A process's name (comm), and its command line if `full`. `None` if it is gone or a zombie.
 fn look(pid: u32, full: bool) -> Option<(Vec<u8>, Vec<u8>)> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let (comm, state) = parse(&stat)?;

@@ -1,4 +1,4 @@
-//! Each script that something follows, run over and over: never two at once of the same one.
+//! Runs each tracked script at its interval. Two runs of the same script never overlap.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use tokio::time::MissedTickBehavior;
 use super::Observed;
 use crate::script::{Ended, Job, Turn, WordsError, run_check};
 
-/// Nothing is run more often.
+/// The shortest interval at which a script runs.
 const INTERVAL_MIN_MS: u32 = 10;
 
-/// The scripts that run now, and what their results come to.
+/// The running scripts and their results.
 #[derive(Default)]
 pub(super) struct Scripts {
     running: BTreeMap<String, Running>,
@@ -28,9 +28,9 @@ struct Running {
     job: Result<Job, WordsError>,
     interval: Duration,
     streak: Streak,
-    /// Why it is not well, since it is.
+    /// The failure that last made the script count as failed.
     why: String,
-    /// Dropped with the rest, which also kills the program.
+    /// Dropping this aborts the task, which kills the program.
     _alive: Alive,
 }
 
@@ -42,7 +42,7 @@ impl Drop for Alive {
     }
 }
 
-/// One run's end.
+/// The result of one run.
 #[derive(Debug)]
 pub(super) struct Report {
     name: String,
@@ -53,8 +53,8 @@ pub(super) struct Report {
 }
 
 impl Scripts {
-    /// Ends those that are followed no more or run otherwise, and begins the new ones. What is
-    /// known of a script lasts as long as it is the same program.
+    /// Reconciles the running scripts with the configuration. A restarted script keeps its results
+    /// if its command line is unchanged.
     pub(super) fn follow(
         &mut self,
         config: &Config,
@@ -127,7 +127,7 @@ fn words(job: &Result<Job, WordsError>) -> Option<&[String]> {
     job.as_ref().ok().map(|job| job.words.as_slice())
 }
 
-/// Starts at once, apart from those of notifications: what hangs here must not hold these up.
+/// Limits concurrent starts. Not shared, so that starts that hang here delay no notifications.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
 async fn repeat(
@@ -138,7 +138,7 @@ async fn repeat(
     tell: mpsc::Sender<Observed>,
 ) {
     let mut start = tokio::time::interval(interval);
-    // One that took longer than the interval misses its turns.
+    // If a run takes longer than the interval, skip the runs that were missed.
     start.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         start.tick().await;
@@ -151,7 +151,7 @@ async fn repeat(
         if tell.send(report(ended, details)).await.is_err() {
             return;
         }
-        // Never two at once, whatever the kernel holds on to. Meanwhile each turn is a failure.
+        // Start no new run beside an unkillable one. Meanwhile each interval counts as a failure.
         let Some(mut left) = left else { continue };
         loop {
             tokio::select! {

@@ -1,4 +1,4 @@
-//! The thread that speaks VRRP for the instances that are held here, and hears who else does.
+//! The vrrp thread: sends adverts for the instances held here, and listens for other routers.
 //!
 //! It follows the leases and decides nothing about them, except where the operator said that a
 //! foreign master is to be yielded to: then it asks the lease thread to let go.
@@ -30,10 +30,10 @@ pub(crate) use view::{InstanceView, VrrpView};
 
 const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Between two reports of who else speaks.
+/// The minimum time between two reports of foreign masters.
 const REPORT_APART: Duration = Duration::from_millis(200);
 
-/// How often counters are shown to others.
+/// How often the counters are published for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Inputs {
@@ -46,12 +46,12 @@ pub(crate) struct Inputs {
     pub(crate) orders: mpsc::Sender<Order>,
     /// Addresses that another program of this machine serves.
     pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
-    /// Instances whose neighbours may believe a master of lower priority that spoke.
+    /// To the kernel thread: instances to announce again, after an advert of lower priority.
     pub(crate) reannounce: mpsc::Sender<String>,
-    /// The same, for those who are told.
+    /// The same instances, to the notify thread.
     pub(crate) lower_adverts: mpsc::Sender<String>,
     pub(crate) vrrp: watch::Sender<VrrpView>,
-    /// What the guard says to the neighbours where this process can't.
+    /// The adverts of priority 0 that the guard sends if the daemon dies.
     pub(crate) farewells: watch::Sender<Arc<Vec<Farewell>>>,
 }
 
@@ -84,7 +84,7 @@ pub(crate) async fn run(inputs: Inputs) {
     thread.turn().await;
 }
 
-/// A lease does not depend on adverts: without a socket they are missed, and nothing else is.
+/// Waits before a socket is opened again. Not fatal: leases do not depend on adverts.
 async fn pause(error: &VrrpError) {
     tracing::warn!(%error, "adverts are neither sent nor heard");
     tokio::time::sleep(OPEN_AGAIN_AFTER).await;
@@ -96,18 +96,18 @@ struct VrrpThread {
     receiver: Receiver,
     transmitter: Transmitter,
     routers: Routers,
-    /// Groups that are listened to, by interface.
+    /// The multicast groups that were joined, each with its interface.
     joined: BTreeSet<(String, IpAddr)>,
     followed: Option<Followed>,
     unknown: BTreeMap<Reason, u64>,
-    /// Who else speaks, by instance, and whether the leader is still to be told.
+    /// Foreign masters by instance; `untold` is set while a change has not been reported.
     foreigners: BTreeMap<String, Foreigner>,
     untold: bool,
-    /// When it was last told.
+    /// When they were last reported to the leader.
     reported_at: Option<BootNanos>,
 }
 
-/// What instances and their adverts are made of.
+/// The inputs from which the routers and their adverts were last built.
 #[derive(PartialEq)]
 struct Followed {
     config: Arc<Config>,
@@ -154,7 +154,7 @@ impl VrrpThread {
                     if changed.is_err() { return }
                     self.follow();
                 }
-                // The thread that looks for them ends before this one.
+                // A closed channel is ignored: the kernel thread ends before this one.
                 Ok(()) = self.inputs.claims.changed() => self.handle_leases(),
                 () = wake::at_boot(due) => {
                     self.routers.handle_timeout(boot_now());
@@ -208,7 +208,7 @@ impl VrrpThread {
         self.handle_leases();
     }
 
-    /// One without an address to send from may have got one, which is no news to anybody.
+    /// Whether an instance has no source address. Polled: no event says when it gets one.
     fn lacks_source(&self) -> bool {
         self.routers.all().iter().any(|one| one.spoken.source.is_none())
     }
@@ -236,7 +236,7 @@ impl VrrpThread {
                 None => Instance::new(name.to_owned(), group, spoken, now),
             });
         }
-        // What left the configuration is not ours any more.
+        // Instances that left the configuration stop being master.
         self.routers = Routers::new(before.into_values().collect());
         self.routers.handle_standings(|_| Standing::Nobody, now);
         self.carry_out();
@@ -247,7 +247,7 @@ impl VrrpThread {
         self.listen();
     }
 
-    /// Joins the groups of all interfaces that an instance is on, and leaves others.
+    /// Joins the multicast groups that the instances need, and leaves all others.
     fn listen(&mut self) {
         let groups = self
             .routers
@@ -267,7 +267,7 @@ impl VrrpThread {
         self.listen_again();
     }
 
-    /// Where an interface was not there yet, or is another by now.
+    /// Joins again on interfaces that were missing, or have been recreated.
     fn listen_again(&mut self) {
         for error in self.receiver.refresh() {
             tracing::debug!(%error, "adverts are not heard yet");
@@ -287,7 +287,7 @@ impl VrrpThread {
             match lease.map(|lease| (lease.holder, lease.epoch)) {
                 Some((Some(holder), epoch)) if holder == node => {
                     let opened = open.get(&one.group).is_some_and(|it| it.epoch == epoch);
-                    // What was open and is not any more is about to be another's.
+                    // A lease that was open and has closed is about to move to another director.
                     let was_open = one.opened == Some(epoch);
                     match (opened, led && !was_open) {
                         (true, _) => {
@@ -299,7 +299,7 @@ impl VrrpThread {
                     }
                 }
                 Some((Some(_), _)) => Standing::Another,
-                // The log that this node has may be old, and who speaks may hold by a newer one.
+                // With no leader the log may be stale: an advert may come from a newer holder.
                 Some((None, _)) | None if !led => Standing::Unknown,
                 Some((None, _)) | None => Standing::Nobody,
             }
@@ -326,7 +326,7 @@ impl VrrpThread {
     /// Carries out what the routers want.
     fn carry_out(&mut self) {
         let stirred = self.routers.take_stirred();
-        // Whoever is asked to give a lease to another should know why it was given up.
+        // Report foreign masters before yielding, so that the leader knows why the lease ended.
         for index in &stirred {
             self.judge(*index);
         }
@@ -341,8 +341,8 @@ impl VrrpThread {
         while let Some(command) = one.router.poll_command() {
             match command {
                 Command::Advertise(priority) => {
-                    // Of a lease that ran out while this process stood still, not a word.
-                    // The lease thread writes here: it must not wait for an advert.
+                    // Send no advert for a lease that expired while this process was frozen. Copy
+                    // the lease: a borrow held while sending would block the lease thread.
                     let lease = self.inputs.open.borrow().get(&one.group).copied();
                     let over = lease.is_none_or(|it| it.until <= boot_now());
                     if priority > 0 && over && one.router.is_open() {
@@ -350,7 +350,7 @@ impl VrrpThread {
                     }
                     one.advertise(&mut self.transmitter, priority);
                 }
-                // Where the queue is full, the same is on its way.
+                // If a queue is full, dropping is fine: adverts repeat.
                 Command::Announce => {
                     drop(self.inputs.reannounce.try_send(one.name.clone()));
                     drop(self.inputs.lower_adverts.try_send(one.name.clone()));
@@ -358,19 +358,19 @@ impl VrrpThread {
                 Command::Yield => {
                     tracing::warn!("{} yields to a master from outside the cluster", one.name);
                     let order = Order::Surrender(one.group, Cause::Yielded);
-                    // It comes again with the next advert.
+                    // If the queue is full, the next foreign advert repeats the order.
                     let _ = self.inputs.orders.try_send(order);
                 }
             }
         }
     }
 
-    /// Notes who else speaks for an instance, and whether that keeps this director from holding it.
+    /// Notes an instance's foreign master for the next report, and logs it if it persists.
     fn judge(&mut self, index: usize) {
         let now = boot_now();
         let one = self.routers.at(index);
         let master = one.router.foreign_master(now);
-        // A director's advert may be here before the log says who holds the lease.
+        // Wait an interval: a director's advert may arrive before the log names it as the holder.
         let interval = Duration::from_millis(one.router.settings().expected.interval_ms.into());
         let lasting = master.filter(|it| now.since(it.since) >= interval);
         if let Some(master) = lasting.filter(|it| one.told != Some(it.source)) {
@@ -383,7 +383,7 @@ impl VrrpThread {
             );
         }
         one.told = lasting.map(|it| it.source);
-        // One that would yield says also that it hears nobody.
+        // An instance that would yield also reports that it hears no foreign master.
         let said = (master.is_some() || one.router.would_yield()).then(|| Foreigner {
             master: master.map(|it| (it.source, it.priority)),
             listens: one.router.listens(now),
@@ -397,10 +397,10 @@ impl VrrpThread {
         }
     }
 
-    /// Tells the leader who else speaks.
+    /// Reports the foreign masters to the leader.
     fn report(&mut self) {
         let now = boot_now();
-        // Each report is a renewal, and anybody on the link can change what is heard.
+        // Rate-limited: each report triggers a renewal, and anybody on the link can send adverts.
         let rests = self.reported_at.is_some_and(|at| now.since(at) < REPORT_APART);
         if !self.untold || rests {
             return;
@@ -443,7 +443,7 @@ impl VrrpThread {
     }
 }
 
-/// Sequence numbers go up with every advert: the guard counts on by itself.
+/// Ignores sequence numbers: they rise with every advert, and the guard works out its own.
 fn same(one: &[Farewell], other: &[Farewell]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|(one, other)| one.is_like(other))
 }

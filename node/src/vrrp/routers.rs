@@ -1,5 +1,5 @@
-//! A director's virtual routers, found by what a packet names and by when they are due: a packet
-//! costs the same beside one instance as beside thousands.
+//! A director's virtual routers, indexed by interface and VRID and by their next timeout, so that a
+//! packet costs about the same with thousands of instances as with one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,9 +21,9 @@ pub(super) struct Instance {
     pub(super) unsent: Option<String>,
     /// The epoch that was open here last.
     pub(super) opened: Option<Epoch>,
-    /// What was said of a foreign master: it is said once.
+    /// The foreign master that was logged last, so that it is logged only once.
     pub(super) told: Option<IpAddr>,
-    /// What the router was last told of its lease.
+    /// The state of the lease, as last passed to `router`.
     standing: Option<Standing>,
     claimed: bool,
 }
@@ -31,15 +31,15 @@ pub(super) struct Instance {
 #[derive(Default)]
 pub(super) struct Routers {
     all: Vec<Instance>,
-    /// By interface, then by what a packet names.
+    /// Indices into `all`: by interface, then by address family and VRID.
     numbers: BTreeMap<String, BTreeMap<(Family, u8), Vec<usize>>>,
     due: BTreeSet<(BootNanos, usize)>,
-    /// Those that something happened to, and whose commands wait.
+    /// The routers that have had an event, and may have commands to carry out.
     stirred: BTreeSet<usize>,
 }
 
 impl Routers {
-    /// All of them count as stirred.
+    /// Every router starts in `stirred`.
     pub(super) fn new(all: Vec<Instance>) -> Self {
         let mut numbers = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
         for (index, one) in all.iter().enumerate() {
@@ -71,7 +71,7 @@ impl Routers {
         }
     }
 
-    /// Whose lease each instance is.
+    /// Passes each router the state of its lease, if that has changed.
     pub(super) fn handle_standings(
         &mut self,
         mut standing: impl FnMut(&mut Instance) -> Standing,
@@ -97,7 +97,7 @@ impl Routers {
         }
     }
 
-    /// False where no instance of this interface has the packet's number.
+    /// False if no instance on this interface has the packet's VRID.
     pub(super) fn handle_packet(
         &mut self,
         interface: &str,
@@ -110,7 +110,7 @@ impl Routers {
             .and_then(|vrid| self.numbers.get(interface)?.get(&(family, vrid)))
             .into_iter()
             .flatten();
-        // Two may share a number where their adverts go to different groups.
+        // Two instances may share a VRID if they use different multicast groups.
         let to = Some(packet.destination());
         let Some(index) = theirs.copied().max_by_key(|one| self.all[*one].spoken.group == to)
         else {
@@ -123,13 +123,13 @@ impl Routers {
         true
     }
 
-    /// Those that something happened to since this was last called.
+    /// The routers that have had an event since the last call.
     pub(super) fn take_stirred(&mut self) -> BTreeSet<usize> {
         std::mem::take(&mut self.stirred)
     }
 
-    /// For whoever carries out its commands. Events go by way of the methods above, which note when
-    /// it is due next.
+    /// For carrying out a router's commands. Events must go through the methods above, which keep
+    /// the index of timeouts up to date.
     pub(super) fn at(&mut self, index: usize) -> &mut Instance {
         &mut self.all[index]
     }
@@ -176,7 +176,7 @@ impl Instance {
         let advert = self.spoken.advert(priority, sequence);
         let Spoken { interface, leaves_by, to, manner, .. } = &self.spoken;
         let sent = match transmitter.send(leaves_by, source, to, &advert, *manner) {
-            // Deleted with the lease, and who waits for this word looks at no MAC address.
+            // The macvlan went with the lease. Use its parent: receivers ignore the MAC address.
             Err(VrrpError::NoInterface { .. }) if priority == 0 => {
                 transmitter.send(interface, source, to, &advert, *manner)
             }
@@ -187,7 +187,7 @@ impl Instance {
                 self.sent += 1;
                 self.unsent = None;
             }
-            // It is made as the lease opens: the next advert finds it.
+            // The macvlan is created as the lease opens: the next advert will find it.
             Err(VrrpError::NoInterface { name }) if name != self.spoken.interface => {
                 tracing::debug!(name, "an advert is left out: its interface is not there");
             }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use leasehold_dataplane::vrrp::wire::Reason;
 
-/// What is counted of one instance's adverts, and who else was heard.
+/// One instance's advert counters, and its foreign master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct InstanceView {
     pub(crate) sent: u64,
@@ -20,6 +20,6 @@ pub(crate) struct InstanceView {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VrrpView {
     pub(crate) instances: BTreeMap<String, InstanceView>,
-    /// Packets of no instance of ours.
+    /// Packets that are malformed or match no instance, by reason.
     pub(crate) unknown: BTreeMap<Reason, u64>,
 }

@@ -9,7 +9,7 @@ use leasehold_raft_core::state::Command;
 use super::{Leases, Reports};
 use crate::placement::Lag;
 
-/// What a member sends several times in a ttl.
+/// A member's request to extend its leases, with its report. Sent several times per ttl.
 #[derive(Clone, Debug)]
 pub struct Renewal {
     pub leases: Leases,
@@ -21,7 +21,7 @@ pub struct Renewal {
 /// What Raft knows of the member that renews.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contact {
-    /// It has answered one of this leader's messages within a ttl.
+    /// The member has answered one of this leader's messages within a ttl.
     pub answers: bool,
     pub votes: bool,
 }
@@ -32,7 +32,7 @@ pub struct Settled {
     /// False where the entry may still be applied later. Its groups then stay blocked until this
     /// node is elected again, by when everything older has been applied.
     pub definite: bool,
-    /// For the holder whose release it was.
+    /// The answer for the holder, if the proposal was a release.
     pub reply: Reply,
 }
 

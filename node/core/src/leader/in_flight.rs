@@ -1,4 +1,4 @@
-//! Proposals under way, and what they are about.
+//! Proposals that are not settled yet, and the groups that they affect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// The epoch that it ends at its holder's word.
+    /// The lease that this change ends, if it is a release.
     fn release(&self) -> Option<(GroupId, Epoch)> {
         if let Command::Release { group, epoch, .. } = &self.command {
             return Some((*group, *epoch));
@@ -37,16 +37,16 @@ impl Change {
 pub(super) struct Proposal {
     pub(super) subjects: Vec<Subject>,
     releases: Vec<(GroupId, Epoch)>,
-    /// The holder's request that waits for it.
+    /// The release request to answer when this entry is settled.
     pub(super) request: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct InFlight {
     proposals: BTreeMap<u64, Proposal>,
-    /// Counts on across terms: a late result must not settle a later proposal.
+    /// The last proposal's number. Kept across terms: a late result must not settle a newer one.
     last: u64,
-    /// With the number of changes under way about each.
+    /// The number of unsettled changes for each subject.
     subjects: BTreeMap<Subject, usize>,
     /// Holders repeat a release until the log has it. These are proposed already.
     releases: BTreeSet<(GroupId, Epoch)>,
@@ -82,7 +82,7 @@ impl InFlight {
         self.last
     }
 
-    /// Absent for a proposal of an earlier term.
+    /// Removes and returns the proposal. `None` if it was made in an earlier term.
     pub(super) fn settle(&mut self, number: u64, definite: bool) -> Option<Proposal> {
         let proposal = self.proposals.remove(&number)?;
         // A release that is repeated is proposed again, whatever became of this entry.

@@ -1,16 +1,16 @@
 //! When the leader decides again who should hold what.
 //!
-//! It looks at every group and director then, so it does that only when something has changed or is
-//! due, and rests in between for longer than the look took: with thousands of groups, work that
-//! comes of work done can't take the processor away from renewals.
+//! A placement round (a `Look`) visits every group and director. So it runs only when something has
+//! changed or is due, and is followed by a pause longer than the round itself. Otherwise, with
+//! thousands of groups, rounds that trigger further rounds would starve renewals.
 
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
-/// A look takes at most one part in so many of the time.
+/// Placement uses at most `1 / SHARE` of the time.
 const SHARE: u32 = 4;
-/// What takes less is no load.
+/// A round shorter than this needs no pause after it.
 const QUICK: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Look {
 }
 
 impl Look {
-    /// Something has changed.
+    /// Something has changed: the next round is due as soon as the pause is over.
     pub(super) fn now(&mut self) {
         self.due = BootNanos::default();
     }
@@ -34,13 +34,13 @@ impl Look {
         self.due() <= now
     }
 
-    /// A look began at `begun`. The next is due at `again`, though nothing changes.
+    /// A round began at `begun`. The next is due at `again`, even if nothing changes.
     pub(super) fn made(&mut self, again: Option<BootNanos>, begun: BootNanos) {
         self.due = again.unwrap_or(BootNanos(u64::MAX));
         self.begun = Some(begun);
     }
 
-    /// The work of the last look is done.
+    /// The last round's commands are carried out: starts the pause.
     pub(super) fn ended(&mut self, ended: BootNanos) {
         let Some(begun) = self.begun.take() else { return };
         let took = ended.since(begun);

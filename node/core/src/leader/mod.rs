@@ -38,13 +38,13 @@ pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
 pub use reports::{Report, Reports};
 pub use situation::Situation;
 
-/// A holder that ignores what the log asks of it is confirmed for so many ttls more.
+/// For how many ttls a holder that ignores the log still has its renewals confirmed.
 const PATIENCE: u32 = 4;
 
-/// A leader that was stalled so often in a row transfers the leadership.
+/// After this many stalls in a row, the leader steps down.
 const STALLS_MAX: u32 = 3;
 
-/// Leases by name.
+/// Leases, each identified by its group and epoch.
 pub type Leases = Vec<(GroupId, Epoch)>;
 
 #[derive(Clone, Debug)]
@@ -153,7 +153,7 @@ impl Leader {
         if self.reports.heard(from, programmed, *eligibility, contact, now) {
             self.publish();
         } else if !self.state.retiring.is_empty() {
-            // It may have dropped an address that another director waits for.
+            // The member may have dropped an address that another director waits for.
             self.look.now();
         }
         self.grantor.handle_renew(request, from, leases, now);
@@ -262,7 +262,8 @@ impl Leader {
         }
     }
 
-    /// A leader that slept knows nothing of the renewals that came meanwhile (etcd#15247).
+    /// Detects a late wake-up. A stalled leader has not seen the renewals that came meanwhile, and
+    /// must not take their senders for silent (etcd#15247).
     fn notice_stall(&mut self, now: BootNanos) {
         let late = now.since(self.wake);
         if late <= self.timing.slack {
@@ -275,21 +276,21 @@ impl Leader {
         self.grantor.handle_stall(now);
         self.reports.handle_stall(now);
         self.progress.handle_stall(now);
-        // A leader that never keeps time would never find a holder silent.
+        // Each stall postpones expiry: a leader that keeps stalling would never expire a lease.
         if self.stalls >= STALLS_MAX && self.term.is_some() {
             self.stalls = 0;
             self.commands.push_back(LeaderCommand::StepDown);
         }
     }
 
-    /// Whether this leader has been in office and awake for long enough to miss a member's answers.
+    /// Whether this node has led without a stall for long enough to call a member unreachable.
     fn has_listened(&self, now: BootNanos) -> bool {
         let awake = now.since(self.elected.max(self.last_stall));
         now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
     }
 
-    /// Leadership prefers the member that holds least: one crash then seldom costs both a lease
-    /// and the leader.
+    /// Moves the leadership to the voter with the fewest leases, so that one crash seldom costs
+    /// both a lease and the leader.
     fn balance_leadership(&mut self, now: BootNanos) {
         let quiet = self.timing.election_max * 8;
         if now.since(self.last_transfer) < quiet || self.in_flight.any() {
@@ -311,7 +312,7 @@ impl Leader {
         }
     }
 
-    /// What members say of themselves has changed.
+    /// The members' reports have changed: publishes them and schedules a placement round.
     fn publish(&mut self) {
         self.look.now();
         self.commands.push_back(LeaderCommand::Publish(Arc::new(self.reports.clone())));

@@ -1,9 +1,9 @@
 //! Holders that renew and do not follow the log.
 //!
-//! Renewals touch no disk, so a director whose log is stuck would keep its leases for ever, and
-//! never hear that it is asked to hand one over, or that it lost an address; and one whose kernel is
-//! stuck would be granted a lease that it can't open. After a while such a lease is confirmed no
-//! more, and runs out like a silent holder's.
+//! Renewals touch no disk. So a director whose log is stuck would keep its leases for ever, and
+//! never learn that it should hand a lease over or drop an address. A director whose kernel is
+//! stuck would keep a lease that it can't open. After a while the leader stops confirming such a
+//! lease, which then expires as if its holder were silent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_raft_core::state::{Lease, State};
 
-/// Since when holders owe an answer to the log.
+/// For each lease, since when its holder has failed to act on a log entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Patience(BTreeMap<(GroupId, Epoch), BootNanos>);
 
 impl Patience {
-    /// Notes what the state asks of holders, and forgets what it asks no more. `programmed`: how
-    /// far each member's kernel follows the log, by its last report.
+    /// Notes the leases whose holder has yet to act on a grant, a handover or a retiring address.
+    /// `programmed`: the log index that each member's kernel reflects, by its last report.
     pub(super) fn follow(
         &mut self,
         state: &State,
@@ -39,7 +39,7 @@ impl Patience {
         self.0 = owed;
     }
 
-    /// False where the lease's holder has owed the log an answer for longer than `limit`.
+    /// False if the lease's holder has failed to act on the log for longer than `limit`.
     pub(super) fn lasts(&self, lease: (GroupId, Epoch), limit: Duration, now: BootNanos) -> bool {
         self.0.get(&lease).is_none_or(|since| now.since(*since) <= limit)
     }

@@ -32,9 +32,9 @@ pub(super) struct Progress {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Trail {
-    /// While it is behind: its index, and since when it has been there.
+    /// While the member is behind: its log index, and since when that has not advanced.
     behind: Option<(u64, BootNanos)>,
-    /// It has missed a grant since it fell behind.
+    /// The member has missed a grant since it fell behind.
     missed: bool,
     /// The length and the end of its last probation.
     probation: (Duration, BootNanos),
@@ -67,7 +67,7 @@ impl Progress {
         self.members.entry(node).or_default().behind = None;
     }
 
-    /// How `node` keeps up, which last reported the index `programmed`.
+    /// How well `node` keeps up, given the log index `programmed` that it last reported.
     pub(super) fn judge(
         &mut self,
         node: NodeId,

@@ -1,4 +1,4 @@
-//! From decisions to the log: what befalls many groups at once goes into it as one entry.
+//! Turns placement decisions and releases into log entries, many groups to an entry.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::in_flight::{Change, Subject};
 use super::{Leader, LeaderCommand, Leases, PATIENCE, Reply, Settled, Situation};
 use crate::placement::{self, Decision};
 
-/// Changes of one entry. It takes some 50 kB then, which holds up no heartbeat on a slow link.
+/// The most changes in one entry: some 50 kB, which delays no heartbeat on a slow link.
 const CHANGES_MAX: usize = 500;
 
 impl Leader {
@@ -25,8 +25,8 @@ impl Leader {
         self.look.now();
     }
 
-    /// Proposes whatever placement wants and nobody is proposing yet. Says when it wants to be
-    /// asked again, if nothing changes before.
+    /// Runs placement and proposes the decisions that are not in flight yet. Returns when to run
+    /// again if nothing changes before.
     pub(super) fn decide(&mut self, now: BootNanos) -> Option<BootNanos> {
         let state = &self.state.clone();
         self.retire(state, now);
@@ -47,8 +47,8 @@ impl Leader {
         wake
     }
 
-    /// Whether this grants a lease that has just run out to the director that has it. Its next renewal
-    /// opens that lease again. A new epoch would only make a slow director start over, for ever.
+    /// Whether `decision` grants a just expired lease to its own holder. That is needless: the
+    /// holder's next renewal reopens it. New epochs would make a slow director start over for ever.
     fn can_be_renewed(&self, decision: &Decision, now: BootNanos) -> bool {
         let Decision::Grant { group, to, .. } = *decision else { return false };
         let Some(lease) = self.state.leases.get(&group) else { return false };
@@ -58,7 +58,7 @@ impl Leader {
             && self.grantor.over_at(group, lease.epoch).is_some_and(|over| now.since(over) < limit)
     }
 
-    /// A holder, or its guard, says that it has stopped answering for these.
+    /// Proposes to end the leases that a holder, or its guard, has stopped answering for.
     pub(super) fn release(
         &mut self,
         request: Option<u64>,
@@ -75,7 +75,7 @@ impl Leader {
             state.retiring.iter().map(|one| (one.group, one.epoch, one.holder)).collect();
         let held = |(group, epoch): &(GroupId, Epoch)| state.is_held(*group, *epoch, from);
         let next = if cause == Cause::Yielded {
-            // Another of ours would only yield in its turn.
+            // No successor: any other director would yield to the same foreign master.
             [].into()
         } else {
             let groups = leases.iter().filter(|one| held(one)).map(|one| one.0).collect();
@@ -89,7 +89,7 @@ impl Leader {
             if in_force.is_none() && !retiring.contains(&(group, epoch, from)) {
                 return None;
             }
-            // A handover said why; the holder only says that it obeyed.
+            // After a handover, record the handover's cause: the holder only obeyed.
             let asked = in_force.filter(|one| one.handover.is_some());
             let cause = asked.map_or(cause, |one| one.cause);
             let next = in_force.and_then(|_| next.get(&group).copied());
@@ -103,7 +103,7 @@ impl Leader {
         self.propose(&changes, request);
     }
 
-    /// Old holders that have moved on, or must be over, free the addresses they left.
+    /// Frees retiring addresses whose old holder has applied the change, or whose lease is over.
     fn retire(&mut self, state: &State, now: BootNanos) {
         if state.retiring.is_empty() || self.in_flight.is_under_way(Subject::Retires) {
             return;
@@ -111,8 +111,8 @@ impl Leader {
         let programmed = self.reports.programmed();
         let done: BTreeSet<Retiring> =
             self.grantor.retired(state, &programmed, now).into_iter().collect();
-        // A lease that ran out while its epoch is in force could be confirmed again: only a new
-        // epoch frees the addresses that its holder has not heard it lost.
+        // An expired lease can be confirmed again while its epoch is in force, and its holder may
+        // not know that it lost an address. So the epoch must end before the address is free.
         let mut over = BTreeSet::new();
         for one in state.retiring.iter().filter(|one| !done.contains(one)) {
             let (group, epoch) = (one.group, one.epoch);

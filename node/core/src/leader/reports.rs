@@ -1,4 +1,4 @@
-//! What each member last said of itself. In the leader's memory only.
+//! Each member's latest report, as sent with its renewals. Kept in the leader's memory only.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether it has yet to check scripts, addresses or routes for the configuration in force.
+    /// Whether the member has yet to check scripts, addresses or routes for this revision.
     pub(super) fn is_undecided(&self, revision: Revision) -> bool {
         let Eligibility { tracked, untried, ways, .. } = &self.eligibility;
         tracked.is_some_and(|tracked| tracked < revision)
@@ -32,7 +32,7 @@ impl Report {
 pub struct Reports(BTreeMap<NodeId, Report>);
 
 impl Reports {
-    /// Takes a report in; true where it says something new.
+    /// Stores a report. True if its eligibility or contact differs from the last one.
     pub(super) fn heard(
         &mut self,
         node: NodeId,
@@ -44,9 +44,9 @@ impl Reports {
         let known = self.0.get(&node);
         let is_news =
             known.is_none_or(|one| one.eligibility != eligibility || one.contact != contact);
-        // Renewals may overtake each other. Only a new start goes back, and it begins at 0.
+        // Renewals may arrive out of order: keep the highest index. Only a restart resets it to 0.
         let earlier = known.filter(|_| !is_news && programmed > 0).map_or(0, |one| one.programmed);
-        // A member that returns often calls before it answers, which is not worth a warning.
+        // A returning member often renews before it answers heartbeats: not worth a warning.
         let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
         let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |one| one.lag));
         self.0.insert(node, Report { eligibility, programmed, heard: now, contact, lag });
@@ -75,21 +75,21 @@ impl Reports {
         self.0.remove(&node);
     }
 
-    /// Forgets whoever was silent for `limit`; true where somebody was.
+    /// Drops the reports of members that were silent for `limit`. True if there were any.
     pub(super) fn expire(&mut self, limit: Duration, now: BootNanos) -> bool {
         let before = self.0.len();
         self.0.retain(|_, report| now.since(report.heard) <= limit);
         self.0.len() != before
     }
 
-    /// The leader slept: that nobody was heard meanwhile says nothing about them.
+    /// The leader stalled: that time must not count as silence of the members.
     pub(super) fn handle_stall(&mut self, now: BootNanos) {
         for report in self.0.values_mut() {
             report.heard = now;
         }
     }
 
-    /// How far each member's kernel follows the log.
+    /// The log index that each member's kernel reflects.
     pub(super) fn programmed(&self) -> BTreeMap<NodeId, u64> {
         self.0.iter().map(|(node, report)| (*node, report.programmed)).collect()
     }

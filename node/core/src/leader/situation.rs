@@ -11,13 +11,13 @@ use crate::placement::{self, Director, Lag, Slot};
 pub struct Situation<'a> {
     state: &'a State,
     reports: &'a Reports,
-    /// The groups that may be granted now.
+    /// Each group, and whether it may be granted now.
     over: Vec<(GroupId, bool)>,
     unix_ms: u64,
 }
 
 impl<'a> Situation<'a> {
-    /// `is_over` tells whether an epoch with a holder can't be used by it any more.
+    /// `is_over` says whether a held lease has certainly expired.
     pub fn new(
         state: &'a State,
         reports: &'a Reports,
@@ -30,7 +30,7 @@ impl<'a> Situation<'a> {
         Self { state, reports, over, unix_ms: 0 }
     }
 
-    /// With the wall clock, by which `explain` says how long ago a lease changed hands.
+    /// Sets the wall clock time, by which `explain` says how long ago a lease changed hands.
     pub(super) fn dated(self, unix_ms: u64) -> Self {
         Self { unix_ms, ..self }
     }
@@ -74,7 +74,7 @@ impl<'a> Situation<'a> {
             .collect()
     }
 
-    /// The leases with a holder that may have to be waited for.
+    /// The leases that have a holder, and whose expiry the leader may have to wait for.
     pub(super) fn held(&self) -> impl Iterator<Item = (GroupId, Epoch)> {
         let held = self.state.leases.iter().filter(|(_, lease)| lease.holder.is_some());
         held.map(|(group, lease)| (*group, lease.epoch))

@@ -1,4 +1,4 @@
-//! What the kernel should have, as the lease thread wants it and other threads carry it out.
+//! The kernel's desired state: the lease thread computes it, and other threads reconcile to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,35 +9,35 @@ use leasehold_raft_core::state::{Lease, State};
 
 use super::OpenLeases;
 
-/// What the kernel should have, and why nothing more.
+/// The addresses, interfaces, routes and services that this node's kernel should have.
 #[derive(Clone, Debug, Default)]
 pub struct Desired {
-    /// Counts the changes; the other thread reports the last one that it has carried out.
+    /// Rises with each change. The kernel thread reports the last serial that it has carried out.
     pub serial: u64,
     /// The addresses of the leases that are open.
     pub bindings: Vec<Binding>,
-    /// The interfaces with a virtual MAC address that some of these are on.
+    /// The interfaces with a virtual MAC address that `bindings` need.
     pub macvlans: Vec<Macvlan>,
-    /// Their routes and rules.
+    /// The routes and rules of the open leases.
     pub routing: BTreeMap<GroupId, Routing>,
-    /// Every VIP that is ours to remove where `bindings` lacks it.
+    /// Every VIP that this node manages: it is unbound unless `bindings` has it.
     pub owned: Arc<BTreeSet<Zoned>>,
-    /// The groups whose leases are open, and which lease of theirs.
+    /// The groups whose leases are open, with their epochs.
     pub open: BTreeMap<GroupId, Epoch>,
-    /// What these groups serve, among all else.
+    /// The replicated state that this was computed from; it defines the virtual servers.
     pub state: Arc<State>,
-    /// The last serial that somebody waits for to know that an address is gone.
+    /// The last serial that unbinds a lingering VIP. The kernel thread must not skip its pass.
     pub awaited: u64,
 }
 
-/// VIPs behind the fence that left the configuration. They stay behind it until the kernel is
-/// known not to have them: each with the serial of the change that unbinds it.
+/// VIPs that left the configuration, each with the serial that unbinds it. They stay behind the
+/// fence until the kernel thread has reported that serial.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lingering(BTreeMap<Zoned, u64>);
 
 impl Lingering {
-    /// `fenced` are behind the fence, `wanted` in the configuration; the next change is to have the
-    /// serial `next`, and those up to `done` were carried out.
+    /// Adds the `fenced` VIPs that the configuration (`wanted`) lacks, to be unbound by the serial
+    /// `next`. Drops VIPs that are wanted again, or were unbound by a serial up to `done`.
     pub(super) fn follow<'a, Of>(
         &mut self,
         fenced: impl Iterator<Item = &'a Zoned>,
@@ -58,7 +58,7 @@ impl Lingering {
 }
 
 impl Desired {
-    /// What `state` and these open leases ask of a node, which is known by number and by name.
+    /// The desired state of a node, given the replicated state and the node's open leases.
     pub(super) fn of(
         state: &Arc<State>,
         (node, name): (NodeId, &str),
@@ -86,7 +86,7 @@ impl Desired {
         wishes
     }
 
-    /// Whether both want the same of addresses, interfaces and routes, for the same leases.
+    /// Whether both have the same addresses, interfaces and routes, for the same leases.
     pub fn binds_as(&self, other: &Desired) -> bool {
         self.bindings == other.bindings
             && (&self.macvlans, &self.routing) == (&other.macvlans, &other.routing)
@@ -94,14 +94,14 @@ impl Desired {
             && self.open == other.open
     }
 
-    /// Whether the virtual servers of `state` are these, in the words of operators too.
+    /// Whether `state` has the same virtual servers: the same revision and operator overrides.
     pub(super) fn serves_as(&self, state: &State) -> bool {
         self.state.revision == state.revision && self.state.overrides == state.overrides
     }
 }
 
-/// Whether another program of this machine may serve the instance: nothing here unbinds its addresses
-/// then, or stops their traffic. While a director holds it, no other machine of the cluster answers.
+/// Whether another program on this machine, such as keepalived, may serve the instance. Its VIPs
+/// are then neither unbound nor fenced. False while any director holds the lease.
 pub fn is_left_to_others(instance: &Instance, lease: &Lease) -> bool {
     yields(instance) && lease.holder.is_none()
 }
@@ -111,8 +111,8 @@ pub fn yields(instance: &Instance) -> bool {
     instance.adverts.foreign_master == ForeignMaster::Yield
 }
 
-/// Where the director called `name` may bind the VIPs of an instance: with a virtual MAC address, on
-/// the interface that has it, and for a try on the one below.
+/// Where the director `name` may bind an instance's VIPs. With a virtual MAC address there are two
+/// places: the macvlan, and its parent interface for a trial bind.
 pub fn places<'a>(instance: &'a Instance, name: &str) -> impl Iterator<Item = (&'a Vip, Zoned)> {
     let macvlan = Macvlan::of(instance, name);
     instance.vips().flat_map(move |vip| {
@@ -121,13 +121,13 @@ pub fn places<'a>(instance: &'a Instance, name: &str) -> impl Iterator<Item = (&
     })
 }
 
-/// The instance of each VIP, where the director called `name` may bind it.
+/// Maps each VIP, at each of its [`places`] on the director `name`, to its instance's name.
 pub fn instances_of<'a>(config: &'a Config, name: &str) -> BTreeMap<Zoned, &'a str> {
     let all = config.instances.iter();
     all.flat_map(|(of, one)| places(one, name).map(|(_, vip)| (vip, of.as_str()))).collect()
 }
 
-/// How these VIPs of an instance are bound by the director called `name`, where `macvlan` is there.
+/// The bindings of these VIPs on the director `name`, using `macvlan` if one is given.
 pub fn bindings<'a>(
     instance: &Instance,
     macvlan: Option<&Macvlan>,

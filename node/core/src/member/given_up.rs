@@ -14,7 +14,7 @@ impl GivenUp {
         self.0.entry((group, epoch)).or_insert(serial);
     }
 
-    /// Those whose unbinding is among the first `done` changes.
+    /// Removes and returns the leases whose addresses were unbound by a serial up to `done`.
     pub(super) fn take(&mut self, done: u64) -> Vec<(GroupId, Epoch)> {
         self.0.extract_if(.., |_, serial| *serial <= done).map(|(lease, _)| lease).collect()
     }

@@ -27,7 +27,7 @@ pub use desired::{Desired, bindings, instances_of, is_left_to_others, places, yi
 /// The slot that never opens: for addresses that this node must not answer for yet.
 pub const CLOSED: GroupId = GroupId(0);
 
-/// In a burst of writes, what follows the configuration is woken at most once in this time.
+/// In a burst of writes, threads that follow the configuration wake at most once in this time.
 pub const REST: Duration = Duration::from_millis(10);
 
 /// Addresses behind the fence, each with the group whose deadline opens it.
@@ -55,7 +55,7 @@ pub enum Fencing {
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub node: NodeId,
-    /// As the configuration calls this director.
+    /// This director's name in the configuration.
     pub name: String,
     pub incarnation: u64,
     pub timing: Timing,
@@ -107,28 +107,28 @@ pub struct Member {
     fenced: Fenced,
     /// The keys of `fenced`, shared by every [`Desired`] until they change.
     owned: Arc<BTreeSet<Zoned>>,
-    /// Those of `fenced` that left the configuration.
+    /// The VIPs of `fenced` that left the configuration.
     lingering: Lingering,
     open: OpenLeases,
     /// Why a surrendered group is given up.
     causes: BTreeMap<(GroupId, Epoch), Cause>,
     given_up: GivenUp,
-    /// What the kernel was last asked for, and when.
+    /// The last desired state that was sent out, and when.
     desired: Desired,
     desired_at: BootNanos,
     /// When to pass on a change of virtual servers that waits for [`REST`].
     postponed: Option<BootNanos>,
     /// The last serial that the kernel has carried out.
     done: u64,
-    /// For each serial that is not in effect yet, the log index that it follows.
+    /// For each serial that is not in effect yet, the log index that it reflects.
     followed: BTreeMap<u64, u64>,
-    /// The log index that this node's answers reflect.
+    /// The log index that this node's fence and addresses reflect.
     reflected: u64,
     commands: VecDeque<MemberCommand>,
 }
 
 impl Member {
-    /// `adopted`: what an earlier start left behind the fence. It may be bound still.
+    /// `adopted`: the VIPs that an earlier start left behind the fence. They may still be bound.
     #[must_use]
     pub fn new(settings: Settings, adopted: Fenced, now: BootNanos) -> Self {
         Self {
@@ -171,7 +171,7 @@ impl Member {
             self.holder.handle_surrender(one.group, now);
         }
         if self.is_started() && !was_started {
-            // From now on it can take leases up, which the leader is to hear at once.
+            // This node can take leases from now on: renew at once, so that the leader knows.
             self.holder.handle_leader_changed(now);
         }
         self.advance(true, now);
@@ -260,9 +260,9 @@ impl Member {
         own.is_some_and(|own| own.incarnation == self.settings.incarnation)
     }
 
-    /// Puts every address of the configuration behind its group's deadline, and addresses that
-    /// another director may still answer for behind [`CLOSED`]. An address that left the
-    /// configuration stays fenced until the kernel has unbound it. True where something changed.
+    /// Puts every configured address behind its group's deadline, and addresses that another
+    /// director may still answer for behind [`CLOSED`]. An address that left the configuration
+    /// stays fenced until the kernel has unbound it. True if the fence changed.
     fn fence_addresses(&mut self) -> bool {
         if !self.binds() {
             return false;
@@ -326,8 +326,8 @@ impl Member {
         self.commands.extend(renewals.into_iter().map(renew));
     }
 
-    /// Asks for what belongs in the kernel: at once where addresses come or go, and after a rest
-    /// where only virtual servers changed.
+    /// Sends out a new desired state: at once if addresses changed, and at most once per [`REST`]
+    /// if only virtual servers did.
     fn bind(&mut self, now: BootNanos) {
         let director = (self.settings.node, self.settings.name.as_str());
         let next = Desired::of(&self.state, director, &self.open, &self.owned, &self.lingering);
@@ -340,11 +340,11 @@ impl Member {
             self.desired_at = now;
             self.kernel(KernelCommand::Bind(self.desired.clone()));
         }
-        // Also where nothing changed, the last serial follows this state.
+        // Even if nothing changed, the last serial reflects this log index.
         self.followed.insert(self.desired.serial, self.state.applied);
     }
 
-    /// Notes how far this node's answers follow the log, and releases what it has stopped answering.
+    /// Advances `reflected`, and releases the leases that this node has stopped answering for.
     fn follow_kernel(&mut self) {
         let in_effect = match self.settings.fencing {
             Fencing::Program | Fencing::Nothing => u64::MAX,

@@ -1,4 +1,4 @@
-//! The rules, in the order in which they bind.
+//! The placement rules, in order of precedence.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -10,19 +10,19 @@ use leasehold_model::{BootNanos, GroupId, NodeId};
 use super::standing::{Bar, Soundness, Standing};
 use super::{Cause, Decision, Director, Placement, Reach, Slot};
 
-/// How long a director must have been eligible before groups are moved to it only to spread
-/// them: one that comes and goes should not take VIPs along.
+/// How long a director must have been eligible before groups move to it just to balance the load: a
+/// flapping director should not take VIPs along.
 pub const BALANCE_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a group stays free that was yielded.
+/// How long a group stays free after it was yielded to a foreign master.
 const YIELD_SETTLES: Duration = Duration::from_secs(1);
 
-/// How long a new group waits for directors that have no results yet. Without preemption, whoever
-/// gets it keeps it; with tracking, a holder that has no result would have to pass it on at once.
+/// How long a new group waits for directors that have not finished their first checks. Without
+/// preemption the first holder keeps it; with tracking, a hasty choice would move again at once.
 const FIRST_RESULTS: Duration = Duration::from_secs(3);
 
-/// Decides, and remembers since when each director could hold each group. A new leader begins
-/// with an empty memory: delays then count from its beginning.
+/// Decides placement, and remembers since when each director has been eligible for each group. A
+/// new leader starts with no history, so delays count from its election.
 #[derive(Clone, Debug, Default)]
 pub struct Placer {
     tenure: BTreeMap<(GroupId, NodeId), Tenure>,
@@ -30,13 +30,13 @@ pub struct Placer {
     yielded: BTreeMap<GroupId, BootNanos>,
     /// New groups that wait for first results, and when that was first seen.
     fresh: BTreeMap<GroupId, BootNanos>,
-    /// The best that each pinned director has been since it was pinned. If it gets worse, that is a
-    /// fault and the group moves. A pin to a director that was impaired already is the operator's will.
+    /// Each pinned director's best condition since it was pinned. If its condition gets worse, the
+    /// group moves despite the pin. A pin to a director that was impaired already is respected.
     pinned_as: BTreeMap<(GroupId, NodeId), Condition>,
 }
 
-/// A director by its own report, whatever others say: whether it can program all of a group, and how
-/// many lacks it has. Greater is better.
+/// Whether a director can program all of a group, and how many lacks (of routes, say) it reports,
+/// without comparison to other directors. Greater is better.
 type Condition = (bool, Reverse<usize>);
 
 /// Since when a director has been eligible with at least its present fitness.
@@ -100,7 +100,7 @@ impl Placer {
     }
 }
 
-/// The groups that are so, each with the time when that was first seen.
+/// The groups for which `so` is true, each with the time when that was first seen.
 fn seen(
     before: &BTreeMap<GroupId, BootNanos>,
     slots: &[Slot<'_>],
@@ -137,7 +137,7 @@ pub fn successors(
     next
 }
 
-/// The directors, the groups, and how each of the former stands for each of the latter.
+/// The directors, the groups, and each director's [`Standing`] for each group.
 pub(super) struct Board<'a> {
     pub(super) directors: &'a [Director<'a>],
     pub(super) slots: &'a [Slot<'a>],
@@ -145,7 +145,7 @@ pub(super) struct Board<'a> {
     reach: Reach<'a>,
     /// By slot, then by director; made when they are first asked for.
     standings: Vec<OnceCell<Vec<Standing>>>,
-    /// Groups that a director holds, or will once what is under way is done.
+    /// How many groups each director holds, counting pending handovers as done.
     load: BTreeMap<NodeId, usize>,
 }
 
@@ -166,7 +166,7 @@ impl<'a> Board<'a> {
         Self { directors, slots, leader, reach, standings, load }
     }
 
-    /// How each director stands for the slot.
+    /// Each director's standing for the slot, in the order of `directors`.
     pub(super) fn standings(&self, slot: usize) -> &[Standing] {
         self.standings[slot].get_or_init(|| self.reach.standings(&self.slots[slot]))
     }
@@ -186,7 +186,7 @@ impl<'a> Board<'a> {
             .is_some_and(|one| one.eligible() && one.soundness > Soundness::Behind)
     }
 
-    /// Absent while it is not heard, or has not checked its routes.
+    /// `None` while the director has no report, or has not checked its routes.
     fn condition(&self, slot: usize, node: NodeId) -> Option<Condition> {
         let report = self.directors.iter().find(|one| one.node == node)?.report?;
         let lacks = report
@@ -205,7 +205,7 @@ impl<'a> Board<'a> {
         all.filter(|(_, standing)| standing.eligible())
     }
 
-    /// The eligible director of `among` to hold the group.
+    /// The best holder for the group, of the eligible directors that `among` accepts.
     pub(super) fn best(
         &self,
         slot: usize,
@@ -260,7 +260,7 @@ impl Round<'_> {
     }
 
     fn grant(&mut self, index: usize, slot: &Slot<'_>) {
-        // Who was yielded to is not known before a director has said so.
+        // After a yield, wait: the foreign master is unknown here until a director reports it.
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
         let undecided = self.board.directors.iter().any(|one| one.undecided && !one.drained);
         let fresh = self.placer.fresh.get(&slot.group).filter(|_| undecided);
@@ -269,7 +269,7 @@ impl Round<'_> {
             return self.wake_at(not_before);
         }
         let Some(to) = self.board.best(index, |_, _| true) else { return };
-        // Where a holder is still named, nobody said that it let go: it fell silent.
+        // If the log still names a holder, there was no release: the lease expired.
         let cause = if slot.holder.is_some() { Cause::Expired } else { slot.cause };
         self.board.moves(None, to);
         self.placement.decisions.push(Decision::Grant { group: slot.group, to, cause });
@@ -297,7 +297,7 @@ impl Round<'_> {
         self.placement.decisions.push(Decision::Handover { group: slot.group, to, cause });
     }
 
-    /// Who should have it rather than a holder that serves it well.
+    /// The director that should take the group from a holder that is still eligible, if any.
     fn better(
         &mut self,
         index: usize,
@@ -332,8 +332,8 @@ impl Round<'_> {
         to.map(|to| (to, Cause::Preempted))
     }
 
-    /// One group of the pair of directors whose loads differ most, and by two at least: then
-    /// moving it leaves nothing to move back.
+    /// Moves one group between the two directors whose loads differ most. They must differ by at
+    /// least two: 3 and 1 become 2 and 2, but 2 and 1 would swap for ever.
     fn balance(&mut self) {
         let mut best: Option<(usize, usize, NodeId, NodeId)> = None;
         let mut next: Option<BootNanos> = None;

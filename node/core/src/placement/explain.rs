@@ -16,11 +16,11 @@ pub struct Explanation {
     pub holding: Holding,
     pub cause: Cause,
     pub changed_ago_ms: u64,
-    /// Where an operator moved it.
+    /// The director that an operator moved the instance to.
     pub pin: Option<String>,
     pub preempt: bool,
     pub preempt_delay_ms: u32,
-    /// Members by number.
+    /// One for each member, ordered by node id.
     pub parts: Vec<Part>,
     /// What comes next, a sentence each.
     pub next: Vec<String>,
@@ -30,17 +30,17 @@ pub struct Explanation {
 #[serde(rename_all = "snake_case")]
 pub enum Holding {
     Nobody,
-    /// The named one held it last, and its lease is over.
+    /// The last holder, whose lease is over.
     Over(String),
     By(String),
-    /// The first is asked to release it in favour of the second.
+    /// `from` is asked to hand over to `to`.
     Moving {
         from: String,
         to: String,
     },
 }
 
-/// One member's part.
+/// One member's line in the explanation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     pub name: String,
@@ -174,7 +174,7 @@ impl Teller<'_> {
         next
     }
 
-    /// Of the directors with a higher priority than the holder's: why they don't have it.
+    /// For each director that is fitter than the holder, why it does not hold the instance.
     fn challenge(&self, held_with: (Soundness, u8), holder: NodeId) -> Vec<String> {
         let pinned = self.slot.pin == Some(holder);
         let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());

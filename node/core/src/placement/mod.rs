@@ -1,17 +1,17 @@
 //! Who should hold what, decided from reports, and why, in plain words.
 //!
-//! The leader asks a [`Placer`] whenever a report or the replicated state changed, and when the
-//! last [`Placement::wake`] is due. What comes back is carried out as log entries, which check
-//! once more that the world is still as it was.
+//! The leader asks a [`Placer`] whenever a report or the replicated state has changed, and when the
+//! last [`Placement::wake`] is due. Decisions become log entries, which do nothing if the lease has
+//! changed in the meantime.
 //!
-//! An eligible director is a heard one, neither drained nor stopping, that has every interface
-//! of the instance up, has not complained that it can't serve it, and is not cut off from clients
-//! that another reaches ([`Reach`]). It also follows the log ([`Lag`]). Among these: the pinned one;
-//! else the soundest ([`Soundness`]); else the highest priority; else the holder; else the one that
-//! holds least, is not the leader, and has the lowest number.
+//! A director is eligible if it reports, is neither drained nor stopping, has every interface of
+//! the instance up, has not said that it can't serve the instance, follows the log ([`Lag`]), and
+//! is not cut off from clients that another director reaches ([`Reach`]). Eligible directors rank
+//! by: an operator's pin, [`Soundness`], priority, being the holder, fewest leases, not being the
+//! leader, lowest node id.
 //!
-//! It settles. A preemption raises the sum of the holders' fitness; a balancing move leaves
-//! that as it is and makes the loads more even; so with the same reports no decision comes back.
+//! Placement converges. A preemption raises the sum of the holders' fitness; a balancing move keeps
+//! that sum and evens out the loads. So with unchanged reports, groups never move in circles.
 
 mod decide;
 mod explain;
@@ -34,7 +34,7 @@ pub use explain::{Explanation, Holding, Part};
 pub use reach::{Reach, complaints, networks};
 pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing};
 
-/// A member, and what it last said of itself.
+/// A member and its latest report.
 #[derive(Clone, Copy, Debug)]
 pub struct Director<'a> {
     pub node: NodeId,
@@ -43,12 +43,12 @@ pub struct Director<'a> {
     pub drained: bool,
     /// Absent: not heard within the ttl.
     pub report: Option<&'a Eligibility>,
-    /// Since the configuration changed, it has not finished checking how fit it is.
+    /// The member has not finished checking its fitness since the configuration changed.
     pub undecided: bool,
     pub lag: Lag,
 }
 
-/// What one lease covers, and where that is.
+/// A group (the instances that one lease covers) and the state of its lease.
 #[derive(Clone, Debug)]
 pub struct Slot<'a> {
     pub group: GroupId,
@@ -57,22 +57,21 @@ pub struct Slot<'a> {
     /// Never empty.
     pub members: Vec<(&'a str, &'a Instance)>,
     pub holder: Option<NodeId>,
-    /// There is no lease, or it must have run out: it may be granted.
+    /// The group has no holder, or its lease has certainly expired: it may be granted.
     pub over: bool,
-    /// The holder has been asked to release in favour of this one.
+    /// The director that the holder has been asked to hand over to.
     pub handover: Option<NodeId>,
-    /// Where the operator moved it.
+    /// The director that an operator moved the group to.
     pub pin: Option<NodeId>,
-    /// Why it last changed hands.
+    /// Why the lease last changed hands.
     pub cause: Cause,
     /// How long ago that was.
     pub changed_ago: Duration,
-    /// A router from outside the cluster that is to be yielded to, and its priority, as any
-    /// director hears it.
+    /// Priority and address of a router outside the cluster to yield to, if any director hears one.
     pub foreign: Option<(u8, IpAddr)>,
 }
 
-/// What to yield to, among what directors hear of these instances.
+/// The foreign master of highest priority that any director hears for an instance that yields.
 #[must_use]
 pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Option<(u8, IpAddr)> {
     let yields = |(_, one): &&(&str, &Instance)| one.adverts.foreign_master == ForeignMaster::Yield;
@@ -85,7 +84,7 @@ pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Opt
 }
 
 impl Slot<'_> {
-    /// A sync group is preempted where each of its instances may be.
+    /// A sync group may be preempted only if all its instances allow it.
     pub(super) fn preempt(&self) -> bool {
         self.members.iter().all(|(_, one)| one.preempt)
     }
@@ -94,7 +93,7 @@ impl Slot<'_> {
         self.members.iter().any(|(_, one)| !one.tracking.is_empty())
     }
 
-    /// The longest that one of its instances asks for.
+    /// The longest preempt delay of the group's instances.
     pub(super) fn preempt_delay_ms(&self) -> u32 {
         self.members.iter().map(|(_, one)| one.preempt_delay_ms).max().unwrap_or(0)
     }
@@ -103,7 +102,7 @@ impl Slot<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Decision {
-    /// Nobody holds it: give it to `to`.
+    /// Nobody holds the group: give it to `to`.
     Grant { group: GroupId, to: NodeId, cause: Cause },
     /// Ask the holder to release it in favour of `to`.
     Handover { group: GroupId, to: NodeId, cause: Cause },

@@ -1,9 +1,9 @@
-//! Which directors clients do not reach, though they reach others.
+//! Finds the directors that clients can't reach, by comparing the directors' reports.
 //!
-//! Alone, a director can't tell a link that carries nothing from a quiet one, or a route that is
-//! missing from one that nobody needs. So each says what it hears and lacks, and they are compared:
-//! what one lacks and another has is a fault, and what all lack is how the network was made. One
-//! that is worse off than another holds an instance where nobody does better.
+//! Alone, a director can't tell a dead link from a quiet one, or a missing route from a needless
+//! one. So each reports which directors it hears and what it lacks. If only one director lacks a
+//! default route, say, that is a fault; if all do, the network was built that way. A director that
+//! is worse off than others holds an instance only if no better one is eligible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,28 +12,29 @@ use leasehold_model::{Hearing, Instance, Lack, Network, NodeId, Vip, Ways};
 use super::standing::{Bar, Soundness, Standing, standing};
 use super::{Director, Slot};
 
-/// How much worse one director's ways are than they could be.
+/// How badly a director's connectivity to clients is impaired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Grade {
     #[default]
     Fine,
-    /// Something is odd, and nothing says that clients notice: it is told, and moves nothing.
+    /// Something is odd, with no sign that clients notice: shown as a remark, and moves nothing.
     Odd,
     /// Some clients may get no answer.
     Worse,
-    /// None does.
+    /// No client gets an answer.
     CutOff,
 }
 
 type Trouble = (Grade, String);
 
-/// What directors say of their ways to clients, compared once for all instances.
+/// The directors' reports on their connectivity to clients, compared once for all instances.
 #[derive(Clone, Debug)]
 pub struct Reach<'a> {
     directors: &'a [Director<'a>],
-    /// Nobody misses anything that another has.
+    /// All directors lack the same and none has lost another: there is nothing to compare.
     alike: bool,
-    /// By the names that the directors know a link by, where some lost others on one.
+    /// Each director's trouble on each link. The key is the link's interface name at each director.
+    /// Empty unless some director fails to hear another.
     links: BTreeMap<Vec<&'a str>, Vec<Trouble>>,
 }
 
@@ -58,7 +59,7 @@ impl<'a> Reach<'a> {
         reach
     }
 
-    /// How each stands for `slot`, in their order.
+    /// Each director's standing for `slot`, in the order of `directors`.
     #[must_use]
     pub fn standings(&self, slot: &Slot<'_>) -> Vec<Standing> {
         let mut all: Vec<Standing> = self.directors.iter().map(|one| standing(one, slot)).collect();
@@ -83,12 +84,12 @@ impl<'a> Reach<'a> {
         all
     }
 
-    /// The worst of each for one of its instances. Absent: it says nothing of itself.
+    /// Each director's worst trouble with the slot's instances. `None` if it reports no [`Ways`].
     fn troubles(&self, slot: &Slot<'_>) -> Vec<Option<Trouble>> {
         let members = &slot.members;
         let own = |one: &Director<'_>| {
             let ways = ways(one)?;
-            // What it holds it keeps until it has looked.
+            // A director that is still checking is ranked down, except for groups that it holds.
             if ways.looking && slot.holder != Some(one.node) {
                 return Some((
                     Grade::Worse,
@@ -118,8 +119,8 @@ impl<'a> Reach<'a> {
         all
     }
 
-    /// A lack that every director has must not hide another that only one has. A director that has
-    /// not looked at the same configuration yet is no proof that the lack can be avoided.
+    /// Whether every director has this lack. It is then ignored, so that it can't hide a lack that
+    /// only one has. A director that has not checked the same revision yet counts as having it.
     fn all_have(&self, lack: &Lack) -> bool {
         let is_alike = |other: &Lack| other.is_like(lack) && other.cut_off >= lack.cut_off;
         self.directors
@@ -128,7 +129,7 @@ impl<'a> Reach<'a> {
             .all(|one| one.looking || one.revision < lack.since || one.lacks.iter().any(is_alike))
     }
 
-    /// The links that the instance needs, each by the names that the directors know it by.
+    /// The links that the instance needs, each as its interface name at every director.
     fn links_of<'b>(&self, instance: &'b Instance) -> BTreeSet<Vec<&'b str>> {
         let names = |name: &dyn Fn(&str) -> &'b str| -> Vec<&'b str> {
             self.directors.iter().map(|one| name(one.name)).collect()
@@ -142,8 +143,8 @@ impl<'a> Reach<'a> {
         links
     }
 
-    /// Who is cut off from the others on the link that each director knows by its name in `names`:
-    /// one that lost them, or that they lost, while two of them hear each other.
+    /// Each director's trouble on one link; `names` has its interface at each director. For
+    /// example, C is cut off if A and B hear each other, and C has lost them or they have lost C.
     fn apart(&self, names: &[&str]) -> Vec<Trouble> {
         let hearing =
             |(one, name): (&Director<'a>, &&str)| Some((one.node, ways(one)?.hearing.get(*name)));
@@ -172,7 +173,7 @@ impl<'a> Reach<'a> {
                 );
                 (Grade::CutOff, why)
             } else if says(one.node).is_some_and(|own| own.never) && !together.is_empty() {
-                // Or it is on a network of its own, to which the VIP is routed.
+                // Not `CutOff`: it may be on a network of its own, to which the VIP is routed.
                 let others = self.list(&together);
                 (Grade::Worse, format!("it has never heard {others} on {name}: check its VLAN"))
             } else if missed.is_subset(&alone) {
@@ -191,7 +192,7 @@ impl<'a> Reach<'a> {
     }
 }
 
-/// Absent of one that is not heard, of a witness, and of an earlier version: it is not compared.
+/// `None` for a silent director, a witness, or an older version: these are not compared.
 fn ways<'a>(director: &Director<'a>) -> Option<&'a Ways> {
     director.report?.ways.as_ref()
 }
@@ -205,13 +206,13 @@ pub fn networks<'a>(
     instance.vips().map(|vip| (instance.interface_of(vip, director), network(vip), vip))
 }
 
-/// VIPs that come without a network need the same routes where they are near each other.
+/// A /32 or /128 VIP counts as part of its /24 or /64: nearby VIPs need the same routes.
 fn network(vip: &Vip) -> Network {
     let (alone, near) = if vip.address.is_ipv4() { (32, 24) } else { (128, 64) };
     Network::of(vip.address, if vip.prefix == alone { near } else { vip.prefix })
 }
 
-/// What `ways` says against its director by itself, a sentence each. `name` names directors.
+/// The problems in one director's own report, a sentence each. `name` gives a director's name.
 #[must_use]
 pub fn complaints(ways: &Ways, name: impl Fn(NodeId) -> String) -> BTreeSet<String> {
     let lost = |(interface, hearing): (&String, &Hearing)| {

@@ -1,4 +1,4 @@
-//! How one director stands for one instance: whether it may hold it, and with what priority.
+//! A director's standing for a group: whether it may hold the lease, and with what priority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,15 +17,15 @@ pub enum Bar {
     Drained,
     Stopping,
     InterfaceDown(String),
-    /// What it tracks for the instance says that it must not hold it.
+    /// A tracked script, file, process or interface puts the instance into the fault state.
     Fault(String),
     /// A router from outside the cluster has the addresses.
     Yields(String),
-    /// It took the instance over and could not serve it.
+    /// The director can't bind or fence the instance's addresses.
     Unable(String),
-    /// It is cut off from clients, and another is not.
+    /// The director is cut off from clients that another director reaches.
     NoWay(String),
-    /// It would not learn of a grant in time.
+    /// The director would not learn of a grant in time.
     Lags(String),
 }
 
@@ -33,13 +33,13 @@ pub enum Bar {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lag {
     None,
-    /// It has caught up after it missed a grant. It is given what nobody serves better.
+    /// Caught up after it missed a grant. It gets a lease only if no sounder director can.
     Probation,
     /// It has not applied its own start yet, and can take up no lease.
     Starting,
-    /// More than a ttl behind. It keeps what it serves, and is given what nobody else can take.
+    /// More than a ttl behind. It keeps its leases, and gets more only if nobody else is eligible.
     Behind,
-    /// Behind, and without progress for several ttls. What it holds moves, if another can take it.
+    /// Behind, with no progress for several ttls. Its leases move if another director is ready.
     Stuck,
     /// It renews, and does not answer the leader. Treated like `Stuck`.
     Unreached,
@@ -62,23 +62,23 @@ pub enum Soundness {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// Empty: it may hold the instance.
+    /// Empty if the director may hold the instance.
     pub bars: Vec<Bar>,
-    /// 0: a spare.
+    /// The configured priority; 0 for a spare.
     pub configured: u8,
-    /// What tracking adds or takes.
+    /// What tracking adds to the priority, or subtracts.
     pub delta: i16,
-    /// What counts.
+    /// The priority that placement uses.
     pub effective: u8,
-    /// Who else speaks for it there, from outside the cluster.
+    /// A router outside the cluster whose adverts for the instance this director hears.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign: Option<String>,
-    /// Why it can't serve all of it.
+    /// Why `soundness` is less than `Whole`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impaired: Option<String>,
     #[serde(skip)]
     pub soundness: Soundness,
-    /// What is odd in what it tracks.
+    /// An oddity in tracking or on a link, which does not affect placement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
 }
@@ -95,14 +95,14 @@ impl Standing {
         (self.soundness, self.effective)
     }
 
-    /// Of several reasons, the first of the worst is shown.
+    /// Lowers the soundness. The worst reason is shown; of equally bad ones, the first.
     pub(super) fn impair(&mut self, soundness: Soundness, why: String) {
         if soundness < self.soundness {
             (self.soundness, self.impaired) = (soundness, Some(why));
         }
     }
 
-    /// `serves`: it holds the lease, which is not over.
+    /// `serves`: the director holds the lease, which has not expired.
     fn with_lag(mut self, lag: Lag, serves: bool) -> Self {
         match lag {
             Lag::None => {}
@@ -142,7 +142,7 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
             };
             let (faults, unable): (Vec<_>, Vec<_>) = (of(&report.faults), of(&report.unable));
             bars.extend(faults.into_iter().map(Bar::Fault));
-            // Where it has said nothing yet, it does not know of the instance.
+            // A director with no entry does not know the instance yet, and counts as listening.
             let listens = |(name, one): &&(&str, &Instance)| {
                 one.adverts.foreign_master == ForeignMaster::Yield
                     && report.foreigners.get(*name).is_none_or(|one| one.listens)
@@ -174,8 +174,8 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
         .with_lag(director.lag, slot.holder == Some(director.node) && !slot.over)
 }
 
-/// That of the instance with the lowest: a sync group is as fit as its weakest member. What
-/// counts, what is configured, and what tracking adds or takes.
+/// The effective priority, configured priority and tracking delta of the instance with the lowest
+/// effective priority: a sync group is as fit as its weakest member.
 fn priority(director: &Director<'_>, slot: &Slot<'_>) -> (u8, u8, i16) {
     let of = |(name, instance): &(&str, &Instance)| {
         let configured = instance.priority_of(director.name);
@@ -186,7 +186,7 @@ fn priority(director: &Director<'_>, slot: &Slot<'_>) -> (u8, u8, i16) {
     slot.members.iter().map(of).min().unwrap_or_default()
 }
 
-/// keepalived keeps what tracking makes of a priority within 1 and 254.
+/// The priority after tracking, clamped to 1..=254 as in keepalived. 0 and 255 never change.
 #[must_use]
 pub fn effective(configured: u8, delta: i16) -> u8 {
     match configured {
@@ -198,7 +198,7 @@ pub fn effective(configured: u8, delta: i16) -> u8 {
     }
 }
 
-/// Where the VIPs live at the director, and where its adverts go out.
+/// The interfaces that must be up at the director: those of the VIPs and of the adverts.
 #[must_use]
 pub fn interfaces<'a>(instance: &'a Instance, director: &'a str) -> BTreeSet<&'a str> {
     let elsewhere = instance.vips().filter(|vip| vip.dev.is_some());
