@@ -164,6 +164,11 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     let connections = cluster.nodes()[0].host.run("ss", &["-Htn", "dport", "=", ":7400"])?;
     assert!(connections.contains("192.168.1.1:"), "{connections}");
     assert!(!connections.contains("192.168.1.100:"), "{connections}");
+    // So have commands.
+    let rule = "table ip t { chain c { type filter hook input priority 0; ip saddr 192.168.1.100 drop; }; }";
+    cluster.nodes()[1].host.feed("nft", &["-f", "-"], rule)?;
+    let said = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
+    assert!(said.contains("ds2 shakes hands"), "{said}");
     // So has its guard.
     cluster.daemon(0)?.kill(Signal::SIGKILL)?;
     cluster.daemon(1)?.wait_for_line("a guard ended its daemon", AT_ONCE).map(drop)

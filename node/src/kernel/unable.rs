@@ -124,6 +124,8 @@ impl Unable {
     pub(super) fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: Instant) {
         for (_, one) in self.complaints.iter_mut().filter(|(name, _)| is_unheld(name)) {
             one.due = one.due.min(now + FIRST);
+            // These quick rounds must not add up to an hour of backoff afterwards.
+            one.deceived = 0;
         }
     }
 

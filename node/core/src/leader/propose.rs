@@ -7,7 +7,8 @@ use leasehold_raft_core::state::{Cause, Command, Retiring, State};
 
 use super::in_flight::{Change, Subject};
 use super::{Leader, LeaderCommand, Leases, PATIENCE, Reply, Settled, Situation};
-use crate::placement::{self, Decision};
+use crate::member::yields;
+use crate::placement::{self, Decision, Director, Slot};
 
 /// The most changes in one entry: some 50 kB, which delays no heartbeat on a slow link.
 const CHANGES_MAX: usize = 500;
@@ -36,13 +37,20 @@ impl Leader {
         let (directors, slots) = (situation.directors(), situation.slots());
         let placement = self.placer.place(&directors, &slots, self.node, now);
         let over = situation.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
+        let granted: BTreeSet<GroupId> = placement.decisions.iter().map(Decision::group).collect();
+        let orphans =
+            slots.iter().filter(|slot| is_orphaned(slot, &directors)).map(|slot| slot.group);
+        let orphans =
+            orphans.filter(|group| !granted.contains(group) && !self.in_flight.is_about(*group));
+        let ended =
+            orphans.filter_map(|group| Some(expired((group, state.leases.get(&group)?.epoch))));
         let new =
             placement.decisions.into_iter().filter(|one| !self.in_flight.is_about(one.group()));
         let (spared, needed): (Vec<_>, Vec<_>) = new.partition(|one| self.can_be_renewed(one, now));
         let recheck = spared.first().map(|_| now.after(self.timing.renew_interval));
         let wake = over.filter(|due| *due > now).chain(placement.wake).chain(recheck).min();
         let changes: Vec<Change> =
-            needed.into_iter().filter_map(|one| change(state, one)).collect();
+            needed.into_iter().filter_map(|one| change(state, one)).chain(ended).collect();
         self.propose(&changes, None);
         wake
     }
@@ -120,11 +128,7 @@ impl Leader {
                 over.insert((group, epoch));
             }
         }
-        let ended = |(group, epoch)| {
-            let command = Command::Release { group, epoch, next: None, cause: Cause::Expired };
-            Change { subject: Subject::Ends(group), command }
-        };
-        self.propose(&over.into_iter().map(ended).collect::<Vec<_>>(), None);
+        self.propose(&over.into_iter().map(expired).collect::<Vec<_>>(), None);
         if !done.is_empty() {
             let command = Command::Retired { items: done.into_iter().take(CHANGES_MAX).collect() };
             self.propose(&[Change { subject: Subject::Retires, command }], None);
@@ -164,4 +168,23 @@ fn change(state: &State, decision: Decision) -> Option<Change> {
             command: Command::Handover { group, epoch, to, cause },
         },
     })
+}
+
+fn expired((group, epoch): (GroupId, Epoch)) -> Change {
+    let command = Command::Release { group, epoch, next: None, cause: Cause::Expired };
+    Change { subject: Subject::Ends(group), command }
+}
+
+/// Whether the lease of a silent holder has expired, and another director failed to serve it before.
+/// That director backs off for as long as the log names a holder, so the log must stop naming one.
+/// An instance that yields keeps its holder: without one, its VIPs would leave the fence.
+fn is_orphaned(slot: &Slot<'_>, directors: &[Director<'_>]) -> bool {
+    let heard = || directors.iter().filter_map(|one| Some((one.node, one.report?)));
+    slot.over
+        && slot.holder.is_some_and(|holder| heard().all(|(node, _)| node != holder))
+        && slot.members.iter().all(|(_, instance)| !yields(instance))
+        && slot
+            .members
+            .iter()
+            .any(|(name, _)| heard().any(|(_, one)| one.unable.contains_key(*name)))
 }

@@ -176,3 +176,17 @@ fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
         assert_eq!(site.silence_in(10 * TTL), 0);
     }
 }
+
+#[test]
+fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
+    let mut site = Site::new(1);
+    for node in [DS2, DS3] {
+        site.director(node).eligibility.unable.insert("V0".to_owned(), "EACCES".to_owned());
+    }
+    site.directors.remove(&DS1);
+    site.run(TTL - 1);
+    assert_eq!(site.state.leases[&GROUP].holder, Some(DS1), "its lease is not over");
+    let before = site.state.applied;
+    site.run(5 * TTL);
+    assert_eq!((site.state.leases[&GROUP].holder, site.state.applied), (None, before + 1));
+}

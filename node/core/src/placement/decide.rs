@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, GroupId, NodeId};
+use leasehold_model::{BootNanos, GroupId, Lack, NodeId};
 
 use super::standing::{Bar, Soundness, Standing};
 use super::{Cause, Decision, Director, Placement, Reach, Slot};
@@ -20,6 +20,10 @@ const YIELD_SETTLES: Duration = Duration::from_secs(1);
 /// How long a new group waits for directors that have not finished their first checks. Without
 /// preemption the first holder keeps it; with tracking, a hasty choice would move again at once.
 const FIRST_RESULTS: Duration = Duration::from_secs(3);
+
+/// The same for a group that preempts: a hasty choice costs it only one move, and its VIPs may have
+/// been in service under another name.
+const FIRST_RESULTS_PREEMPTING: Duration = Duration::from_secs(1);
 
 /// Decides placement, and remembers since when each director has been eligible for each group. A
 /// new leader starts with no history, so delays count from its election.
@@ -188,11 +192,13 @@ impl<'a> Board<'a> {
 
     /// `None` while the director has no report, or has not checked its routes.
     fn condition(&self, slot: usize, node: NodeId) -> Option<Condition> {
-        let report = self.directors.iter().find(|one| one.node == node)?.report?;
-        let lacks = report
-            .ways
-            .as_ref()
-            .map_or(Some(0), |ways| (!ways.looking).then_some(ways.lacks.len()))?;
+        let director = self.directors.iter().find(|one| one.node == node)?;
+        let matters = |lack: &&Lack| self.slots[slot].is_hit_by(lack, director.name);
+        let lacks = match &director.report?.ways {
+            Some(ways) if ways.looking => return None,
+            Some(ways) => ways.lacks.iter().filter(matters).count(),
+            None => 0,
+        };
         Some((self.standing(slot, node)?.soundness > Soundness::Impaired, Reverse(lacks)))
     }
 
@@ -264,7 +270,8 @@ impl Round<'_> {
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
         let undecided = self.board.directors.iter().any(|one| one.undecided && !one.drained);
         let fresh = self.placer.fresh.get(&slot.group).filter(|_| undecided);
-        let not_before = yielded.or_else(|| fresh.map(|since| since.after(FIRST_RESULTS)));
+        let wait = if slot.preempt() { FIRST_RESULTS_PREEMPTING } else { FIRST_RESULTS };
+        let not_before = yielded.or_else(|| fresh.map(|since| since.after(wait)));
         if not_before.is_some_and(|at| self.now < at) {
             return self.wake_at(not_before);
         }

@@ -25,7 +25,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Cause, Eligibility, ForeignMaster, GroupId, Instance, NodeId, Role,
+    BootNanos, Cause, Eligibility, ForeignMaster, GroupId, Instance, Lack, NodeId, Role,
 };
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +87,12 @@ impl Slot<'_> {
     /// A sync group may be preempted only if all its instances allow it.
     pub(super) fn preempt(&self) -> bool {
         self.members.iter().all(|(_, one)| one.preempt)
+    }
+
+    /// Whether the director's `lack` is on a network of this group's VIPs.
+    pub(super) fn is_hit_by(&self, lack: &Lack, director: &str) -> bool {
+        let mut all = self.members.iter().flat_map(|(_, instance)| networks(instance, director));
+        all.any(|(interface, network, _)| (interface, network) == (&lack.interface, lack.network))
     }
 
     pub(super) fn tracks(&self) -> bool {

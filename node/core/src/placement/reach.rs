@@ -96,12 +96,7 @@ impl<'a> Reach<'a> {
                     "it has not checked its routes and links yet".to_owned(),
                 ));
             }
-            let needs = |lack: &&Lack| {
-                let mut all = members.iter().flat_map(|(_, instance)| networks(instance, one.name));
-                all.any(|(interface, network, _)| {
-                    (interface, network) == (&lack.interface, lack.network)
-                })
-            };
+            let needs = |lack: &&Lack| slot.is_hit_by(lack, one.name);
             let grade = |lack: &Lack| if lack.cut_off { Grade::CutOff } else { Grade::Worse };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack));
             Some(lacks.map(|lack| (grade(lack), lack.why.clone())).max().unwrap_or_default())

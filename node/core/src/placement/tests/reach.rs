@@ -221,6 +221,8 @@ fn a_pin_ends_by_a_new_lack_of_its_own_director_alone() {
     assert_eq!(world.place(), Placement::default());
     let lack = ways(&mut world, 2).lacks.remove(0);
     assert_eq!(world.place(), Placement::default(), "another got better");
+    ways(&mut world, 1).lacks.push(Lack { interface: "eth7".to_owned(), ..lack.clone() });
+    assert_eq!(world.place(), Placement::default(), "the instance does not use that link");
     ways(&mut world, 1).lacks.push(Lack { firewall: true, ..lack });
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
