@@ -35,6 +35,7 @@
 mod binary;
 mod capture;
 pub mod cluster;
+#[cfg_attr(not(feature = "full"), path = "disk/absent.rs")]
 pub mod disk;
 mod error;
 mod fault;
@@ -46,10 +47,12 @@ mod owner;
 pub mod peers;
 mod process;
 pub mod relay;
+#[cfg(feature = "full")]
 pub mod site;
 mod subnet;
 mod sweep;
 mod sys;
+#[cfg(feature = "full")]
 pub mod vm;
 mod wait;
 pub mod wall_clock;

@@ -19,12 +19,15 @@ pub(crate) fn clock_ns(clock: ClockId) -> u64 {
     time.tv_sec() as u64 * 1_000_000_000 + time.tv_nsec() as u64
 }
 
+/// The environment variable that is set inside the virtual machine.
+pub(crate) const INSIDE: &str = "LEASEHOLD_VM";
+
 /// The machine with another kernel takes up to so many times as long.
 const SLOWER_INSIDE: u32 = 5;
 
 /// How long to wait here for what takes at most `limit` elsewhere.
 pub(crate) fn patience(limit: Duration) -> Duration {
-    if crate::vm::inside() { limit * SLOWER_INSIDE } else { limit }
+    if std::env::var_os(INSIDE).is_some() { limit * SLOWER_INSIDE } else { limit }
 }
 
 /// Looks until `condition` yields something; fails after `limit`, naming `what` was awaited.

@@ -3,6 +3,7 @@
 mod errand;
 mod fault;
 mod pair;
+#[cfg(feature = "full")]
 mod power;
 mod rejoin;
 mod trial;

@@ -1,10 +1,17 @@
 //! What Leasehold is compared with and works for, run in the same hosts.
 
+#[cfg(feature = "full")]
 pub mod etcd;
+#[cfg(feature = "full")]
 pub mod exim;
+#[cfg(feature = "full")]
 pub mod faulty;
+#[cfg(feature = "full")]
 pub mod keepalived;
+#[cfg(feature = "full")]
 pub mod many;
+#[cfg(feature = "full")]
 pub mod nginx;
+#[cfg(feature = "full")]
 pub mod nsd;
 pub mod web;

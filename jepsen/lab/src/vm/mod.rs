@@ -13,10 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::owner::{Owner, next_number};
+use crate::wait::INSIDE;
 use crate::{LabError, Result};
-
-/// Set inside, so that a program can tell where it is.
-const INSIDE: &str = "LEASEHOLD_VM";
 
 /// A program to run inside, and what it may use.
 #[derive(Clone, Debug)]
