@@ -119,17 +119,18 @@ fn takeover(count: usize) {
         let mut clock = Clock(Instant::now());
         let mut kernel = Kernel::open(Some(&pin_dir)).unwrap();
         clock.lap("load the fence and hang it");
-        kernel.fence_vips(&vips.iter().map(|vip| (*vip, GROUP)).collect()).unwrap();
+        let fence = kernel.fence.as_mut().unwrap();
+        fence.set_vips(&vips.iter().map(|vip| (*vip, GROUP)).collect()).unwrap();
         clock.lap("put the VIPs behind it");
-        kernel.take(&bindings, LIFETIME).await.unwrap();
+        kernel.reconcile(&bindings, &BTreeSet::new(), LIFETIME).await.unwrap();
         clock.lap("take: bind and read back");
         kernel.refresh(&bindings, LIFETIME).await.unwrap();
         clock.lap("refresh every lifetime");
         kernel.reconcile(&bindings, &vips, LIFETIME).await.unwrap();
         clock.lap("reconcile, nothing to do");
 
+        let mut left = vips.clone();
         let listener = std::thread::spawn(move || {
-            let mut left = vips;
             let until = Instant::now() + Duration::from_secs(5);
             while !left.is_empty()
                 && let Some(frame) = client.receive(until)
@@ -153,7 +154,8 @@ fn takeover(count: usize) {
             heard.duration_since(opened)
         );
         clock.0 = Instant::now();
-        kernel.release(&bindings).await.unwrap();
+        gate.close(GROUP).unwrap();
+        kernel.reconcile(&[], &vips, LIFETIME).await.unwrap();
         clock.lap("release: close and unbind");
     });
 }

@@ -3,7 +3,7 @@
 //! It binds and unbinds, and does not open: deadlines are written by the thread that owns the
 //! leases, through a [`Gate`] of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_dataplane_core::plan::{
     AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, lent,
 };
-use leasehold_model::{GroupId, Zoned};
+use leasehold_model::Zoned;
 
 use crate::address::Addresses;
 use crate::announce::Announcer;
@@ -77,34 +77,6 @@ impl Kernel {
         })
     }
 
-    /// Puts these VIPs, and no others, behind the fence; those that are new there are closed.
-    ///
-    /// Call it before any of them is bound, and with those that are to be unbound still among
-    /// them.
-    ///
-    /// # Errors
-    /// Where the fence can't hold them.
-    pub fn fence_vips(&mut self, vips: &BTreeMap<Zoned, GroupId>) -> Result<(), DataplaneError> {
-        if let Some(fence) = &mut self.fence {
-            fence.attach_all()?;
-            fence.set_vips(vips)?;
-        }
-        Ok(())
-    }
-
-    /// Binds VIPs behind their fence, and reads back that they are there.
-    ///
-    /// # Errors
-    /// Where one is not behind the fence, none is bound. Where one can't be bound, those that
-    /// could be are: release them.
-    pub async fn take(
-        &mut self,
-        bindings: &[Binding],
-        valid_for: Duration,
-    ) -> Result<(), DataplaneError> {
-        self.reconcile(bindings, &BTreeSet::new(), valid_for).await.map(drop)
-    }
-
     /// Sees that the fence is on every interface and has these addresses; the names of the
     /// interfaces that it was not on.
     fn guard(&mut self, bindings: &[Binding]) -> Result<Vec<String>, DataplaneError> {
@@ -126,21 +98,6 @@ impl Kernel {
     pub async fn announce(&self, bindings: &[Binding]) -> Result<(), DataplaneError> {
         let vips = bindings.iter().map(|one| (one.interface.as_str(), one.address));
         self.announcer.announce(vips).await
-    }
-
-    /// Closes the groups of these bindings, then unbinds them.
-    ///
-    /// # Errors
-    /// Where the kernel refuses. The fence is closed first, and what could be unbound is.
-    pub async fn release(&mut self, bindings: &[Binding]) -> Result<(), DataplaneError> {
-        if let Some(fence) = &self.fence {
-            let mut gate = fence.gate()?;
-            for group in bindings.iter().map(|one| one.group).collect::<BTreeSet<_>>() {
-                gate.close(group)?;
-            }
-        }
-        let owned = bindings.iter().map(Binding::vip).collect();
-        self.converge(&[], &owned, None).await.map(drop)
     }
 
     /// Renews the lifetimes of bound VIPs, and binds any that is missing. An address of the
@@ -170,7 +127,7 @@ impl Kernel {
         valid_for: Duration,
     ) -> Result<Report, DataplaneError> {
         let fenced = self.guard(desired)?;
-        let report = self.converge(desired, owned, Some(valid_for)).await?;
+        let report = self.converge(desired, owned, valid_for).await?;
         Ok(Report { fenced, ..report })
     }
 
@@ -199,7 +156,7 @@ impl Kernel {
         &mut self,
         desired: &[Binding],
         owned: &BTreeSet<Zoned>,
-        valid_for: Option<Duration>,
+        valid_for: Duration,
     ) -> Result<Report, DataplaneError> {
         let mut report = Report::default();
         for _ in 0..ROUNDS {
@@ -227,7 +184,7 @@ impl Kernel {
                 AddressOp::Bind(binding) => Some(binding),
                 AddressOp::Unbind(_) => None,
             }));
-            self.addresses.apply(&ops, valid_for).await?;
+            self.addresses.apply(&ops, Some(valid_for)).await?;
         }
         let left = diff(desired, &self.read().await?, owned);
         match left.first() {

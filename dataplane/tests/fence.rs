@@ -51,10 +51,8 @@ fn a_bound_vip_is_silent_until_it_is_opened_and_after_its_deadline() {
     assert!(drops.ingress.arp >= 3 && drops.ingress.neighbour_discovery >= 3, "{drops:?}");
 }
 
-/// Not a test of its own: the process that `a_killed_process_leaves_the_deadline` kills.
-#[test]
-fn holder_process() {
-    let Ok(pin_dir) = std::env::var("LEASEHOLD_TEST_PIN_DIR") else { return };
+/// The child process of the test below: opens the fence and waits to be killed.
+fn hold_until_killed(pin_dir: &str) -> ! {
     let mut fence = Fence::open(pin_dir.as_ref()).unwrap();
     fence.attach_all().unwrap();
     fence.set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
@@ -75,13 +73,16 @@ impl Drop for Killed {
 
 #[test]
 fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
+    if let Ok(pin_dir) = std::env::var("LEASEHOLD_TEST_PIN_DIR") {
+        hold_until_killed(&pin_dir);
+    }
     let bed = Bed::new();
     bed.bind(VIP.into());
     let client = bed.client();
     let holder = Command::new("nsenter")
         .arg(format!("--net=/run/netns/{}", bed.director))
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "holder_process"])
+        .args(["--exact", "a_killed_process_leaves_the_deadline_and_the_next_one_adopts"])
         .env("LEASEHOLD_TEST_PIN_DIR", &bed.pin_dir)
         .spawn();
     let holder = Killed(holder.unwrap());

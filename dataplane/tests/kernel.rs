@@ -26,7 +26,12 @@ fn vips() -> BTreeSet<Zoned> {
 
 async fn open(bed_pin_dir: std::path::PathBuf) -> Kernel {
     let mut kernel = Kernel::open(Some(&bed_pin_dir)).unwrap();
-    kernel.fence_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into()).unwrap();
+    kernel
+        .fence
+        .as_mut()
+        .unwrap()
+        .set_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into())
+        .unwrap();
     kernel
 }
 
@@ -42,7 +47,7 @@ fn a_group_is_taken_opened_announced_and_released() {
     let pin_dir = bed.pin_dir.clone();
     bed::block_in_ns(&bed.director, || async move {
         let mut kernel = open(pin_dir).await;
-        kernel.take(&bindings(), LIFETIME).await.unwrap();
+        kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         assert_eq!(ours(&kernel).await, vips());
         for Zoned { address: vip, .. } in vips() {
             assert!(!client.asks(vip, PATIENCE), "bound is not open");
@@ -60,7 +65,8 @@ fn a_group_is_taken_opened_announced_and_released() {
             assert!(client.reaches(vip), "{vip}");
         }
 
-        kernel.release(&bindings()).await.unwrap();
+        gate.close(GROUP).unwrap();
+        kernel.reconcile(&[], &vips(), LIFETIME).await.unwrap();
         assert_eq!(gate.deadline(GROUP).unwrap(), None);
         assert_eq!(ours(&kernel).await, BTreeSet::new());
         for Zoned { address: vip, .. } in vips() {
@@ -79,7 +85,7 @@ fn nothing_is_bound_that_is_not_behind_the_fence() {
         let other_group = Binding { group: GroupId(99), ..binding(VIP.into()) };
         for bare in [stranger, other_group] {
             let group = [binding(VIP6.into()), bare];
-            let error = kernel.take(&group, LIFETIME).await.unwrap_err();
+            let error = kernel.reconcile(&group, &BTreeSet::new(), LIFETIME).await.unwrap_err();
             assert!(matches!(error, DataplaneError::Unfenced { .. }), "{error}");
             assert_eq!(ours(&kernel).await, BTreeSet::new());
         }
@@ -92,7 +98,7 @@ fn what_others_did_is_put_right_and_what_is_theirs_stays() {
     let (director, pin_dir) = (bed.director.clone(), bed.pin_dir.clone());
     bed::block_in_ns(&bed.director, || async move {
         let mut kernel = open(pin_dir).await;
-        kernel.take(&bindings(), LIFETIME).await.unwrap();
+        kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         let clean = kernel.reconcile(&bindings(), &vips(), LIFETIME).await.unwrap();
         assert_eq!(clean, Report::default());
 
@@ -126,7 +132,7 @@ fn an_address_is_bound_as_it_was_asked_for() {
             ..binding(VIP.into())
         };
         let group = [wanted.clone(), binding(VIP6.into())];
-        kernel.take(&group, LIFETIME).await.unwrap();
+        kernel.reconcile(&group, &BTreeSet::new(), LIFETIME).await.unwrap();
         let all = kernel.addresses.read().await.unwrap();
         let bound: Vec<&Bound> = all.iter().filter(|one| one.address == wanted.address).collect();
         assert!(bound.len() == 1 && wanted.is(bound[0]), "{bound:?}");
@@ -149,7 +155,7 @@ fn a_lifetime_that_is_not_renewed_unbinds() {
     bed::block_in_ns(&bed.director, || async move {
         let mut kernel = open(pin_dir).await;
         let mut watch = Watch::open().unwrap();
-        kernel.take(&bindings(), Duration::from_secs(1)).await.unwrap();
+        kernel.reconcile(&bindings(), &BTreeSet::new(), Duration::from_secs(1)).await.unwrap();
         kernel.refresh(&[binding(VIP6.into())], LIFETIME).await.unwrap();
         let gone = async {
             loop {
@@ -205,7 +211,7 @@ fn strip_closes_and_unbinds_what_a_dead_daemon_left() {
     let pin_dir = bed.pin_dir.clone();
     bed::block_in_ns(&bed.director, || async move {
         let mut kernel = open(pin_dir.clone()).await;
-        kernel.take(&bindings(), LIFETIME).await.unwrap();
+        kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
         gate.open_until(GROUP, ahead(LONG)).unwrap();
         assert!(client.reaches(VIP.into()));

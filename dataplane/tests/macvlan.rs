@@ -4,6 +4,7 @@
 
 mod bed;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -36,7 +37,12 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
     let (client, pin_dir) = (bed.client(), bed.pin_dir.clone());
     bed::block_in_ns(&bed.director, || async move {
         let mut kernel = Kernel::open(Some(&pin_dir)).unwrap();
-        kernel.fence_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into()).unwrap();
+        kernel
+            .fence
+            .as_mut()
+            .unwrap()
+            .set_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into())
+            .unwrap();
         let wanted = [macvlan("vrrp.51", 1), macvlan("vrrp6.51", 2)];
         let macvlans = Macvlans::new(kernel.addresses.handle().clone());
         let failed = macvlans.reconcile(&wanted).await.unwrap();
@@ -46,7 +52,7 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
             ..binding(address)
         };
         let group = [on(VIP.into(), &wanted[0]), on(VIP6.into(), &wanted[1])];
-        kernel.take(&group, LIFETIME).await.unwrap();
+        kernel.reconcile(&group, &BTreeSet::new(), LIFETIME).await.unwrap();
         let vips: [IpAddr; 2] = [VIP.into(), VIP6.into()];
         for vip in vips {
             assert!(!client.asks(vip, PATIENCE), "{vip} is bound, and not open");

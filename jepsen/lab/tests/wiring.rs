@@ -165,12 +165,8 @@ fn everything_is_gone_after_a_panic() -> Result<()> {
     Ok(())
 }
 
-/// Not a test of its own: what `a_sweep_removes_what_a_killed_test_left` runs and kills.
-#[test]
+/// The child process of the test below: makes a host, processes and pins, and waits to be killed.
 fn litter() -> Result<()> {
-    if std::env::var_os("LAB_LITTER").is_none() {
-        return Ok(());
-    }
     let host = Host::new("litter")?;
     let process = parent_and_child(&host)?;
     let _pins = PinDir::new(format!("/sys/fs/bpf/leasehold/litter-{}", std::process::id()))?;
@@ -180,9 +176,12 @@ fn litter() -> Result<()> {
 
 #[test]
 fn a_sweep_removes_what_a_killed_test_left() -> Result<()> {
+    if std::env::var_os("LAB_LITTER").is_some() {
+        return litter();
+    }
     let mine = Host::new("mine")?;
     let litterer = Program::new("litterer", std::env::current_exe().unwrap())
-        .args(["--exact", "litter", "--nocapture"])
+        .args(["--exact", "a_sweep_removes_what_a_killed_test_left", "--nocapture"])
         .env("LAB_LITTER", "1")
         .start(&mine)?;
     let line = litterer.wait_for_line("LITTER", LIMIT)?;

@@ -1,4 +1,4 @@
-//! The kernels end as planned (DESIGN, invariant 5): addresses, fence and IPVS table.
+//! The kernels end as planned: addresses, fence and IPVS table.
 //!
 //! Judged once, after the last heal and a quiet time that the caller grants. Each kernel was looked
 //! at on its own, so an address that moves meanwhile looks wrong: look again before you accuse.

@@ -1,4 +1,4 @@
-//! What was acknowledged is in the history of every member, at the end (DESIGN, invariant 3).
+//! What was acknowledged is in the history of every member, at the end.
 //!
 //! Whoever was answered with a revision, be it a write or a read, has proof of it; so has every
 //! `cas` of the revision that it named. Each such revision must be kept by every member, in the

@@ -1,4 +1,4 @@
-//! Epochs of a group strictly increase, and each has one holder (DESIGN, vocabulary: epoch).
+//! Epochs of a group strictly increase, and each has one holder.
 //!
 //! Members learn of grants one after the other, so what two of them say at one time may differ.
 //! What must hold: an epoch has one holder wherever it is told of; one channel of one run of a

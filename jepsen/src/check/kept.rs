@@ -1,4 +1,4 @@
-//! Configurations are linearizable, by stateright's search (DESIGN, invariant 3).
+//! Configurations are linearizable, by stateright's search.
 //!
 //! `LinearizabilityTester` is written and kept by others, and knows nothing of version orders: it
 //! tries every order that real time allows. That takes time exponential in what overlaps, and it

@@ -87,12 +87,12 @@ pub struct Checker {
 pub const CHECKERS: [Checker; 8] = [
     Checker {
         name: "one-answerer",
-        promise: "at no instant do two directors answer for one VIP (DESIGN, invariant 1)",
+        promise: "at no instant do two directors answer for one VIP",
         judge: one_answerer::judge,
     },
     Checker {
         name: "quorum",
-        promise: "a minority answers for nothing once its leases ran out (DESIGN, invariant 2)",
+        promise: "a minority answers for nothing once its leases ran out",
         judge: quorum::judge,
     },
     Checker {
@@ -102,27 +102,27 @@ pub const CHECKERS: [Checker; 8] = [
     },
     Checker {
         name: "versions",
-        promise: "configurations are linearizable, by the order of revisions (DESIGN, invariant 3)",
+        promise: "configurations are linearizable, by the order of revisions",
         judge: versions::judge,
     },
     Checker {
         name: "linearizable",
-        promise: "the same by stateright's search, in windows that it can bear (DESIGN, invariant 3)",
+        promise: "the same by stateright's search, in windows that it can bear",
         judge: kept::judge,
     },
     Checker {
         name: "durability",
-        promise: "what was acknowledged is in every member's history (DESIGN, invariant 3)",
+        promise: "what was acknowledged is in every member's history",
         judge: durability::judge,
     },
     Checker {
         name: "epochs",
-        promise: "epochs of a group strictly increase, one holder each (DESIGN, vocabulary: epoch)",
+        promise: "epochs of a group strictly increase, one holder each",
         judge: epochs::judge,
     },
     Checker {
         name: "convergence",
-        promise: "the kernels end as planned: addresses, fence, IPVS (DESIGN, invariant 5)",
+        promise: "the kernels end as planned: addresses, fence, IPVS",
         judge: convergence::judge,
     },
 ];

@@ -1,4 +1,4 @@
-//! At most one director answers for a VIP at any instant (DESIGN, invariant 1).
+//! At most one director answers for a VIP at any instant.
 //!
 //! An answer was given somewhere between the sending of its question and its arrival, so an
 //! answer *certainly precedes* another only if it had arrived, the dating's error included, before

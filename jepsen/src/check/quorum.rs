@@ -1,4 +1,4 @@
-//! Nobody answers for long without a quorum (DESIGN, invariant 2).
+//! Nobody answers for long without a quorum.
 //!
 //! A lease ends `ttl` after its renewal was sent, on the holder's clock, and a renewal needs a
 //! leader that the holder reaches and that reaches a majority. So a director that no living voter

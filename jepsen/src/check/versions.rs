@@ -1,4 +1,4 @@
-//! Configurations are linearizable, by the order of their revisions (DESIGN, invariant 3).
+//! Configurations are linearizable, by the order of their revisions.
 //!
 //! Every change has a revision, unique and totally ordered, so the order in which changes took
 //! effect needs no search. Let `p(r)` be the instant at which revision `r` came into force; these

@@ -124,8 +124,8 @@ impl Document {
     }
 
     /// Which instance has the wanderer.
-    #[must_use]
-    pub fn wanderer_is_in(&self, layout: &Layout) -> Option<usize> {
+    #[cfg(test)]
+    fn wanderer_is_in(&self, layout: &Layout) -> Option<usize> {
         layout.instances.iter().position(|name| {
             let all = self.instance(name).and_then(|one| one.get("virtual_ipaddress"));
             let mut all = all.and_then(Value::as_array).into_iter().flatten();

@@ -30,12 +30,6 @@ pub struct GroupSettings {
 pub struct SettingsError(String);
 
 impl GroupSettings {
-    /// The longest that followers take to notice a leader's loss.
-    #[must_use]
-    pub fn leader_loss_detection(&self) -> Duration {
-        self.election_max * 2
-    }
-
     pub(super) fn config(&self) -> Result<Config, SettingsError> {
         let (heartbeat, min, max) =
             (millis(self.heartbeat), millis(self.election_min), millis(self.election_max));

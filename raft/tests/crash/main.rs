@@ -21,21 +21,19 @@ use trace::{Dice, Event};
 
 const KILLS: u64 = 40;
 
-/// Runs this binary's [`writes_until_it_is_killed`] on `dir`.
+/// Runs this binary again, as a child that does [`write_as_child`] on `dir`.
 fn writer(dir: &Path, steps: usize, seed: u64) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--exact", "writes_until_it_is_killed", "--nocapture", "--test-threads=1"])
+        .args(["--exact", "promises_are_kept_through_kill_9", "--nocapture", "--test-threads=1"])
         .env("CRASH_WRITER", format!("{steps} {seed}"))
         .env("CRASH_STORE", dir)
         .stdout(Stdio::piped());
     command
 }
 
-/// The body of the child process; nothing to do in the parent.
-#[test]
-fn writes_until_it_is_killed() {
-    let Ok(orders) = std::env::var("CRASH_WRITER") else { return };
+/// The body of the child process. `orders`: the number of steps, and a seed.
+fn write_as_child(orders: &str) {
     let dir = PathBuf::from(std::env::var_os("CRASH_STORE").unwrap());
     let (steps, seed) = orders.split_once(' ').unwrap();
     let (steps, dice) = (steps.parse().unwrap(), Dice(seed.parse().unwrap()));
@@ -63,6 +61,9 @@ fn kill_later(mut child: Child, dice: &mut Dice) -> String {
 
 #[test]
 fn promises_are_kept_through_kill_9() {
+    if let Ok(orders) = std::env::var("CRASH_WRITER") {
+        return write_as_child(&orders);
+    }
     let dir = TempDir::new().unwrap();
     let mut promises = Promises::default();
     for seed in 0..KILLS {

@@ -43,12 +43,6 @@ impl Arp {
         Self::request(address, mac, address)
     }
 
-    /// Whether the sender speaks of itself.
-    #[must_use]
-    pub fn is_gratuitous(&self) -> bool {
-        self.sender == self.target
-    }
-
     /// The packet without an Ethernet header.
     #[must_use]
     pub fn packet(&self) -> Vec<u8> {
