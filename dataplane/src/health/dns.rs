@@ -27,14 +27,14 @@ pub enum DnsError {
 }
 
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct Lookup {
     check: DnsCheck,
-    bytes: Result<dns::Question, NameError>,
+    bytes: Result<dns::Query, NameError>,
 }
 
-impl Question {
+impl Lookup {
     pub(super) fn new(check: &DnsCheck) -> Self {
-        Self { check: check.clone(), bytes: dns::Question::new(&check.name, check.record) }
+        Self { check: check.clone(), bytes: dns::Query::new(&check.name, check.record) }
     }
 
     pub(super) async fn ask(&self, target: &Target) -> Result<(), CheckError> {

@@ -68,16 +68,16 @@ pub enum Elsewhere<'a> {
 #[derive(Debug)]
 pub struct Prober {
     target: Target,
-    question: Question,
+    protocol: Protocol,
 }
 
 #[derive(Debug)]
-enum Question {
+enum Protocol {
     Tcp,
     Http(http::Pages),
     Smtp(smtp::Hosts),
-    Dns(dns::Question),
-    Udp(udp::Question),
+    Dns(dns::Lookup),
+    Udp(udp::Exchange),
     Ping,
 }
 
@@ -92,13 +92,13 @@ impl Prober {
         virtualhost: Option<&str>,
     ) -> Result<Self, Elsewhere<'a>> {
         let address = check.connect.unwrap_or(real);
-        let question = match &check.kind {
-            CheckKind::Tcp => Question::Tcp,
-            CheckKind::Http(one) => Question::Http(http::Pages::new(one, address, virtualhost)),
-            CheckKind::Smtp(one) => Question::Smtp(smtp::Hosts::new(one)),
-            CheckKind::Dns(one) => Question::Dns(dns::Question::new(one)),
-            CheckKind::Udp(one) => Question::Udp(udp::Question::new(one)),
-            CheckKind::Ping => Question::Ping,
+        let protocol = match &check.kind {
+            CheckKind::Tcp => Protocol::Tcp,
+            CheckKind::Http(one) => Protocol::Http(http::Pages::new(one, address, virtualhost)),
+            CheckKind::Smtp(one) => Protocol::Smtp(smtp::Hosts::new(one)),
+            CheckKind::Dns(one) => Protocol::Dns(dns::Lookup::new(one)),
+            CheckKind::Udp(one) => Protocol::Udp(udp::Exchange::new(one)),
+            CheckKind::Ping => Protocol::Ping,
             CheckKind::Misc(one) => return Err(Elsewhere::Program(one)),
             CheckKind::File(one) => return Err(Elsewhere::File(one)),
         };
@@ -108,7 +108,7 @@ impl Prober {
             sources: Sources::default(),
             limit: Duration::from_millis(u64::from(check.connect_timeout_ms)),
         };
-        Ok(Self { target, question })
+        Ok(Self { target, protocol })
     }
 
     /// Keeps its questions off the VIPs that `sources` knows.
@@ -125,13 +125,13 @@ impl Prober {
     /// Where it does not answer as it should, in time; [`CheckError::Unknown`] where this machine
     /// could not ask.
     pub async fn ask(&self) -> Result<(), CheckError> {
-        match &self.question {
-            Question::Tcp => tcp::ask(&self.target).await,
-            Question::Http(pages) => pages.ask(&self.target).await,
-            Question::Smtp(hosts) => hosts.ask(&self.target).await,
-            Question::Dns(question) => question.ask(&self.target).await,
-            Question::Udp(question) => question.ask(&self.target).await,
-            Question::Ping => ping::ask(&self.target).await,
+        match &self.protocol {
+            Protocol::Tcp => tcp::ask(&self.target).await,
+            Protocol::Http(pages) => pages.ask(&self.target).await,
+            Protocol::Smtp(hosts) => hosts.ask(&self.target).await,
+            Protocol::Dns(lookup) => lookup.ask(&self.target).await,
+            Protocol::Udp(exchange) => exchange.ask(&self.target).await,
+            Protocol::Ping => ping::ask(&self.target).await,
         }
     }
 }

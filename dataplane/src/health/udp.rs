@@ -31,12 +31,12 @@ pub enum UdpError {
 }
 
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct Exchange {
     payload: Vec<u8>,
     reply: Option<UdpReply>,
 }
 
-impl Question {
+impl Exchange {
     pub(super) fn new(check: &UdpCheck) -> Self {
         let payload =
             if check.payload.is_empty() { NOTHING.to_vec() } else { check.payload.clone() };

@@ -66,7 +66,7 @@ pub use netns::Host;
 pub use nix::sys::signal::Signal;
 pub use observer::adverts::{Advert, AdvertWatch, Heard};
 pub use observer::observation::{Duplicate, DuplicateKind, Observation, Outage, Reign, Returns};
-pub use observer::questions::{Question, QuestionWatch, Questions};
+pub use observer::syns::{Syn, SynWatch, Syns};
 pub use observer::{Observer, Settings};
 pub use process::{Process, Program};
 pub use sweep::{PinDir, Swept, sweep};

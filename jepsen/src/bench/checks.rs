@@ -12,7 +12,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{self, Cluster, instance};
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::peers::many::{Many, Service};
-use leasehold_lab::{Host, LabError, Lan, Process, QuestionWatch, Result, now_ns, until};
+use leasehold_lab::{Host, LabError, Lan, Process, Result, SynWatch, now_ns, until};
 
 use super::lateness::{Lateness, Span};
 use super::pass;
@@ -149,7 +149,7 @@ struct Load {
 
 /// The real servers, and who hears what they are asked.
 struct Target {
-    watch: QuestionWatch,
+    watch: SynWatch,
     _many: Many,
     _host: Host,
 }
@@ -168,7 +168,7 @@ impl Target {
             Kind::Http => Service::Http,
         };
         let many = Many::start(&host, REAL_SERVERS, PORT, service)?;
-        let watch = QuestionWatch::start(&host, "eth0")?;
+        let watch = SynWatch::start(&host, "eth0")?;
         Ok(Target { watch, _many: many, _host: host })
     }
 }

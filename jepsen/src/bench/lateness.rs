@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 
-use leasehold_lab::Question;
+use leasehold_lab::Syn;
 
 use super::jitter::percentile;
 
@@ -34,7 +34,7 @@ pub(super) struct Span {
 
 impl Lateness {
     /// The figures of the questions to `servers` real servers.
-    pub(super) fn of(questions: &[Question], servers: usize, span: Span) -> Lateness {
+    pub(super) fn of(questions: &[Syn], servers: usize, span: Span) -> Lateness {
         let Span { from_ns, until_ns, interval_ns } = span;
         let mut asked: BTreeMap<SocketAddrV4, Vec<(u64, u16)>> = BTreeMap::new();
         for one in questions.iter().filter(|one| (from_ns..until_ns).contains(&one.received_ns)) {
@@ -70,9 +70,9 @@ mod tests {
     const MS: u64 = 1_000_000;
     const SPAN: Span = Span { from_ns: 0, until_ns: 5000 * MS, interval_ns: 1000 * MS };
 
-    fn asked(server: u8, at_ms: &[u64]) -> Vec<Question> {
+    fn asked(server: u8, at_ms: &[u64]) -> Vec<Syn> {
         let to = SocketAddrV4::new([10, 0, 0, server].into(), 80);
-        let one = |(nth, at): (usize, &u64)| Question {
+        let one = |(nth, at): (usize, &u64)| Syn {
             to,
             from_port: 1024 + nth as u16,
             received_ns: at * MS,
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn a_packet_sent_again_is_no_question() {
         let mut all = asked(1, &[0, 1000]);
-        all.push(Question { received_ns: 1100 * MS, ..all[1] });
+        all.push(Syn { received_ns: 1100 * MS, ..all[1] });
         let found = Lateness::of(&all, 1, SPAN);
         assert_eq!((found.questions, found.repeated, found.max_ms), (2, 1, 0.0));
     }

@@ -80,14 +80,14 @@ struct Page {
     /// What it is called to the server; absent: by its address.
     virtualhost: Option<String>,
     /// Absent where there is nothing that can be asked, with the reason.
-    question: Result<Question, String>,
+    request: Result<Request, String>,
     /// Ranges of good status codes; empty: 200 to 299.
     status: Vec<(u16, u16)>,
     body: body::Wanted,
 }
 
 #[derive(Debug)]
-enum Question {
+enum Request {
     One(Box<[u8]>),
     Two(http::Uri),
 }
@@ -102,16 +102,16 @@ impl Pages {
 
     pub(super) async fn ask(&self, target: &Target) -> Result<(), CheckError> {
         for page in &self.pages {
-            let question = page.question.as_ref().map_err(|reason| {
+            let request = page.request.as_ref().map_err(|reason| {
                 let reason = io::Error::new(io::ErrorKind::InvalidInput, reason.clone());
                 CheckError::Unknown(target.address, reason)
             })?;
             let stream = tcp::connect(target).await?;
             match &self.tls {
-                None => target.within(page.ask(target, question, stream)).await?,
+                None => target.within(page.ask(target, request, stream)).await?,
                 Some(tls) => {
                     let stream = tls.handshake(target, stream, page.virtualhost.as_deref()).await?;
-                    target.within(page.ask(target, question, stream)).await?;
+                    target.within(page.ask(target, request, stream)).await?;
                 }
             }
         }
@@ -128,11 +128,11 @@ impl Page {
                 (body::Wanted::default(), Some(format!("the regex of {}: {error}", url.path)))
             }
         };
-        let question = Question::new(url, check, address, virtualhost);
+        let request = Request::new(url, check, address, virtualhost);
         Self {
             path: url.path.clone(),
             virtualhost: virtualhost.map(str::to_owned),
-            question: fault.map_or(question, Err),
+            request: fault.map_or(request, Err),
             status: url.status_code.clone(),
             body,
         }
@@ -141,12 +141,12 @@ impl Page {
     async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         target: &Target,
-        question: &Question,
+        request: &Request,
         mut stream: S,
     ) -> Result<(), CheckError> {
-        let answer = match question {
-            Question::One(request) => one::exchange(&mut stream, request, self).await,
-            Question::Two(uri) => two::exchange(stream, uri, self).await,
+        let answer = match request {
+            Request::One(request) => one::exchange(&mut stream, request, self).await,
+            Request::Two(uri) => two::exchange(stream, uri, self).await,
         };
         answer.map_err(|fault| self.failed(target, fault))
     }
@@ -171,7 +171,7 @@ impl Page {
     }
 }
 
-impl Question {
+impl Request {
     fn new(
         url: &Url,
         check: &HttpCheck,
@@ -222,9 +222,9 @@ mod tests {
         let check = HttpCheck { version, ..HttpCheck::default() };
         let url = Url { path: "/x?y".to_owned(), ..Url::default() };
         let address = address.parse().expect("an address");
-        match Question::new(&url, &check, address, virtualhost).expect("it can be asked") {
-            Question::One(request) => String::from_utf8(request.into()).expect("text"),
-            Question::Two(uri) => uri.to_string(),
+        match Request::new(&url, &check, address, virtualhost).expect("it can be asked") {
+            Request::One(request) => String::from_utf8(request.into()).expect("text"),
+            Request::Two(uri) => uri.to_string(),
         }
     }
 

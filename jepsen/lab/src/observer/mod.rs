@@ -13,7 +13,7 @@ mod frame;
 mod listener;
 mod neighbours;
 pub mod observation;
-pub mod questions;
+pub mod syns;
 #[cfg(test)]
 mod tests;
 mod wire;

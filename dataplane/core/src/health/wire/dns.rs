@@ -65,9 +65,9 @@ impl std::fmt::Display for Code {
 
 /// What is asked, as it is on the wire behind the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question(Vec<u8>);
+pub struct Query(Vec<u8>);
 
-impl Question {
+impl Query {
     /// # Errors
     /// Where `name` is none that a name server can be asked for.
     pub fn new(name: &str, record: RecordType) -> Result<Self, NameError> {
@@ -151,8 +151,8 @@ mod tests {
 
     const ID: u16 = 0xbeef;
 
-    fn question() -> Question {
-        Question::new("www.example.com", RecordType::A).expect("a name")
+    fn question() -> Query {
+        Query::new("www.example.com", RecordType::A).expect("a name")
     }
 
     /// The question, sent back with these flags.
@@ -167,9 +167,9 @@ mod tests {
         let message = question().message(ID);
         let expected = b"\xbe\xef\x01\0\0\x01\0\0\0\0\0\0\x03www\x07example\x03com\0\0\x01\0\x01";
         assert_eq!(message, expected);
-        let root = Question::new(".", RecordType::Soa).expect("the root").message(1);
+        let root = Query::new(".", RecordType::Soa).expect("the root").message(1);
         assert_eq!(root[HEADER..], *b"\0\0\x06\0\x01");
-        let dotted = Question::new("www.example.com.", RecordType::A);
+        let dotted = Query::new("www.example.com.", RecordType::A);
         assert_eq!(dotted, Ok(question()));
         for (record, number) in [
             (RecordType::Ns, 2),
@@ -180,14 +180,14 @@ mod tests {
             (RecordType::Rrsig, 46),
             (RecordType::Dnskey, 48),
         ] {
-            let message = Question::new("a", record).expect("a name").message(1);
+            let message = Query::new("a", record).expect("a name").message(1);
             assert_eq!(message[HEADER..], [1, b'a', 0, 0, number, 0, 1]);
         }
     }
 
     #[test]
     fn names_that_nobody_can_ask_for() {
-        let error = |name: &str| Question::new(name, RecordType::A).err();
+        let error = |name: &str| Query::new(name, RecordType::A).err();
         for empty in ["a..b", ".a", "..", "a.."] {
             assert_eq!(error(empty), Some(NameError::EmptyLabel(empty.to_owned())));
         }
@@ -219,9 +219,9 @@ mod tests {
         assert_eq!(judge(&question().message(ID)), Heard::Unrelated, "our question itself");
         assert_eq!(judge(&reply(0xa180)), Heard::Unrelated, "another opcode");
         assert_eq!(question().judge(ID + 1, &reply(0x8180)), Heard::Unrelated, "another id");
-        let other = Question::new("www.example.org", RecordType::A).expect("a name");
+        let other = Query::new("www.example.org", RecordType::A).expect("a name");
         assert_eq!(other.judge(ID, &reply(0x8180)), Heard::Unrelated, "another name");
-        let other = Question::new("www.example.com", RecordType::Aaaa).expect("a name");
+        let other = Query::new("www.example.com", RecordType::Aaaa).expect("a name");
         assert_eq!(other.judge(ID, &reply(0x8180)), Heard::Unrelated, "another type");
         let mut upper = reply(0x8180);
         upper[HEADER + 1..HEADER + 4].copy_from_slice(b"WwW");
@@ -251,7 +251,7 @@ mod tests {
             records in prop::collection::vec(any::<u8>(), 0..100),
         ) {
             let name = format!("{}.", labels.join("."));
-            let question = Question::new(&name, RecordType::Soa).expect("a name");
+            let question = Query::new(&name, RecordType::Soa).expect("a name");
             let mut answer = question.message(id);
             answer[2] |= 0x84;
             answer[3] |= code;

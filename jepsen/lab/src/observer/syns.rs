@@ -15,11 +15,11 @@ use crate::{Host, LabError, Result};
 const ETHERTYPE_IPV4: u16 = 0x0800;
 
 /// Minutes of ten thousand checks a second; more are counted as lost.
-const QUESTIONS_MAX: usize = 8_000_000;
+const SYNS_MAX: usize = 8_000_000;
 
-/// A connection that somebody asked for.
+/// The first packet of a TCP handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct Syn {
     /// Whom.
     pub to: SocketAddrV4,
     /// The asker's port: the same again is the same packet again.
@@ -30,22 +30,22 @@ pub struct Question {
 
 /// What was heard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Questions {
-    pub all: Vec<Question>,
+pub struct Syns {
+    pub all: Vec<Syn>,
     /// Frames that the kernel dropped because nobody collected them in time: must be zero.
     pub frames_lost: u64,
 }
 
 /// A listener at work. Dropping it ends it.
 #[derive(Debug)]
-pub struct QuestionWatch(Listener<Question>);
+pub struct SynWatch(Listener<Syn>);
 
-impl QuestionWatch {
+impl SynWatch {
     /// Listens on an interface of `host`; returns when it hears.
-    pub fn start(host: &Host, interface: &str) -> Result<QuestionWatch> {
+    pub fn start(host: &Host, interface: &str) -> Result<SynWatch> {
         let interface = interface.to_owned();
         let open = move || Ok(vec![open(&interface)?]);
-        Listener::start(host, open, parse, QUESTIONS_MAX).map(QuestionWatch)
+        Listener::start(host, open, parse, SYNS_MAX).map(SynWatch)
     }
 
     /// How many were heard so far.
@@ -54,16 +54,16 @@ impl QuestionWatch {
     }
 
     /// What was heard from an instant on, so far.
-    pub fn since(&self, from_ns: u64) -> Vec<Question> {
+    pub fn since(&self, from_ns: u64) -> Vec<Syn> {
         let heard = self.0.collected();
         let first = heard.all.partition_point(|one| one.received_ns < from_ns);
         heard.all[first..].to_vec()
     }
 
     /// Stops listening and returns all that was heard.
-    pub fn stop(self) -> Result<Questions> {
+    pub fn stop(self) -> Result<Syns> {
         let heard = self.0.stop()?;
-        Ok(Questions { all: heard.all, frames_lost: heard.frames_lost })
+        Ok(Syns { all: heard.all, frames_lost: heard.frames_lost })
     }
 }
 
@@ -100,13 +100,13 @@ fn open(interface: &str) -> Result<Dated> {
 }
 
 /// The addresses of a frame that the filter has passed.
-fn parse(_: usize, frame: &[u8], received_ns: u64) -> Option<Question> {
+fn parse(_: usize, frame: &[u8], received_ns: u64) -> Option<Syn> {
     let packet = frame.get(14..)?;
     let header = usize::from(*packet.first()? & 0x0f) * 4;
     let to: [u8; 4] = packet.get(16..20)?.try_into().ok()?;
     let &[a, b, c, d] = packet.get(header..header + 4)? else { return None };
     let to = SocketAddrV4::new(Ipv4Addr::from(to), u16::from_be_bytes([c, d]));
-    Some(Question { to, from_port: u16::from_be_bytes([a, b]), received_ns })
+    Some(Syn { to, from_port: u16::from_be_bytes([a, b]), received_ns })
 }
 
 #[cfg(test)]
@@ -126,7 +126,7 @@ mod tests {
         lan.attach(&server, "eth0", 2)?;
         let to = SocketAddrV4::new([10, 78, 0, 2].into(), 81);
         let _listener = server.enter(|| TcpListener::bind(to))?.map_err(LabError::system("81"))?;
-        let watch = QuestionWatch::start(&server, "eth0")?;
+        let watch = SynWatch::start(&server, "eth0")?;
         let from = now_ns();
         let port = asker.enter(|| -> std::io::Result<u16> {
             let mut stream = TcpStream::connect(to)?;
