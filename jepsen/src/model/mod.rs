@@ -8,7 +8,7 @@
 //! clock is slower than the others by all that the drift allows.
 //!
 //! One space with everything in it is too large, so there are [`Scope`]s: each has the budget for
-//! some kinds of events, and is explored to its end. The simulation in `raft/core`'s tests mixes
+//! some kinds of events, and is explored to its end. The simulation in `jepsen/sim` mixes
 //! all kinds, at random.
 
 mod cluster;

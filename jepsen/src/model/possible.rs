@@ -165,6 +165,8 @@ impl Lease {
             | Fault::ForgetfulVoter
             | Fault::NoSelfAcknowledgement
             | Fault::OpenUnprogrammed
+            | Fault::NoStarted
+            | Fault::ReportApplied
             | Fault::RetireBySilence => process.grantor.retired(state, &process.programmed, now),
         }
     }

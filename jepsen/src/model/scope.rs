@@ -68,6 +68,10 @@ pub enum Fault {
     NoRetiring,
     /// A lease opens before the kernel follows the log to its grant.
     OpenUnprogrammed,
+    /// A restarted node uses the leases of its earlier start, which its guard may yet release.
+    NoStarted,
+    /// A renewal reports the applied log index, though the kernel is still behind it.
+    ReportApplied,
 }
 
 impl Scope {

@@ -337,11 +337,13 @@ impl Lease {
         let state = self.state(&cluster.log[..one.applied]);
         let Some(process) = &mut one.process else { return };
         process.grantor.handle_applied(&state, clock(node, cluster.time));
-        let known = state.members[&id(node)].incarnation >= one.incarnation;
+        let known = state.members[&id(node)].incarnation >= one.incarnation
+            || self.fault == Fault::NoStarted;
         let held = if known { state.held_by(id(node)) } else { Vec::new() };
         let names: Vec<(GroupId, Epoch)> = held.iter().map(|one| (one.group, one.epoch)).collect();
-        // A kernel that is behind is what that scope is about.
-        if self.scope != Scope::Returns {
+        // A lagging kernel multiplies the states, so it lags only where an address leaves it.
+        let lags = self.scope == Scope::Returns || (self.scope == Scope::Moves && node == A);
+        if !lags {
             Self::program(cluster, node);
         }
         let asked: Vec<GroupId> =
@@ -369,7 +371,8 @@ impl Lease {
                 HolderCommand::Renew { leases, .. }
                     if leases.is_empty() || cluster.renewals >= self.scope.budget().renewals => {}
                 HolderCommand::Renew { sent, leases } => {
-                    let programmed = index(one.programmed);
+                    let ahead = self.fault == Fault::ReportApplied;
+                    let programmed = index(if ahead { one.applied } else { one.programmed });
                     let renew = Message::Renew { from: node, sent, leases, programmed };
                     cluster.network.insert(renew);
                     cluster.renewals += 1;

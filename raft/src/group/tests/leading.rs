@@ -205,3 +205,21 @@ async fn a_voter_tells_of_older_leaders_only_and_only_once_it_cannot_follow_them
     assert!(latest <= before.elapsed());
     assert!(cluster.group(2).last_acknowledged(b"nonsense").is_err());
 }
+
+/// A lease that was over in the earlier term may have been renewed by the leader in between.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_decision_of_an_earlier_term_is_refused_though_the_same_node_leads_again() {
+    let cluster = Cluster::of(3).await;
+    let group = cluster.group(1);
+    let earlier = group.leadership().borrow().term;
+    for (from, to) in [(1, 3), (3, 1)] {
+        within(cluster.group(from).transfer_leadership(NodeId(to))).await.unwrap();
+        within(cluster.group(to).leadership().wait_for(|one| one.is_leader)).await.unwrap();
+    }
+    let refusal = within(group.propose_in(earlier, token(1))).await.unwrap_err();
+    assert!(matches!(refusal, ProposeError::NotLeader { .. }), "{refusal}");
+    let current = group.leadership().borrow().term;
+    let proposed = within(group.propose_in(current, token(2))).await.unwrap();
+    cluster.applied(proposed.index).await;
+    assert_eq!(group.state().borrow().tokens.len(), 1);
+}

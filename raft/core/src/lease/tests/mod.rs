@@ -1,14 +1,10 @@
-//! The protocol's sentences, one test each; then all of it at once, under faults.
+//! The protocol's sentences, one test each. `jepsen/src/model` and `jepsen/sim` put the whole
+//! protocol through faults.
 
-mod consensus;
-mod faults;
 mod grantor;
 mod holder;
-mod node;
-mod site;
 mod takeover;
 mod timing;
-mod world;
 
 use std::time::Duration;
 
