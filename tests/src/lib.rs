@@ -1,1 +1,35 @@
-//! End-to-end tests; see `tests/`.
+//! Fixtures that the end-to-end tests in `tests/` share.
+
+mod folder;
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use leasehold_lab::cluster::{Cluster, Plan, instance};
+use leasehold_lab::{Result, find_binary};
+use serde_json::Value;
+
+pub use folder::{Folder, next};
+
+/// The instance that [`serving`] configures.
+pub const INSTANCE: &str = "VI_1";
+
+/// Three directors, and the VIP that one of them holds.
+pub fn serving() -> Result<(Cluster, IpAddr)> {
+    let vip: IpAddr = "192.168.1.100".parse().expect("an address");
+    let cluster = Cluster::start(&Plan::new(find_binary()?))?;
+    cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
+    cluster.wait_for_holder(INSTANCE)?;
+    Ok((cluster, vip))
+}
+
+/// A member's `node.json`.
+pub fn settings(data_dir: &Path) -> Value {
+    let text = std::fs::read_to_string(data_dir.join("node.json")).expect("node.json");
+    serde_json::from_str(&text).expect("JSON")
+}
+
+/// The root of the workspace.
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}

@@ -1,11 +1,12 @@
 //! The control API as a client in another language finds it, and its documentation.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{LabError, Result, find_binary};
+use leasehold_tests::root;
 use serde_json::{Value, json};
 
 /// For one run of the client: it ends by itself before.
@@ -13,10 +14,6 @@ const WITHIN: &str = "120";
 
 /// Debian's, which has Debian's packages.
 const PYTHON: &str = "/usr/bin/python3";
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
 
 fn proto() -> String {
     fs::read_to_string(root().join("proto/proto/control.proto")).expect("the API")

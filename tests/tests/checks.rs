@@ -2,36 +2,16 @@
 //! server and of its weight, as `status` shows it.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{Result, find_binary};
+use leasehold_tests::Folder;
 
-/// Files that programs of any user may read.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("leasehold-checks-{}", std::process::id()));
-        fs::create_dir_all(&path).expect("a temporary directory can be made");
-        let open = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(&path, open).expect("its mode can be set");
-        Self(path)
-    }
-
-    fn say(&self, name: &str, number: i32) {
-        // A reader sees the old number or the new one.
-        let (fresh, path) = (self.0.join("fresh"), self.0.join(name));
-        fs::write(&fresh, format!("{number}\n")).expect("a file can be written");
-        fs::rename(&fresh, &path).expect("and moved");
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+fn say(folder: &Folder, name: &str, number: i32) {
+    // A reader sees the old number or the new one.
+    let (fresh, path) = (folder.join("fresh"), folder.join(name));
+    fs::write(&fresh, format!("{number}\n")).expect("a file can be written");
+    fs::rename(&fresh, &path).expect("and moved");
 }
 
 /// Waits until the real server stands so, and has this weight.
@@ -47,13 +27,13 @@ fn wait_for(cluster: &Cluster, address: &str, state: &str, weight: u64) -> Resul
 
 #[test]
 fn programs_files_and_echoes_take_real_servers_out_and_weigh_them() -> Result<()> {
-    let folder = Folder::new();
-    folder.say("status", 0);
-    folder.say("load", 3);
+    let folder = Folder::readable();
+    say(&folder, "status", 0);
+    say(&folder, "load", 3);
     let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     cluster.nodes()[0].host.sysctl("net.ipv4.ip_forward", "1")?;
     let vip = "192.168.1.100".parse().expect("an address");
-    let path = folder.0.display();
+    let path = folder.display();
     let echo = cluster.client.ip("-4 -o addr show dev eth0")?;
     let echo = echo.split_whitespace().find_map(|word| word.split_once('/')).expect("an address").0;
     let text = format!(
@@ -73,11 +53,11 @@ fn programs_files_and_echoes_take_real_servers_out_and_weigh_them() -> Result<()
     let pinged = format!("{echo}:80");
     wait_for(&cluster, &pinged, "up", 1)?;
 
-    folder.say("status", 12);
+    say(&folder, "status", 12);
     wait_for(&cluster, "192.168.1.8:80", "up", 10)?;
-    folder.say("status", 1);
+    say(&folder, "status", 1);
     wait_for(&cluster, "192.168.1.8:80", "down", 0)?;
-    folder.say("load", -3);
+    say(&folder, "load", -3);
     wait_for(&cluster, "192.168.1.9:80", "up", 0)?;
     cluster.client.ip("link set eth0 down")?;
     wait_for(&cluster, &pinged, "down", 0)?;
@@ -86,7 +66,7 @@ fn programs_files_and_echoes_take_real_servers_out_and_weigh_them() -> Result<()
     cluster.cli(0, &["rs", "weight", &format!("{vip}:80"), "192.168.1.8:80", "7"])?;
     cluster.cli(0, &["rs", "weight", &format!("{vip}:80"), "192.168.1.9:80", "7"])?;
     wait_for(&cluster, "192.168.1.9:80", "up", 7)?;
-    folder.say("status", 0);
+    say(&folder, "status", 0);
     wait_for(&cluster, "192.168.1.8:80", "up", 7)?;
     cluster.client.ip("link set eth0 up")?;
     wait_for(&cluster, &pinged, "up", 1)

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Host, PinDir, Program, Result, find_binary};
+use leasehold_tests::settings;
 use serde_json::Value;
 
 const VIP: &str = "192.168.1.100";
@@ -126,11 +127,6 @@ fn the_fence_of_a_node_that_is_no_more_is_named_and_removed() -> Result<()> {
     assert!(refused.unwrap_err().to_string().contains("is the fence of this node"));
     daemon.kill_tree()?;
     Ok(())
-}
-
-fn settings(data_dir: &std::path::Path) -> Value {
-    let text = std::fs::read_to_string(data_dir.join("node.json")).expect("node.json");
-    serde_json::from_str(&text).expect("JSON")
 }
 
 fn pin_dir(settings: &Value) -> String {

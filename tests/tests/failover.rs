@@ -8,19 +8,10 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, try_fault};
 use leasehold_lab::{Result, Returns, find_binary};
-
-const INSTANCE: &str = "VI_1";
+use leasehold_tests::{INSTANCE, serving};
 
 /// Well above a ttl, an election and a loaded machine; far below keepalived's forever.
 const LOOSELY_MS: f64 = 5000.0;
-
-fn serving() -> Result<(Cluster, IpAddr)> {
-    let vip: IpAddr = "192.168.1.100".parse().expect("an address");
-    let cluster = Cluster::start(&Plan::new(find_binary()?))?;
-    cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
-    cluster.wait_for_holder(INSTANCE)?;
-    Ok((cluster, vip))
-}
 
 fn all_hold(faults: &[Fault]) -> Result<()> {
     let (mut cluster, vip) = serving()?;

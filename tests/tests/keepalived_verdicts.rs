@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use leasehold_lab::{Host, LabError, Result, find_binary};
+use leasehold_tests::root;
 
 /// One file's verdict, and the first words about it.
 struct Verdict {
@@ -40,10 +41,6 @@ fn inside(host: &Host, words: &[&str]) -> Result<Output> {
     command.arg(format!("--net={}", host.path().display())).args(["timeout", "60"]).args(words);
     command.env("RUST_LOG", "off");
     command.output().map_err(|error| LabError::Argument(error.to_string()))
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 fn files() -> Vec<PathBuf> {

@@ -1,24 +1,14 @@
 //! Who leads and who votes, whatever stands in the way.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
-use leasehold_lab::{Result, Returns, find_binary, now_ns};
+use leasehold_lab::cluster::{Cluster, SOON};
+use leasehold_lab::{Result, Returns, now_ns};
+use leasehold_tests::{INSTANCE, serving};
 use serde_json::Value;
-
-const INSTANCE: &str = "VI_1";
 
 /// Three ttls, and a busy machine of two cores.
 const SILENT_AT_MOST: Duration = Duration::from_secs(5);
-
-fn serving() -> Result<(Cluster, IpAddr)> {
-    let vip: IpAddr = "192.168.1.100".parse().expect("an address");
-    let cluster = Cluster::start(&Plan::new(find_binary()?))?;
-    cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
-    cluster.wait_for_holder(INSTANCE)?;
-    Ok((cluster, vip))
-}
 
 fn leader(status: &Value) -> Option<&str> {
     status["cluster"]["leader"].as_str()

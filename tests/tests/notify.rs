@@ -1,78 +1,19 @@
 //! What a director tells when an instance comes and goes, end to end; and the example for AWS.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::mpsc::{Receiver, sync_channel};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, find_binary};
-
-/// A folder that scripts of any user may write to.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("leasehold-{name}-{}", std::process::id()));
-        fs::create_dir_all(&path).expect("a folder");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).expect("its mode");
-        Self(path)
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-
-    fn program(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.path(name);
-        fs::write(&path, text).expect("a program");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("its mode");
-        path
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-/// The lines of a pipe, from now on.
-fn follow(path: &Path) -> Receiver<String> {
-    follow_made(path, "666")
-}
-
-/// The same of one that nobody else may write to.
-fn follow_own(path: &Path) -> Receiver<String> {
-    follow_made(path, "600")
-}
-
-fn follow_made(path: &Path, mode: &str) -> Receiver<String> {
-    let made = Command::new("mkfifo").args(["-m", mode]).arg(path).status();
-    assert!(made.expect("mkfifo").success());
-    let file = fs::OpenOptions::new().read(true).write(true).open(path).expect("the pipe");
-    let (tell, told) = sync_channel(1024);
-    std::thread::spawn(move || {
-        for line in BufReader::new(file.take(1 << 20)).lines().map_while(std::io::Result::ok) {
-            if tell.send(line).is_err() {
-                return;
-            }
-        }
-    });
-    told
-}
-
-fn next(told: &Receiver<String>) -> String {
-    told.recv_timeout(SOON).expect("nothing was told")
-}
+use leasehold_tests::{Folder, next};
 
 #[test]
 fn every_change_is_told_with_its_epoch_and_a_hanging_script_delays_no_lease() -> Result<()> {
-    let folder = Folder::new("told");
-    let (pipe, sink) = (folder.path("pipe"), folder.path("sink"));
-    let (lines, scripts) = (follow_own(&pipe), follow(&sink));
+    let folder = Folder::writable();
+    let (pipe, lines) = folder.private_pipe("pipe");
+    let (sink, scripts) = folder.pipe("sink");
     let cluster = Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?;
     let told = folder.program(
         "told",
@@ -127,9 +68,8 @@ fn every_change_is_told_with_its_epoch_and_a_hanging_script_delays_no_lease() ->
 
 #[test]
 fn a_stop_is_told_after_the_lease_is_given_up() -> Result<()> {
-    let folder = Folder::new("stopped");
-    let sink = folder.path("sink");
-    let scripts = follow(&sink);
+    let folder = Folder::writable();
+    let (sink, scripts) = folder.pipe("sink");
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     // At the stop it looks whether the address is bound still.
     let text = format!(
@@ -190,24 +130,24 @@ esac
 struct Cloud(Folder);
 
 impl Cloud {
-    fn new(name: &str) -> Self {
-        let folder = Folder::new(name);
+    fn new() -> Self {
+        let folder = Folder::writable();
         folder.program("aws", AWS);
         for file in ["epoch", "wanted", "address", "elastic", "calls"] {
             let start = if file == "epoch" { "0" } else { "" };
-            fs::write(folder.path(file), start).expect("a file");
+            fs::write(folder.join(file), start).expect("a file");
             let mode = fs::Permissions::from_mode(0o666);
-            fs::set_permissions(folder.path(file), mode).expect("its mode");
+            fs::set_permissions(folder.join(file), mode).expect("its mode");
         }
         Self(folder)
     }
 
     fn read(&self, file: &str) -> String {
-        fs::read_to_string(self.0.path(file)).expect("a file").trim().to_owned()
+        fs::read_to_string(self.0.join(file)).expect("a file").trim().to_owned()
     }
 
     fn search_path(&self) -> String {
-        format!("{}:/usr/bin:/bin", self.0.0.display())
+        format!("{}:/usr/bin:/bin", self.0.display())
     }
 
     fn run(&self, epoch: u64, interface: &str) -> Output {
@@ -230,7 +170,7 @@ fn script() -> PathBuf {
 
 #[test]
 fn the_example_for_aws_moves_for_a_later_epoch_and_refuses_an_earlier_one() {
-    let cloud = Cloud::new("aws");
+    let cloud = Cloud::new();
     let places = || (cloud.read("address"), cloud.read("elastic"));
     let on = |interface: &str| (interface.to_owned(), interface.to_owned());
     assert_eq!(cloud.run(7, "eni-1").status.code(), Some(0));
@@ -252,8 +192,8 @@ fn the_example_for_aws_moves_for_a_later_epoch_and_refuses_an_earlier_one() {
 /// Frozen between its claim and its move, it finds that it was late and mends that.
 #[test]
 fn the_example_for_aws_mends_what_it_did_too_late() {
-    let cloud = Cloud::new("aws-late");
-    fs::write(cloud.0.path("late"), "eni-2\n").expect("a file");
+    let cloud = Cloud::new();
+    fs::write(cloud.0.join("late"), "eni-2\n").expect("a file");
     let late = cloud.run(7, "eni-1");
     assert_eq!(late.status.code(), Some(3), "{}", String::from_utf8_lossy(&late.stderr));
     assert_eq!((cloud.read("address"), cloud.read("elastic")), ("eni-2".into(), "eni-2".into()));
@@ -261,8 +201,8 @@ fn the_example_for_aws_mends_what_it_did_too_late() {
 
 #[test]
 fn the_example_for_aws_runs_as_notify_master() -> Result<()> {
-    let cloud = Cloud::new("aws-told");
-    let done = follow(&cloud.0.path("done"));
+    let cloud = Cloud::new();
+    let (_, done) = cloud.0.pipe("done");
     // Where the checkout lies, the scripts' user may have no way in.
     let copy = cloud.0.program("move", &fs::read_to_string(script()).expect("the example"));
     let wrapper = cloud.0.program(
@@ -271,7 +211,7 @@ fn the_example_for_aws_runs_as_notify_master() -> Result<()> {
             "#!/bin/sh\nPATH={} {} leases \"eni-$LEASEHOLD_NODE\"\necho $? > {}\n",
             cloud.search_path(),
             copy.display(),
-            cloud.0.path("done").display()
+            cloud.0.join("done").display()
         ),
     );
     let cluster = Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?;

@@ -2,11 +2,11 @@
 
 use std::io::Write;
 use std::net::IpAddr;
-use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{PinDir, Result, Returns, find_binary};
+use leasehold_tests::settings;
 use serde_json::Value;
 
 /// Runs `recover` on a member, with this typed.
@@ -33,11 +33,6 @@ fn refused(output: &Output) -> String {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     text.lines().last().expect("a line").to_owned()
-}
-
-fn settings(data_dir: &Path) -> Value {
-    let text = std::fs::read_to_string(data_dir.join("node.json")).expect("node.json");
-    serde_json::from_str(&text).expect("JSON")
 }
 
 fn epoch(cluster: &Cluster, index: usize) -> u64 {

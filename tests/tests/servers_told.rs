@@ -3,81 +3,29 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::web::Web;
 use leasehold_lab::{Host, Result, Signal, find_binary};
+use leasehold_tests::{Folder, next};
 
 const VIP: &str = "192.168.1.100";
 const REAL: &str = "192.168.1.9";
 
-/// A folder that scripts of any user may write to.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("leasehold-{name}-{}", std::process::id()));
-        fs::create_dir_all(&path).expect("a folder");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).expect("its mode");
-        Self(path)
-    }
-
-    /// A pipe in it, which scripts may write to, and its lines from now on.
-    fn sink(&self, name: &str) -> (PathBuf, Receiver<String>) {
-        self.pipe(name, "666")
-    }
-
-    /// One that nobody else may write to.
-    fn own(&self, name: &str) -> (PathBuf, Receiver<String>) {
-        self.pipe(name, "600")
-    }
-
-    fn pipe(&self, name: &str, mode: &str) -> (PathBuf, Receiver<String>) {
-        let path = self.0.join(name);
-        let made = Command::new("mkfifo").args(["-m", mode]).arg(&path).status();
-        assert!(made.expect("mkfifo").success());
-        let file = fs::OpenOptions::new().read(true).write(true).open(&path).expect("the pipe");
-        let (tell, told) = sync_channel(1024);
-        std::thread::spawn(move || {
-            for line in BufReader::new(file.take(1 << 20)).lines().map_while(std::io::Result::ok) {
-                if tell.send(line).is_err() {
-                    return;
-                }
-            }
-        });
-        (path, told)
-    }
-
-    /// A script that says by whom it was run, with how many arguments, as which user, and why.
-    fn script(&self, sink: &Path) -> String {
-        let path = self.0.join("told");
-        let text = format!(
-            "#!/bin/sh\nwho=$1\nshift\n\
-             echo \"$who $# $LEASEHOLD_KIND $LEASEHOLD_VIRTUAL_SERVER ${{LEASEHOLD_REAL_SERVER:--}} \
-             $LEASEHOLD_STATE $LEASEHOLD_NODE $LEASEHOLD_EPOCH $(id -un) $LEASEHOLD_CAUSE\" > {}\n",
-            sink.display()
-        );
-        fs::write(&path, text).expect("a script");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("its mode");
-        path.display().to_string()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-fn next(told: &Receiver<String>) -> String {
-    told.recv_timeout(SOON).expect("nothing was told")
+/// A script that says by whom it was run, with how many arguments, as which user, and why.
+fn script(folder: &Folder, sink: &Path) -> String {
+    let text = format!(
+        "#!/bin/sh\nwho=$1\nshift\n\
+         echo \"$who $# $LEASEHOLD_KIND $LEASEHOLD_VIRTUAL_SERVER ${{LEASEHOLD_REAL_SERVER:--}} \
+         $LEASEHOLD_STATE $LEASEHOLD_NODE $LEASEHOLD_EPOCH $(id -un) $LEASEHOLD_CAUSE\" > {}\n",
+        sink.display()
+    );
+    folder.program("told", &text).display().to_string()
 }
 
 /// So many in a row; where some are missing, says what came.
@@ -171,15 +119,15 @@ fn epoch(cluster: &Cluster, instance: &str) -> u64 {
 
 #[test]
 fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<()> {
-    let folder = Folder::new("servers-told");
-    let ((sink, scripts), (all, all_lines)) = (folder.sink("sink"), folder.own("all"));
-    let (pipe, lines) = folder.own("pipe");
+    let folder = Folder::writable();
+    let ((sink, scripts), (all, all_lines)) = (folder.pipe("sink"), folder.private_pipe("all"));
+    let (pipe, lines) = folder.private_pipe("pipe");
     let mut cluster = start(1, "wan")?;
     let real = Host::new("rs1")?;
     cluster.lan.attach(&real, "eth0", 9)?;
     let web = Web::start(&real)?;
     let mails = relay(&cluster.client)?;
-    let told = folder.script(&sink);
+    let told = script(&folder, &sink);
     let text = format!(
         "[global.alerts]\nscript_user = \"nobody\"\nnotify_fifo = \"{}\"\nlvs_notify_fifo = \"{}\"\n\
          smtp_server = \"{}\"\nnotification_email = [\"ops@example.com\"]\nsmtp_alert_checker = true\n\
@@ -251,13 +199,13 @@ fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<
 
 #[test]
 fn with_omega_it_is_told_where_it_is_served_and_goes_down_where_it_is_given_up() -> Result<()> {
-    let folder = Folder::new("servers-omega");
-    let ((sink, scripts), (pipe, lines)) = (folder.sink("sink"), folder.own("pipe"));
+    let folder = Folder::writable();
+    let ((sink, scripts), (pipe, lines)) = (folder.pipe("sink"), folder.private_pipe("pipe"));
     let mut cluster = start(2, "wan")?;
     let real = Host::new("rs1")?;
     cluster.lan.attach(&real, "eth0", 9)?;
     let _web = Web::start(&real)?;
-    let told = folder.script(&sink);
+    let told = script(&folder, &sink);
     let text = format!(
         "[global.alerts]\nscript_user = \"nobody\"\nvrrp_notify_fifo = \"{}\"\n{}\
          [[virtual_server]]\naddress = \"{VIP}:80\"\nlb_algo = \"rr\"\n\
@@ -317,8 +265,8 @@ fn with_omega_it_is_told_where_it_is_served_and_goes_down_where_it_is_given_up()
 #[test]
 fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Result<()> {
     const MANY: u16 = 70;
-    let folder = Folder::new("servers-hang");
-    let ((sink, scripts), (pipe, lines)) = (folder.sink("sink"), folder.own("pipe"));
+    let folder = Folder::writable();
+    let ((sink, scripts), (pipe, lines)) = (folder.pipe("sink"), folder.private_pipe("pipe"));
     let mut cluster = start(2, "default")?;
     let real = Host::new("rs1")?;
     cluster.lan.attach(&real, "eth0", 9)?;
@@ -336,7 +284,7 @@ fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Resul
          notify = \"{}\"\n[[virtual_server]]\naddress = \"{VIP}:80\"\nlb_algo = \"rr\"\n{hanging}",
         pipe.display(),
         instance("VI_1", 51, &[VIP.parse().expect("an address")]),
-        folder.script(&sink),
+        script(&folder, &sink),
     );
     cluster.apply("toml", &text)?;
     // Both directors find all of them down, and say so.

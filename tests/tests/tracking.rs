@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::net::IpAddr;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Returns, find_binary};
+use leasehold_tests::Folder;
 
 const INSTANCE: &str = "VI_1";
 
@@ -15,22 +16,12 @@ const INSTANCE: &str = "VI_1";
 struct World {
     cluster: Cluster,
     vip: IpAddr,
-    folder: PathBuf,
-}
-
-impl Drop for World {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.folder);
-    }
+    folder: Folder,
 }
 
 impl World {
-    fn start(label: &str) -> Result<Self> {
-        let name = format!("leasehold-tracking-{label}-{}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
-        fs::create_dir_all(&folder).expect("a temporary directory can be made");
-        let open = fs::Permissions::from_mode(0o777);
-        fs::set_permissions(&folder, open).expect("its mode can be set");
+    fn start() -> Result<Self> {
+        let folder = Folder::writable();
         let cluster = Cluster::start(&Plan::new(find_binary()?))?;
         Ok(Self { cluster, vip: "192.168.1.100".parse().expect("an address"), folder })
     }
@@ -84,7 +75,7 @@ impl World {
 
 #[test]
 fn a_failing_script_moves_the_vip_and_where_all_fail_nobody_answers() -> Result<()> {
-    let world = World::start("fault")?;
+    let world = World::start()?;
     world.apply(&format!("track_script = {{ chk = {{}} }}\n{}", world.flag_script()))?;
     let cluster = &world.cluster;
     let first = cluster.wait_for_holder(INSTANCE)?;
@@ -107,7 +98,7 @@ fn a_failing_script_moves_the_vip_and_where_all_fail_nobody_answers() -> Result<
 
 #[test]
 fn a_weight_takes_the_vip_away_and_gives_it_back() -> Result<()> {
-    let world = World::start("weight")?;
+    let world = World::start()?;
     let cluster = &world.cluster;
     let name = cluster.nodes()[1].name.clone();
     world.apply(&format!(
@@ -130,7 +121,7 @@ fn a_weight_takes_the_vip_away_and_gives_it_back() -> Result<()> {
 #[test]
 fn without_preemption_the_first_holder_is_the_fittest_not_whose_script_ends_first() -> Result<()> {
     const FITTEST: usize = 2;
-    let world = World::start("first")?;
+    let world = World::start()?;
     let name = &world.cluster.nodes()[FITTEST].name;
     world.raise(FITTEST);
     let folder = world.folder.display();
@@ -146,7 +137,7 @@ fn without_preemption_the_first_holder_is_the_fittest_not_whose_script_ends_firs
 
 #[test]
 fn scripts_that_hang_fork_or_babble_move_nothing() -> Result<()> {
-    let world = World::start("nasty")?;
+    let world = World::start()?;
     let log = world.folder.join("log");
     let scripts = [
         ("hangs", "trap : TERM; while :; do sleep 1; done".to_owned()),
@@ -195,7 +186,7 @@ fn scripts_that_hang_fork_or_babble_move_nothing() -> Result<()> {
 
 #[test]
 fn a_tracked_interface_that_goes_down_moves_the_vip_and_a_file_keeps_all_from_it() -> Result<()> {
-    let world = World::start("interface")?;
+    let world = World::start()?;
     let cluster = &world.cluster;
     for node in cluster.nodes() {
         node.host.ip("link add inside0 type veth peer name beyond0")?;

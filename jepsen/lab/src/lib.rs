@@ -47,6 +47,7 @@ mod owner;
 pub mod peers;
 mod process;
 pub mod relay;
+mod scratch;
 #[cfg(feature = "full")]
 pub mod site;
 mod subnet;
@@ -69,8 +70,9 @@ pub use observer::observation::{Duplicate, DuplicateKind, Observation, Outage, R
 pub use observer::syns::{Syn, SynWatch, Syns};
 pub use observer::{Observer, Settings};
 pub use process::{Process, Program};
+pub use scratch::Scratch;
 pub use sweep::{PinDir, Swept, sweep};
-pub use wait::{now_ns, until};
+pub use wait::{nanos, now_ns, until};
 
 /// What every fallible call of the lab returns.
 pub type Result<T> = std::result::Result<T, LabError>;

@@ -14,6 +14,11 @@ pub fn now_ns() -> u64 {
     clock_ns(ClockId::CLOCK_BOOTTIME)
 }
 
+/// A span on the scale of [`now_ns`].
+pub fn nanos(span: Duration) -> u64 {
+    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+}
+
 pub(crate) fn clock_ns(clock: ClockId) -> u64 {
     let time = clock_gettime(clock).expect("every Linux since 2.6.39 has this clock");
     time.tv_sec() as u64 * 1_000_000_000 + time.tv_nsec() as u64

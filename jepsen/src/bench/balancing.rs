@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::site::{LATER, Mode, NatSite, RealServer, ask, plan};
-use leasehold_lab::{Lan, Result, now_ns, until};
+use leasehold_lab::{Lan, Result, nanos, now_ns, until};
 
 const VIP: &str = "192.168.1.100";
 const INSTANCE: &str = "VI_1";
@@ -194,10 +194,6 @@ impl Site {
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
-fn nanos(span: Duration) -> u64 {
-    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
 fn wait_until(due: u64) {

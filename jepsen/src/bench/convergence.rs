@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::site::LATER;
-use leasehold_lab::{LabError, Result, now_ns, until};
+use leasehold_lab::{LabError, Result, nanos, now_ns, until};
 
 use std::path::PathBuf;
 
@@ -42,7 +42,7 @@ pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Resul
         let begun = now_ns();
         std::thread::scope(|scope| {
             let change = scope.spawn(|| cluster.apply("toml", &text));
-            let due = begun + u64::try_from(killed_after.as_nanos()).unwrap_or(u64::MAX);
+            let due = begun + nanos(killed_after);
             until("the instant of the kill", WITHIN * 2, || (now_ns() >= due).then_some(()))?;
             cluster.daemon(0)?.kill_tree()?;
             // Whether it was acknowledged does not matter: it is applied again.
@@ -67,7 +67,7 @@ fn below(state: &mut u64, limit: Duration) -> u64 {
     *state ^= *state << 13;
     *state ^= *state >> 7;
     *state ^= *state << 17;
-    *state % u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX)
+    *state % nanos(limit)
 }
 
 /// Another half of the ports, and other weights, each time.

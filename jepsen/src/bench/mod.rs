@@ -19,11 +19,11 @@ pub mod writes;
 
 use std::time::Duration;
 
-use leasehold_lab::{Result, now_ns, until};
+use leasehold_lab::{Result, nanos, now_ns, until};
 
 /// Lets so much time pass.
 fn pass(span: Duration) -> Result<()> {
-    let end = now_ns() + u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
+    let end = now_ns() + nanos(span);
     until("time to pass", span * 2, || (now_ns() >= end).then_some(()))
 }
 

@@ -1,8 +1,6 @@
 //! The faults that are in force, each until its time has come.
 
-use std::time::Duration;
-
-use leasehold_lab::{LabError, now_ns};
+use leasehold_lab::{LabError, nanos, now_ns};
 
 use super::{Broken, Kind, Package, Planned, World};
 use crate::history::{F, Fault, Outcome, Process};
@@ -129,8 +127,4 @@ impl Active {
 
 fn write(written: Result<(), crate::history::Refused>) -> Result<(), LabError> {
     written.map_err(|refused| LabError::Argument(refused.to_string()))
-}
-
-fn nanos(span: Duration) -> u64 {
-    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_lab::{LabError, now_ns};
+use leasehold_lab::{LabError, nanos, now_ns};
 
 use crate::history::Recorder;
 use crate::nemesis::{Active, Generator, Kind, Planned, World};
@@ -144,8 +144,4 @@ fn pass(span: Duration, over: &impl Fn() -> bool) {
     while now_ns() < end_ns && !over() {
         std::thread::sleep(TURN_EVERY);
     }
-}
-
-fn nanos(span: Duration) -> u64 {
-    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }

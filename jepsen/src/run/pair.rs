@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Pair, Router, SOON};
-use leasehold_lab::{LabError, Observation, Observer, now_ns};
+use leasehold_lab::{LabError, Observation, Observer, nanos, now_ns};
 
 use super::setting::{ERROR_BOUND_NS, INSTANCES, LOGS, Profile, address, folder};
 use super::{HISTORY_MAX, Report, Settings, break_things, end};
@@ -170,14 +170,14 @@ fn setup(
         command,
         seed: settings.seed,
         profile: peer.name(),
-        ttl_ns: super::nanos(ttl),
+        ttl_ns: nanos(ttl),
         error_bound_ns: ERROR_BOUND_NS,
         directors: nodes
             .map(|node| Director { name: node.name.clone(), macs: vec![node.port.mac] })
             .collect(),
         vips: vips.iter().copied().zip(INSTANCES.map(|(name, ..)| name.to_owned())).collect(),
         // As for ours.
-        quickest_return_ns: super::nanos(Duration::from_millis(10)),
+        quickest_return_ns: nanos(Duration::from_millis(10)),
         limits: Limits::default(),
         ..Setup::default()
     }

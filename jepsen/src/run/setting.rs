@@ -9,7 +9,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::disk::Make;
 use leasehold_lab::peers::web::Web;
-use leasehold_lab::{Host, LabError, Lan, Observation, Observer, until};
+use leasehold_lab::{Host, LabError, Lan, Observation, Observer, nanos, until};
 use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, granted};
@@ -289,7 +289,7 @@ impl Stage {
             command: settings.command(),
             seed: settings.seed,
             profile: settings.profile.name().to_owned(),
-            ttl_ns: super::nanos(settings.profile.ttl()),
+            ttl_ns: nanos(settings.profile.ttl()),
             drift_ppm: 10_000,
             error_bound_ns: ERROR_BOUND_NS,
             directors: (0..settings.directors).map(director).collect(),

@@ -16,9 +16,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::disk::{Disk, Make};
-use crate::owner::{Owner, next_number};
 use crate::wall_clock::WallClock;
-use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, until};
+use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, Scratch, until};
 
 pub use errand::{Desk, Errand};
 pub use fault::Fault;
@@ -103,7 +102,7 @@ impl Node {
 #[derive(Debug)]
 pub struct Cluster {
     binary: PathBuf,
-    directory: PathBuf,
+    directory: Scratch,
     interface: &'static str,
     run: Vec<&'static str>,
     logs: Option<PathBuf>,
@@ -119,10 +118,7 @@ pub struct Cluster {
 impl Cluster {
     /// Founds a cluster, lets the others join, and waits until all vote.
     pub fn start(plan: &Plan) -> Result<Cluster> {
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir_all(&directory)
-            .map_err(LabError::system(directory.display().to_string()))?;
+        let directory = Scratch::new()?;
         let lan = Lan::new("service", plan.subnet, plan.subnet6)?;
         let client = Host::new("client")?;
         lan.attach(&client, "eth0", 50)?;
@@ -235,12 +231,7 @@ impl Cluster {
 
     /// Runs a command of one member's; its output, or the line with which it failed.
     pub fn cli(&self, index: usize, words: &[&str]) -> Result<String> {
-        let node = &self.nodes[index];
-        let binary = self.binary.display().to_string();
-        let data_dir = node.data_dir.display().to_string();
-        let mut arguments = vec!["--data-dir", data_dir.as_str()];
-        arguments.extend(words);
-        node.host.run(&binary, &arguments)
+        self.desk(index).cli(words)
     }
 
     /// Replaces the configuration by this text, of a file that ends in `.toml` or `.conf`.
@@ -410,7 +401,6 @@ impl Drop for Cluster {
         }
         // Mounts go before what they are mounted on.
         self.nodes.clear();
-        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 

@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::{Cluster, Node};
-use crate::owner::{Owner, next_number};
-use crate::{Host, LabError, Lan, Program, Result};
+use crate::{Host, LabError, Lan, Program, Result, Scratch};
 
 const KEEPALIVED: &str = "/usr/sbin/keepalived";
 
@@ -77,13 +76,12 @@ impl Cluster {
                 install: "apt-get install keepalived".to_owned(),
             });
         }
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
         let lan = Lan::new("service", "192.168.1.0/24", None)?;
         let client = Host::new("client")?;
         lan.attach(&client, "eth0", 50)?;
         let mut cluster = Cluster {
             binary: KEEPALIVED.into(),
-            directory: std::env::temp_dir().join(name),
+            directory: Scratch::new()?,
             interface: "eth0",
             run: Vec::new(),
             logs: pair.logs.clone(),

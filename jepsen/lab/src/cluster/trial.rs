@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{Cluster, Fault, SOON};
-use crate::{Outage, Result, Returns, now_ns, until};
+use crate::{Outage, Result, Returns, nanos, now_ns, until};
 
 /// How long is watched after a fault was healed: whoever wakes must not answer.
 const AFTERMATH: Duration = Duration::from_millis(1500);
@@ -78,7 +78,7 @@ pub fn try_fault(
 
 /// Watches on until `span` after `from`.
 fn linger(from: u64, span: Duration) -> Result<()> {
-    let end = from + u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
+    let end = from + nanos(span);
     until("time to pass", span + SOON, || (now_ns() >= end).then_some(()))
 }
 

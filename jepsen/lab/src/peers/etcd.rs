@@ -1,12 +1,9 @@
 //! Debian's etcd, three members of one cluster.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::owner::{Owner, next_number};
-use crate::{Host, LabError, Lan, Process, Program, Result};
+use crate::{Host, LabError, Lan, Process, Program, Result, Scratch};
 
 const MEMBERS: u16 = 3;
 
@@ -22,7 +19,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Etcd {
     members: Vec<Member>,
-    directory: PathBuf,
+    directory: Scratch,
 }
 
 /// How members speak with each other. Clients speak without TLS to either.
@@ -44,10 +41,7 @@ pub struct Member {
 impl Etcd {
     /// Three hosts in `lan`. Returns when every member takes requests.
     pub fn start(lan: &Lan, between: Between) -> Result<Etcd> {
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir_all(&directory)
-            .map_err(LabError::system(directory.display().to_string()))?;
+        let directory = Scratch::new()?;
         let mut etcd = Etcd { members: Vec::new(), directory };
         let mut hosts = Vec::new();
         for nth in 0..MEMBERS {
@@ -89,14 +83,5 @@ impl Etcd {
 
     pub fn members(&self) -> &[Member] {
         &self.members
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        for member in &self.members {
-            let _ = member.process.kill_tree();
-        }
-        let _ = fs::remove_dir_all(&self.directory);
     }
 }

@@ -3,13 +3,12 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use nix::unistd::{User, chown};
 
-use crate::owner::{Owner, next_number};
-use crate::{Host, LabError, Process, Program, Result, until};
+use crate::{Host, LabError, Process, Program, Result, Scratch, until};
 
 const PORT: u16 = 25;
 /// Whom it runs as once it listens: its directory must be this user's.
@@ -20,22 +19,20 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub struct Exim {
     process: Process,
-    directory: PathBuf,
+    _directory: Scratch,
 }
 
 impl Exim {
     /// Returns when it accepts connections.
     pub fn start(host: &Host) -> Result<Exim> {
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
-        let directory = std::env::temp_dir().join(name);
+        let directory = Scratch::new()?;
         let file = directory.join("exim.conf");
-        fs::create_dir_all(&directory)
-            .and_then(|()| fs::write(&file, config(&directory)))
+        fs::write(&file, config(&directory))
             .map_err(LabError::system(file.display().to_string()))?;
         let user = User::from_name(USER).ok().flatten();
         let user = user.ok_or_else(|| std::io::Error::from(std::io::ErrorKind::NotFound));
         let user = user.map_err(LabError::system(format!("user {USER}: install exim4")))?;
-        chown(&directory, Some(user.uid), Some(user.gid))
+        chown(&*directory, Some(user.uid), Some(user.gid))
             .map_err(std::io::Error::from)
             .map_err(LabError::system(directory.display().to_string()))?;
         let process = Program::new(&format!("exim in {}", host.label()), "exim4")
@@ -45,7 +42,7 @@ impl Exim {
             .arg("-oP")
             .arg(directory.join("pid"))
             .start(host)?;
-        let exim = Exim { process, directory };
+        let exim = Exim { process, _directory: directory };
         until("exim accepts connections", START_LIMIT, || {
             let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).is_ok();
             host.enter(connect).is_ok_and(|well| well).then_some(())
@@ -70,11 +67,4 @@ fn config(directory: &Path) -> String {
          deny message = not you\n       \
          condition = ${{if eq{{$sender_helo_name}}{{bad.example.com}}}}\n  accept\n"
     )
-}
-
-impl Drop for Exim {
-    fn drop(&mut self) {
-        let _ = self.process.kill_tree();
-        let _ = fs::remove_dir_all(&self.directory);
-    }
 }

@@ -5,15 +5,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use crate::netns::run;
-use crate::owner::{Owner, next_number};
 use crate::vm::has_module;
-use crate::{Host, LabError, Process, Program, Result};
+use crate::{Host, LabError, Process, Program, Result, Scratch};
 
 /// A running keepalived. Dropping it ends it and removes its files.
 #[derive(Debug)]
 pub struct Keepalived {
     process: Process,
-    directory: PathBuf,
+    _directory: Scratch,
 }
 
 /// The one VRRP instance of a director, as a configuration.
@@ -77,12 +76,9 @@ impl Keepalived {
                 install: "apt-get install keepalived".to_owned(),
             });
         }
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
-        let directory = std::env::temp_dir().join(name);
+        let directory = Scratch::new()?;
         let file = directory.join("keepalived.conf");
-        fs::create_dir_all(&directory)
-            .and_then(|()| fs::write(&file, config))
-            .map_err(LabError::system(file.display().to_string()))?;
+        fs::write(&file, config).map_err(LabError::system(file.display().to_string()))?;
         let path = |name: &str| directory.join(name).into_os_string();
         let mut program = Program::new(&format!("keepalived in {}", host.label()), program)
             .args(["--dont-fork", "--log-console", "--log-detail", part])
@@ -98,7 +94,7 @@ impl Keepalived {
             program = program.env("LD_PRELOAD", feigned_ipvs(&directory)?);
         }
         let process = program.start(host)?;
-        Ok(Keepalived { process, directory })
+        Ok(Keepalived { process, _directory: directory })
     }
 
     /// Its processes.
@@ -115,12 +111,4 @@ fn feigned_ipvs(directory: &Path) -> Result<PathBuf> {
     let (from, to) = (source.display().to_string(), library.display().to_string());
     run("cc", &["-shared", "-fPIC", "-O2", "-o", &to, &from])?;
     Ok(library)
-}
-
-impl Drop for Keepalived {
-    fn drop(&mut self) {
-        // A pid file left behind would keep the next one from starting.
-        let _ = self.process.kill_tree();
-        let _ = fs::remove_dir_all(&self.directory);
-    }
 }

@@ -2,10 +2,8 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 
-use crate::owner::{Owner, next_number};
-use crate::{Host, LabError, Process, Program, Result};
+use crate::{Host, LabError, Process, Program, Result, Scratch};
 
 /// What a download takes: a megabyte at 64 KiB a second.
 const BIG: usize = 1 << 20;
@@ -15,14 +13,13 @@ const RATE: &str = "64k";
 #[derive(Debug)]
 pub struct Nginx {
     process: Process,
-    directory: PathBuf,
+    _directory: Scratch,
 }
 
 impl Nginx {
     /// `GET /` answers the host's label, `GET /big` a megabyte, slowly.
     pub fn start(host: &Host) -> Result<Nginx> {
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
-        let directory = std::env::temp_dir().join(name);
+        let directory = Scratch::new()?;
         let file = directory.join("nginx.conf");
         fs::create_dir_all(directory.join("logs"))
             .and_then(|()| fs::write(directory.join("index.html"), host.label()))
@@ -31,11 +28,11 @@ impl Nginx {
             .map_err(LabError::system(file.display().to_string()))?;
         let process = Program::new(&format!("nginx in {}", host.label()), "nginx")
             .arg("-p")
-            .arg(&directory)
+            .arg(&*directory)
             .arg("-c")
             .arg(&file)
             .start(host)?;
-        Ok(Nginx { process, directory })
+        Ok(Nginx { process, _directory: directory })
     }
 
     /// Its processes.
@@ -47,17 +44,15 @@ impl Nginx {
 /// TLS before what is plain, with a certificate of its own making. Dropping it ends it.
 #[derive(Debug)]
 pub struct TlsFront {
-    process: Process,
-    directory: PathBuf,
+    _process: Process,
+    _directory: Scratch,
 }
 
 impl TlsFront {
     /// Each address of `host` takes TLS on one port, and passes on what is said to its other.
     pub fn start(host: &Host, addresses: &[Ipv4Addr], tls: u16, plain: u16) -> Result<TlsFront> {
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
-        let directory = std::env::temp_dir().join(name);
+        let directory = Scratch::new()?;
         let root = directory.display().to_string();
-        fs::create_dir_all(&directory).map_err(LabError::system(root.clone()))?;
         let (key, certificate) = (format!("{root}/key"), format!("{root}/certificate"));
         let made = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "7", "-subj"];
         let files = ["/CN=lab", "-keyout", &key, "-out", &certificate];
@@ -76,18 +71,11 @@ impl TlsFront {
             .map_err(LabError::system(file.display().to_string()))?;
         let process = Program::new(&format!("TLS in {}", host.label()), "nginx")
             .arg("-p")
-            .arg(&directory)
+            .arg(&*directory)
             .arg("-c")
             .arg(&file)
             .start(host)?;
-        Ok(TlsFront { process, directory })
-    }
-}
-
-impl Drop for TlsFront {
-    fn drop(&mut self) {
-        let _ = self.process.kill_tree();
-        let _ = fs::remove_dir_all(&self.directory);
+        Ok(TlsFront { _process: process, _directory: directory })
     }
 }
 
@@ -109,11 +97,4 @@ fn around(directory: &str, servers: &str) -> String {
          fastcgi_temp_path {directory}/logs;\n    uwsgi_temp_path {directory}/logs;\n    \
          scgi_temp_path {directory}/logs;\n{servers}}}\n"
     )
-}
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        let _ = self.process.kill_tree();
-        let _ = fs::remove_dir_all(&self.directory);
-    }
 }

@@ -1,11 +1,10 @@
 //! Debian's nsd as a real name server: it has one zone, and refuses every other.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use crate::owner::{Owner, next_number};
-use crate::{Host, LabError, Process, Program, Result};
+use crate::{Host, LabError, Process, Program, Result, Scratch};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
 
@@ -18,19 +17,17 @@ const ZONE: &str = "$ORIGIN example.com.\n$TTL 60\n@ SOA ns1 admin 1 3600 600 86
 #[derive(Debug)]
 pub struct Nsd {
     process: Process,
-    directory: PathBuf,
+    _directory: Scratch,
 }
 
 impl Nsd {
     /// Returns when it answers for `example.com`.
     pub fn start(host: &Host) -> Result<Nsd> {
-        let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
-        let directory = std::env::temp_dir().join(name);
+        let directory = Scratch::new()?;
         let file = directory.join("nsd.conf");
         let text = "0123456789".repeat(20);
         let big: String = (0..9).map(|nth| format!("big TXT \"{nth}{text}\"\n")).collect();
-        fs::create_dir_all(&directory)
-            .and_then(|()| fs::write(directory.join("zone"), format!("{ZONE}{big}")))
+        fs::write(directory.join("zone"), format!("{ZONE}{big}"))
             .and_then(|()| fs::write(&file, config(&directory)))
             .map_err(LabError::system(file.display().to_string()))?;
         let process = Program::new(&format!("nsd in {}", host.label()), "nsd")
@@ -38,7 +35,7 @@ impl Nsd {
             .arg("-c")
             .arg(&file)
             .start(host)?;
-        let nsd = Nsd { process, directory };
+        let nsd = Nsd { process, _directory: directory };
         nsd.process.wait_for_line("nsd started", START_LIMIT)?;
         Ok(nsd)
     }
@@ -60,11 +57,4 @@ fn config(directory: &Path) -> String {
          remote-control:\n  control-enable: no\n\
          zone:\n  name: \"example.com\"\n  zonefile: \"zone\"\n"
     )
-}
-
-impl Drop for Nsd {
-    fn drop(&mut self) {
-        let _ = self.process.kill_tree();
-        let _ = fs::remove_dir_all(&self.directory);
-    }
 }

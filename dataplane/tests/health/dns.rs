@@ -2,20 +2,18 @@
 
 use std::net::SocketAddr;
 
-use leasehold_dataplane::health::{CheckError, DnsError, Prober};
+use leasehold_dataplane::health::{CheckError, DnsError};
 use leasehold_lab::Host;
 use leasehold_lab::peers::nsd::Nsd;
 use leasehold_model::{Check, CheckKind, DnsCheck, RecordType};
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
 
+use super::ask;
+
 fn dns(record: RecordType, name: &str) -> Check {
     let kind = CheckKind::Dns(DnsCheck { record, name: name.to_owned() });
     Check { connect_timeout_ms: 2000, ..Check::new(kind) }
-}
-
-async fn ask(check: &Check, real: SocketAddr) -> Result<(), CheckError> {
-    Prober::new(check, real, None).expect("it asks the network").ask().await
 }
 
 /// Asks in a host.

@@ -1,17 +1,17 @@
 //! `UDP_CHECK` against servers that answer, refuse, and say nothing, and against ones that no
 //! way leads to.
 
-mod bed;
-
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane::health::{CheckError, Prober, UdpError};
+use leasehold_dataplane::health::{CheckError, UdpError};
 use leasehold_model::{Check, CheckKind, DnsCheck, RecordType, UdpCheck, UdpReply};
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
 
-use bed::{Bed, block_in_ns, ip, run};
+use super::bed::{Bed, block_in_ns, ip, run};
+
+use super::ask;
 
 fn udp(payload: &[u8], reply: Option<UdpReply>, limit_ms: u32) -> Check {
     let kind = CheckKind::Udp(UdpCheck { payload: payload.to_vec(), reply });
@@ -20,10 +20,6 @@ fn udp(payload: &[u8], reply: Option<UdpReply>, limit_ms: u32) -> Check {
 
 fn reply(begins: &[Option<u8>], min_length: u32, max_length: u32) -> Option<UdpReply> {
     Some(UdpReply { begins: begins.to_vec(), min_length, max_length })
-}
-
-async fn ask(check: &Check, real: SocketAddr) -> Result<(), CheckError> {
-    Prober::new(check, real, None).expect("it asks the network").ask().await
 }
 
 /// A server that answers with `answers`, and hands back what it was sent.

@@ -1,17 +1,17 @@
 //! `PING_CHECK` over both kinds of socket: answered, dropped, unreachable, and a thousand at once.
 
-mod bed;
-
 use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-use leasehold_dataplane::health::{CheckError, Prober};
+use leasehold_dataplane::health::CheckError;
 use leasehold_model::{Check, CheckKind, Source};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::task::JoinSet;
 
-use bed::{Bed, block_in_ns, in_ns, ip, run};
+use super::bed::{Bed, block_in_ns, in_ns, ip, run};
+
+use super::ask;
 
 const ADDRESSES: [&str; 2] = ["10.77.0.2:0", "[fd77::2]:80"];
 
@@ -21,10 +21,6 @@ const ALL: &str = "0 2147483647";
 
 fn ping(limit_ms: u32) -> Check {
     Check { connect_timeout_ms: limit_ms, ..Check::new(CheckKind::Ping) }
-}
-
-async fn ask(check: &Check, real: SocketAddr) -> Result<(), CheckError> {
-    Prober::new(check, real, None).expect("it asks the network").ask().await
 }
 
 fn in_client(bed: &Bed, words: &str) {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use leasehold_dataplane::health::{CheckError, Prober, SmtpError};
+use leasehold_dataplane::health::{CheckError, SmtpError};
 use leasehold_lab::Host;
 use leasehold_lab::peers::exim::Exim;
 use leasehold_model::{Check, CheckKind, SmtpCheck, SmtpHost, Source};
@@ -12,6 +12,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
+use super::ask;
+
 const LIMIT: Duration = Duration::from_secs(2);
 
 fn smtp(helo_name: &str, hosts: &[SocketAddr]) -> Check {
@@ -19,10 +21,6 @@ fn smtp(helo_name: &str, hosts: &[SocketAddr]) -> Check {
     let hosts = hosts.iter().map(host).collect();
     let kind = CheckKind::Smtp(SmtpCheck { helo_name: helo_name.to_owned(), hosts });
     Check { connect_timeout_ms: 2000, ..Check::new(kind) }
-}
-
-async fn ask(check: &Check, real: SocketAddr) -> Result<(), CheckError> {
-    Prober::new(check, real, None).expect("it asks the network").ask().await
 }
 
 /// What a server sends: first of all, and then after each line that it hears.
