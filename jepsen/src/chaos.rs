@@ -45,7 +45,7 @@ pub(super) struct Chaos {
 /// What was found.
 pub(super) fn run(asked: Chaos) -> Result<Sum, LabError> {
     let few = asked.as_a_pair || asked.keepalived.is_some();
-    let all: &[Kind] = if few { &OF_A_PAIR } else { &Kind::ALL };
+    let all: &[Kind] = if few { &OF_A_PAIR } else { Kind::all() };
     let kinds = if asked.nemesis.is_empty() { all.to_vec() } else { asked.nemesis };
     let settings = Settings {
         binary: if asked.keepalived.is_some() { PathBuf::new() } else { find_binary()? },

@@ -97,7 +97,7 @@ pub const CHECKERS: [Checker; 8] = [
     },
     Checker {
         name: "availability",
-        promise: "after each heal every VIP is answered for within the limit",
+        promise: "after each heal, and under a firewall at the leader, every VIP answers in time",
         judge: availability::judge,
     },
     Checker {

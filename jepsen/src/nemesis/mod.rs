@@ -6,6 +6,7 @@
 
 mod active;
 mod disk;
+mod firewall;
 mod kernel;
 mod late;
 mod machine;
@@ -28,6 +29,7 @@ use crate::random::Random;
 
 use self::process::Part;
 pub use active::{Active, Noted};
+pub use firewall::firewall_silence_max;
 pub use schedule::{Generator, Planned, Step};
 pub use world::{Subject, Target, World};
 
@@ -50,6 +52,7 @@ pub enum Kind {
     PartitionBridge,
     IsolateHolder,
     IsolateLeader,
+    FirewallLeader,
     Flapping,
     Loss,
     Delay,
@@ -79,50 +82,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 42] = [
-        Kind::KillDaemon,
-        Kind::KillGuard,
-        Kind::KillBoth,
-        Kind::KillAll,
-        Kind::StopDaemon,
-        Kind::StopGuard,
-        Kind::StopBoth,
-        Kind::StopAll,
-        Kind::Restart,
-        Kind::RollingRestart,
-        Kind::PartitionHalves,
-        Kind::PartitionOut,
-        Kind::PartitionIn,
-        Kind::PartitionBridge,
-        Kind::IsolateHolder,
-        Kind::IsolateLeader,
-        Kind::Flapping,
-        Kind::Loss,
-        Kind::Delay,
-        Kind::Duplication,
-        Kind::LateAnswers,
-        Kind::RateLimit,
-        Kind::LossBursts,
-        Kind::LinkFlap,
-        Kind::AddressRemoved,
-        Kind::FenceDetached,
-        Kind::DiskFull,
-        Kind::DiskStall,
-        Kind::FsyncSlow,
-        Kind::FsyncFailing,
-        Kind::ReadFailing,
-        Kind::TornWrite,
-        Kind::Reboot,
-        Kind::ClockJump,
-        Kind::CpuStarved,
-        Kind::MemoryPressure,
-        Kind::Rejoin,
-        Kind::Demote,
-        Kind::Move,
-        Kind::Drain,
-        Kind::Churn,
-        Kind::AddressMoved,
-    ];
+    /// Every kind, in the order of declaration.
+    #[must_use]
+    pub fn all() -> &'static [Kind] {
+        Kind::value_variants()
+    }
 
     /// As the command line has it.
     #[must_use]
@@ -134,6 +98,7 @@ impl Kind {
     /// whole, as an operator would see to; and who takes the fence away *and* stops those who
     /// would put it back has taken away the only thing that was promised. And a relay carries its
     /// frames past whatever else is cut. And an address moves in time only where little else does.
+    /// The silence under a firewall is judged only while no other fault could explain it.
     #[must_use]
     pub fn stands_alone(self) -> bool {
         match self {
@@ -141,6 +106,7 @@ impl Kind {
             | Kind::Demote
             | Kind::FenceDetached
             | Kind::RollingRestart
+            | Kind::FirewallLeader
             | Kind::Delay
             | Kind::Duplication
             | Kind::LateAnswers
@@ -206,6 +172,11 @@ impl Kind {
             | Kind::IsolateLeader => (ttl / 5, ttl * 5),
             // A lease is to run out, and another to be opened, after its holder fell silent.
             Kind::LateAnswers => (ttl * 3, ttl * 5),
+            // Longer than the silence that is allowed, or the heal would hide a silence without end.
+            Kind::FirewallLeader => {
+                let allowed = firewall_silence_max(ttl);
+                (allowed + ttl * 3, allowed + ttl * 4)
+            }
             // Two changes of the configuration on top.
             Kind::AddressMoved => (ttl * 3 + seconds(1), ttl * 4 + seconds(2)),
             Kind::Flapping | Kind::LinkFlap => (ttl, ttl * 6),
@@ -250,6 +221,7 @@ impl Kind {
             Kind::PartitionBridge => network::bridge(random, site),
             Kind::IsolateHolder => network::isolate(Target::Holder(random.below(site.instances))),
             Kind::IsolateLeader => network::isolate(Target::Leader),
+            Kind::FirewallLeader => firewall::at_leader(),
             Kind::Flapping => network::flapping(random, site),
             Kind::Loss => network::loss(random, site),
             Kind::Delay => network::slow(0, random, site),

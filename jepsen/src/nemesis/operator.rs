@@ -44,7 +44,7 @@ pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Package> {
 }
 
 /// A command as an operation of the history: in doubt until it is answered.
-fn say(desk: &Desk, recorder: &Arc<Recorder>, node: String, words: &[&str]) -> Errand {
+pub(super) fn say(desk: &Desk, recorder: &Arc<Recorder>, node: String, words: &[&str]) -> Errand {
     let recorder = Arc::clone(recorder);
     let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
     let what = words.join(" ");
@@ -126,16 +126,21 @@ impl Package for Drain {
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         let done = outcome(self.errand.take());
         let Some(director) = self.drained.take() else { return Ok(done) };
-        let words = ["undrain".to_owned(), world.name(director)];
-        let asked = world.desk(self.word).ok().map(|(member, desk)| {
-            say(&desk, &world.recorder, world.name(member), &[&words[0], &words[1]])
-        });
-        let undone = matches!(asked.and_then(|errand| errand.answer(UNDRAIN_WITHIN)), Some(Ok(_)));
-        // A drain that nobody answered may be carried out after its undoing.
-        if !undone || done != Outcome::Installed {
-            world.debts.push(words.to_vec());
-        }
+        undrain(world, director, self.word, done == Outcome::Installed);
         Ok(done)
+    }
+}
+
+/// Undoes a drain. It is repeated at the end of the run if it fails, or if the drain itself was not
+/// answered and may still be carried out.
+pub(super) fn undrain(world: &mut World, director: usize, word: u64, drain_answered: bool) {
+    let words = ["undrain".to_owned(), world.name(director)];
+    let asked = world.desk(word).ok().map(|(member, desk)| {
+        say(&desk, &world.recorder, world.name(member), &[&words[0], &words[1]])
+    });
+    let undone = matches!(asked.and_then(|errand| errand.answer(UNDRAIN_WITHIN)), Some(Ok(_)));
+    if !undone || !drain_answered {
+        world.debts.push(words.to_vec());
     }
 }
 

@@ -96,7 +96,7 @@ mod tests {
     const SITE: Site = Site { directors: 3, members: 4, instances: 2, ttl: Duration::from_secs(1) };
 
     fn steps(seed: u64, number: usize) -> Vec<Step> {
-        let mut generator = Generator::new(seed, &Kind::ALL, SITE);
+        let mut generator = Generator::new(seed, Kind::all(), SITE);
         (0..number).map(|_| generator.step()).collect()
     }
 
@@ -109,10 +109,10 @@ mod tests {
 
     #[test]
     fn every_kind_has_its_turn_in_each_round_and_company_comes_in_twos_and_threes() {
-        let steps = steps(1, Kind::ALL.len());
+        let steps = steps(1, Kind::all().len());
         let mut first: Vec<Kind> = steps.iter().map(|step| step.faults[0].kind).collect();
         first.sort_unstable();
-        assert_eq!(first, Kind::ALL);
+        assert_eq!(first, Kind::all());
         let mut sizes: Vec<usize> = steps.iter().map(|step| step.faults.len()).collect();
         sizes.sort_unstable();
         sizes.dedup();

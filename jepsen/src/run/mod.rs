@@ -65,7 +65,7 @@ impl Settings {
         if self.disk == DiskKind::Ext4 {
             words += " --disk ext4";
         }
-        if self.kinds != Kind::ALL {
+        if self.kinds != Kind::all() {
             let kinds: Vec<String> = self.kinds.iter().map(|kind| kind.name()).collect();
             words += &format!(" --nemesis {}", kinds.join(","));
         }

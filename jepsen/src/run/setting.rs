@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, granted};
 use crate::history::{Director, Limits, Recorder, Setup, Told, Version};
-use crate::nemesis::{Active, Site, Subject, World};
+use crate::nemesis::{Active, Kind, Site, Subject, World, firewall_silence_max};
 use crate::workload::document::{Document, Layout, Values};
 use crate::workload::register::{Address, Clients, Shared};
 use crate::workload::told::Listening;
@@ -285,6 +285,7 @@ impl Stage {
         let (revision, document) =
             until("the first configuration", SOON, || end::export(&desk, false).ok())?;
         let groups = INSTANCES.iter().map(|(name, ..)| (*name).to_owned());
+        let firewall_ns = nanos(firewall_silence_max(settings.profile.ttl()));
         self.setup = Setup {
             command: settings.command(),
             seed: settings.seed,
@@ -298,7 +299,10 @@ impl Stage {
             grants_complete: false,
             quickest_return_ns: 10_000_000,
             first: Version { revision, value: document.value() },
-            limits: Limits { after_heal_ns: Some(AFTER_HEAL_NS), ..Limits::default() },
+            limits: Limits {
+                after_heal_ns: Some(AFTER_HEAL_NS),
+                after_fault_ns: [(Kind::FirewallLeader.name(), firewall_ns)].into(),
+            },
             refused: 0,
         };
         Ok(())

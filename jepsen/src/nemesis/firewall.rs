@@ -1,0 +1,87 @@
+//! A stateful firewall at the leader that admits only ssh.
+//!
+//! The leader's own connections work, so its heartbeats are answered and no follower stands for
+//! election. Connections to it do not, so no renewal arrives and every lease runs out. The leader
+//! is drained first: otherwise it would serve the VIPs itself, and clients would notice nothing.
+
+use std::time::Duration;
+
+use leasehold_lab::{LabError, until};
+
+use super::operator::{say, undrain};
+use super::{Broken, Package, Skipped, Target, World};
+use crate::history::Outcome;
+use crate::workload::document::Change;
+
+/// The rule for the peers' port, 7400, also stops the connections that were open before.
+const RULES: &str = "add table inet ssh_only
+    add chain inet ssh_only input { type filter hook input priority 0; }
+    add rule inet ssh_only input iif lo accept
+    add rule inet ssh_only input tcp dport 7400 drop
+    add rule inet ssh_only input ct state established,related accept
+    add rule inet ssh_only input tcp dport != 22 drop";
+
+/// The limit for each step that prepares the fault.
+const STEP_WITHIN: Duration = Duration::from_secs(8);
+
+/// How long a VIP may be silent under the firewall: a ttl each to notice it, to elect another
+/// leader and to wait out the old leases, and a second for a busy machine.
+#[must_use]
+pub fn firewall_silence_max(ttl: Duration) -> Duration {
+    ttl * 3 + Duration::from_secs(1)
+}
+
+pub(super) fn at_leader() -> Box<dyn Package> {
+    Box::new(Firewall { member: None })
+}
+
+#[derive(Debug)]
+struct Firewall {
+    member: Option<usize>,
+}
+
+impl Package for Firewall {
+    fn legend(&self) -> String {
+        "the leader is drained and admits only ssh".to_owned()
+    }
+
+    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+        wait_until_whole(world)?;
+        let leader = world.resolve(Target::Leader)?;
+        let name = world.name(leader);
+        if leader < world.site.directors {
+            let desk = world.cluster.desk(leader);
+            let drain = say(&desk, &world.recorder, name.clone(), &["drain", &name]);
+            let drained = matches!(drain.answer(STEP_WITHIN), Some(Ok(_)));
+            if !drained || world.resolve(Target::Leader) != Ok(leader) {
+                undrain(world, leader, 0, drained);
+                return Err(Skipped::because("the drain failed, or the leader changed meanwhile"));
+            }
+        }
+        self.member = Some(leader);
+        Ok(Broken::by(world.host(leader).run("nft", &[RULES]).map(drop), vec![name]))
+    }
+
+    fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
+        let Some(member) = self.member.take() else { return Ok(Outcome::Installed) };
+        let opened = world.host(member).run("nft", &["delete table inet ssh_only"]);
+        if member < world.site.directors {
+            undrain(world, member, 0, true);
+        }
+        opened.map(|_| Outcome::Installed)
+    }
+}
+
+/// Rules out the silences that earlier faults may have left: a VIP that is out of the
+/// configuration, and members that are still down or drained.
+fn wait_until_whole(world: &World) -> Result<(), Skipped> {
+    let order = world.orders.as_ref().and_then(|all| all.place(Change::Wander { to: Some(0) }));
+    let order = order.ok_or_else(|| Skipped::because("the configuration can't be changed"))?;
+    let whole = until("every VIP to be configured and every member to be up", STEP_WITHIN, || {
+        let status = world.status()?;
+        let nodes = status["nodes"].as_array()?.iter();
+        let up = nodes.filter(|node| node["voter"] == true && node["state"] == "up");
+        (order.is_done() && up.count() == world.site.members).then_some(())
+    });
+    whole.map_err(|error| Skipped::because(error.to_string()))
+}
