@@ -1,5 +1,5 @@
-//! The published schema is what the reader takes: every document that it reads validates, and
-//! what it can't read, by its keys or types, does not.
+//! The generated files in docs/ are current, and a real validator applies the schema as the reader
+//! does: valid documents pass, wrong keys and types fail.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use jsonschema::Validator;
 use leasehold_node_config::document;
+use leasehold_node_config::edit::{self, Noun};
 use serde_json::{Value, json};
 
 fn root() -> PathBuf {
@@ -43,17 +44,56 @@ fn data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
 }
 
+/// Compares a file in docs/ with what `generate` makes of it, or rewrites it on request.
+fn assert_current(name: &str, generate: impl FnOnce(&str) -> String) {
+    let path = root().join("docs").join(name);
+    let published = fs::read_to_string(&path).unwrap();
+    let current = generate(&published);
+    if current != published {
+        let hint = "LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config --test schema";
+        assert!(std::env::var_os("LEASEHOLD_REWRITE").is_some(), "{name} is out of date: {hint}");
+        fs::write(&path, current).unwrap();
+    }
+}
+
+/// Replaces the text between each `<!-- generated: NAME -->` and the next `<!-- end -->`.
+fn fill(page: &str, tables: impl FnOnce(&[&str]) -> Vec<String>) -> String {
+    let mut parts = page.split("<!-- generated: ");
+    let mut filled = parts.next().unwrap().to_owned();
+    let (names, rests): (Vec<_>, Vec<_>) =
+        parts.map(|part| part.split_once(" -->").unwrap()).unzip();
+    assert!(!names.is_empty(), "the page has lost its markers");
+    for ((name, table), rest) in names.iter().zip(tables(&names)).zip(rests) {
+        let (_, prose) = rest.split_once("<!-- end -->").unwrap();
+        filled += &format!("<!-- generated: {name} -->\n{table}<!-- end -->{prose}");
+    }
+    filled
+}
+
 #[test]
 fn the_published_schema_is_current() {
-    let path = root().join("docs/leasehold.schema.json");
-    let schema = document::json_schema();
-    if std::env::var_os("LEASEHOLD_REWRITE").is_some() {
-        fs::write(&path, schema).unwrap();
-        return;
+    assert_current("leasehold.schema.json", |_| document::json_schema());
+}
+
+#[test]
+fn the_manual_is_current() {
+    assert_current("configuration.md", |page| fill(page, document::manual_tables));
+}
+
+#[test]
+fn the_keywords_of_commands_are_current() {
+    let mut table = "| command | keyword | setting |\n| --- | --- | --- |\n".to_owned();
+    for (command, noun) in [
+        ("vs", Noun::VirtualServer),
+        ("rs", Noun::RealServer),
+        ("instance", Noun::Instance),
+        ("global", Noun::Global),
+    ] {
+        for (keyword, path) in edit::keywords(noun) {
+            table += &format!("| `{command}` | `{keyword}` | `{path}` |\n");
+        }
     }
-    let published = fs::read_to_string(&path).unwrap_or_default();
-    let hint = "LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config --test schema";
-    assert!(published == schema, "{} is out of date: {hint}", path.display());
+    assert_current("commands.md", |page| fill(page, |_| vec![table]));
 }
 
 #[test]
@@ -116,15 +156,14 @@ fn ways(value: &Value, way: &str, all: &mut Vec<String>) {
     }
 }
 
-/// In documents that have every setting: a value that no TOML has, and a key that nobody knows,
-/// are refused wherever they stand.
+/// A float and an unknown key are refused wherever they stand.
 #[test]
 fn no_other_type_and_no_other_key_validates_anywhere() {
     let validator = validator();
-    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/document/schema");
     let mut places = 0;
-    for name in ["short.toml", "long.toml"] {
-        let whole = json_of(&fs::read_to_string(examples.join(name)).unwrap()).unwrap();
+    for name in ["02-everything", "07-virtual-servers", "11-all-of-vrrp", "14-every-check"] {
+        let path = data().join("toml").join(name).join("input.toml");
+        let whole = json_of(&fs::read_to_string(path).unwrap()).unwrap();
         assert!(validator.is_valid(&whole), "{name}");
         let mut all = Vec::new();
         ways(&whole, "", &mut all);
@@ -135,8 +174,8 @@ fn no_other_type_and_no_other_key_validates_anywhere() {
             places += 1;
             let mut changed = whole.clone();
             let Some(table) = changed.pointer_mut(&way).unwrap().as_object_mut() else { continue };
-            // Where names are free, another name is right.
-            if table.contains_key("*") {
+            // This table takes a string under any name.
+            if way == "/global/router_id" {
                 continue;
             }
             table.insert("unheard_of".to_owned(), json!("10.0.0.1"));

@@ -1,14 +1,19 @@
 //! The configuration as people write it: TOML in, canonical TOML out, and every fault in one run.
+//!
+//! `settings` defines every key and says how to add one; `check` has the rules between keys.
 
 pub(crate) mod canonical;
 mod check;
 pub(crate) mod checks;
+pub(crate) mod codec;
 pub(crate) mod hex;
 pub(crate) mod mail;
+mod manual;
 pub(crate) mod pattern;
 mod read;
 pub(crate) mod routing;
 mod schema;
+mod settings;
 pub(crate) mod spelling;
 pub(crate) mod tracks;
 pub(crate) mod write;
@@ -25,6 +30,7 @@ pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
     check_directors, validate,
 };
+pub use manual::manual_tables;
 pub(crate) use read::{Reading, read};
 pub use schema::json_schema;
 pub use write::to_toml;
@@ -52,6 +58,11 @@ pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
     let diagnostics = diagnostics.sorted();
     let failed = diagnostics.iter().any(Diagnostic::is_error);
     ((!failed).then_some(config), diagnostics)
+}
+
+/// The description of every setting.
+pub(crate) fn shape() -> &'static codec::Shape {
+    &settings::DOCUMENT.shape
 }
 
 /// The faults of a configuration whose values stand at `places`.

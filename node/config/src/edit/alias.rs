@@ -1,6 +1,7 @@
 //! keepalived's keywords for settings that the document calls otherwise, or counts otherwise.
 
 use super::Noun;
+use super::schema::{self, Kind, Table};
 
 /// What becomes of the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,82 +15,12 @@ pub(super) enum Change {
     Not,
 }
 
-type Row = (&'static str, &'static str, Change);
-
-use Change::{Microseconds, Milliseconds, Not, Same};
-
-const SERVER: &[Row] = &[
-    ("lvs_sched", "lb_algo", Same),
-    ("lvs_method", "lb_kind", Same),
-    ("ip_family", "family", Same),
-    ("sorry_server_inhibit", "sorry_server.inhibit", Same),
-    ("sorry_server_lvs_method", "sorry_server.lb_kind", Same),
-];
-
-const REAL: &[Row] = &[
-    ("lvs_method", "lb_kind", Same),
-    ("connect_timeout", "check.connect_timeout_ms", Milliseconds),
-    ("delay_loop", "check.delay_loop_ms", Milliseconds),
-    ("delay_before_retry", "check.delay_before_retry_ms", Milliseconds),
-    ("warmup", "check.warmup_ms", Milliseconds),
-    ("retry", "check.retry", Same),
-    ("bindto", "check.bindto", Same),
-    ("bind_port", "check.bind_port", Same),
-    ("bind_if", "check.bind_if", Same),
-    ("fwmark", "check.fwmark", Same),
-    ("log_all_failures", "check.log_all_failures", Same),
-    ("helo_name", "check.helo_name", Same),
-    ("path", "check.url.path", Same),
-    ("status_code", "check.url.status_code", Same),
-    ("digest", "check.url.digest", Same),
-    ("http_protocol", "check.version", Same),
-    ("misc_path", "check.script", Same),
-    ("misc_timeout", "check.timeout_ms", Milliseconds),
-    ("misc_dynamic", "check.dynamic", Same),
-    ("payload", "check.payload", Same),
-];
-
-const INSTANCE: &[Row] = &[
-    ("advert_int", "advert_int_ms", Milliseconds),
-    ("preempt_delay", "preempt_delay_ms", Milliseconds),
-    ("nopreempt", "preempt", Not),
-    ("auth_type", "authentication.auth_type", Same),
-    ("auth_pass", "authentication.auth_pass", Same),
-    ("garp_master_delay", "garp.master_delay_s", Same),
-    ("garp_master_repeat", "garp.master_repeat", Same),
-    ("garp_master_refresh", "garp.master_refresh_s", Same),
-    ("garp_master_refresh_repeat", "garp.master_refresh_repeat", Same),
-    ("garp_lower_prio_delay", "garp.lower_prio_delay_s", Same),
-    ("garp_lower_prio_repeat", "garp.lower_prio_repeat", Same),
-    ("vmac_xmit_base", "use_vmac.xmit_base", Same),
-];
-
-const GLOBAL: &[Row] = &[
-    ("vrrp_garp_interval", "garp_interval_us", Microseconds),
-    ("vrrp_gna_interval", "gna_interval_us", Microseconds),
-    ("vrrp_garp_master_delay", "garp.master_delay_s", Same),
-    ("vrrp_garp_master_repeat", "garp.master_repeat", Same),
-    ("vrrp_garp_master_refresh", "garp.master_refresh_s", Same),
-    ("vrrp_garp_master_refresh_repeat", "garp.master_refresh_repeat", Same),
-    ("vrrp_garp_lower_prio_delay", "garp.lower_prio_delay_s", Same),
-    ("vrrp_garp_lower_prio_repeat", "garp.lower_prio_repeat", Same),
-    ("notification_email", "alerts.notification_email", Same),
-    ("notification_email_from", "alerts.notification_email_from", Same),
-    ("smtp_server", "alerts.smtp_server", Same),
-    ("smtp_connect_timeout", "alerts.smtp_connect_timeout_ms", Milliseconds),
-    ("smtp_helo_name", "alerts.smtp_helo_name", Same),
-    ("smtp_alert", "alerts.smtp_alert", Same),
-    ("smtp_alert_vrrp", "alerts.smtp_alert", Same),
-    ("smtp_alert_checker", "alerts.smtp_alert_checker", Same),
-    ("no_email_faults", "alerts.no_email_faults", Same),
-    ("script_user", "alerts.script_user", Same),
-    ("notify_fifo", "alerts.notify_fifo", Same),
-    ("notify_fifo_script", "alerts.notify_fifo_script", Same),
-    ("vrrp_notify_fifo", "alerts.vrrp_notify_fifo", Same),
-    ("vrrp_notify_fifo_script", "alerts.vrrp_notify_fifo_script", Same),
-    ("lvs_notify_fifo", "alerts.lvs_notify_fifo", Same),
-    ("lvs_notify_fifo_script", "alerts.lvs_notify_fifo_script", Same),
-];
+pub(super) struct Alias {
+    pub(super) keyword: &'static str,
+    /// The dotted path of the setting.
+    pub(super) path: String,
+    pub(super) change: Change,
+}
 
 /// Types of checks, as keepalived calls their blocks.
 pub(super) const CHECKS: [(&str, &str); 7] = [
@@ -102,13 +33,37 @@ pub(super) const CHECKS: [(&str, &str); 7] = [
     ("misc_check", "misc"),
 ];
 
-pub(super) fn rows(noun: Noun) -> &'static [Row] {
-    match noun {
-        Noun::VirtualServer => SERVER,
-        Noun::RealServer => REAL,
-        Noun::Instance => INSTANCE,
-        Noun::Global => GLOBAL,
+/// The keepalived keywords that the commands for `noun` accept, each with its setting's path.
+#[must_use]
+pub fn keywords(noun: Noun) -> Vec<(&'static str, String)> {
+    aliases(super::words::table(noun))
+        .into_iter()
+        .map(|alias| (alias.keyword, alias.path))
+        .collect()
+}
+
+/// The aliases in a table and below it. If a keyword occurs twice, the outer setting gets it.
+pub(super) fn aliases(table: &Table) -> Vec<Alias> {
+    let mut all = Vec::new();
+    for key in &table.keys {
+        for keyword in key.aliases {
+            let change = Change::between(keyword, key.name);
+            all.push(Alias { keyword, path: key.name.to_owned(), change });
+        }
     }
+    for key in &table.keys {
+        // Real servers have commands of their own.
+        if let Kind::Table(inner) | Kind::Tables(inner) = &key.kind
+            && inner.noun != schema::REAL.noun
+        {
+            for alias in aliases(inner) {
+                if all.iter().all(|outer| outer.keyword != alias.keyword) {
+                    all.push(Alias { path: format!("{}.{}", key.name, alias.path), ..alias });
+                }
+            }
+        }
+    }
+    all
 }
 
 /// Where a keyword belongs that is no setting of this.
@@ -138,6 +93,15 @@ pub(super) fn elsewhere(noun: Noun, word: &str) -> Option<&'static str> {
 }
 
 impl Change {
+    fn between(keyword: &str, key: &str) -> Self {
+        match key.rsplit_once('_') {
+            Some((_, "ms")) => Self::Milliseconds,
+            Some((_, "us")) => Self::Microseconds,
+            _ if keyword.strip_prefix("no") == Some(key) => Self::Not,
+            _ => Self::Same,
+        }
+    }
+
     /// # Errors
     /// What the value should have been.
     pub(super) fn of(self, value: &str) -> Result<String, &'static str> {

@@ -81,7 +81,7 @@ fn setting(name: &str, kind: &'static Kind, node: &Node) -> Vec<String> {
             parts(&format!("{name}."), table, node, &[])
         }
         (Value::List(items), Kind::Tables(table)) => match (items.as_slice(), &table.short) {
-            ([one], Short::Own(own)) if one.get(own).is_some() => {
+            ([one], Short::Identity(own)) if one.get(own).is_some() => {
                 let mut all = vec![format!("{name}={}", in_a_word(table, one).unwrap_or_default())];
                 all.extend(parts(&format!("{name}."), table, one, &[own]));
                 all
@@ -119,7 +119,7 @@ fn short(kind: &Kind, node: &Node) -> Option<String> {
         (Value::Text(text), _) if text.is_empty() => Some("\"\"".to_owned()),
         (Value::Text(text) | Value::Other(text), _) => Some(text.clone()),
         (Value::Number(number), _) => Some(number.to_string()),
-        (Value::Truth(truth), _) => Some(truth.to_string()),
+        (Value::Boolean(boolean), _) => Some(boolean.to_string()),
         (Value::List(items), Kind::List(inner)) => {
             let items: Option<Vec<String>> = items.iter().map(|item| short(inner, item)).collect();
             Some(items?.join(","))
@@ -137,7 +137,7 @@ fn short(kind: &Kind, node: &Node) -> Option<String> {
 fn in_a_word(table: &Table, node: &Node) -> Option<String> {
     let of = |name: &str| node.get(name).and_then(|one| short(&Kind::Plain(Plain::Text), one));
     match table.short {
-        Short::Own(name) => of(name),
+        Short::Identity(name) => of(name),
         Short::Vip => {
             let mut word = of("address")?;
             word.extend(of("prefix").map(|prefix| format!("/{prefix}")));
@@ -147,7 +147,7 @@ fn in_a_word(table: &Table, node: &Node) -> Option<String> {
         Short::Never
         | Short::Value(_)
         | Short::ValueOrEmpty(_)
-        | Short::Truth
+        | Short::Boolean
         | Short::Forward
         | Short::Weight => None,
     }

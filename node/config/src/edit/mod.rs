@@ -22,6 +22,7 @@ mod words;
 
 use leasehold_model::Config;
 
+pub use alias::keywords;
 pub use flags::{Flag, flags};
 pub use list::{Listed, list};
 pub use words::Word;

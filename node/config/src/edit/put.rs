@@ -106,7 +106,11 @@ fn direct(forward: Option<&Node>) -> Option<String> {
         None => Some("NAT".to_owned()),
         Some(Value::Text(kind)) => (kind != "TUN").then(|| kind.clone()),
         Some(
-            Value::Number(_) | Value::Truth(_) | Value::Other(_) | Value::List(_) | Value::Table(_),
+            Value::Number(_)
+            | Value::Boolean(_)
+            | Value::Other(_)
+            | Value::List(_)
+            | Value::Table(_),
         ) => None,
     }
 }
@@ -122,7 +126,8 @@ fn settle(map: &mut BTreeMap<String, Node>, name: &str, kind: &Kind) {
             }
         }
         Kind::Table(Table {
-            short: Short::Truth | Short::Weight | Short::ValueOrEmpty(_), ..
+            short: Short::Boolean | Short::Weight | Short::ValueOrEmpty(_),
+            ..
         }) => {}
         Kind::Table(_) | Kind::Tables(_) | Kind::Map(_) | Kind::List(_) | Kind::Plain(_) => {
             if is_empty(child) {
@@ -136,7 +141,7 @@ fn is_empty(node: &Node) -> bool {
     match &node.value {
         Value::Table(table) => table.is_empty(),
         Value::List(items) => items.is_empty(),
-        Value::Text(_) | Value::Number(_) | Value::Truth(_) | Value::Other(_) => false,
+        Value::Text(_) | Value::Number(_) | Value::Boolean(_) | Value::Other(_) => false,
     }
 }
 
@@ -180,7 +185,7 @@ fn add(map: &mut BTreeMap<String, Node>, name: &str, new: Node) -> Result<(), St
         (
             Value::Text(_)
             | Value::Number(_)
-            | Value::Truth(_)
+            | Value::Boolean(_)
             | Value::Other(_)
             | Value::List(_)
             | Value::Table(_),
@@ -222,7 +227,7 @@ fn remove(
         (
             Value::Text(_)
             | Value::Number(_)
-            | Value::Truth(_)
+            | Value::Boolean(_)
             | Value::Other(_)
             | Value::List(_)
             | Value::Table(_),
@@ -238,14 +243,14 @@ fn remove(
 /// The setting that tells the tables of a list apart.
 fn identity(kind: &Kind) -> Option<&'static str> {
     match kind {
-        Kind::Tables(Table { short: Short::Own(name), .. }) => Some(name),
+        Kind::Tables(Table { short: Short::Identity(name), .. }) => Some(name),
         Kind::Tables(Table { short: Short::Vip, .. }) => Some("address"),
         Kind::Plain(_) | Kind::List(_) | Kind::Table(_) | Kind::Tables(_) | Kind::Map(_) => None,
     }
 }
 
 fn is_same(name: &str, kind: &Kind, a: &Node, b: &Node) -> bool {
-    if matches!(kind, Kind::List(Kind::Plain(Plain::Line))) {
+    if matches!(kind, Kind::List(item) if matches!(**item, Kind::Plain(Plain::Line))) {
         return a.value == b.value
             || understood(name, a).is_some_and(|a| Some(a) == understood(name, b));
     }
@@ -295,11 +300,11 @@ fn item<'n, 'p>(
     let items = node.items_mut().ok_or_else(|| format!("{name} is no list"))?;
     let (first, rest) = path.split_first().ok_or("it names no setting")?;
     let own = match table.short {
-        Short::Own(own) => Some(own),
+        Short::Identity(own) => Some(own),
         Short::Never
         | Short::Value(_)
         | Short::ValueOrEmpty(_)
-        | Short::Truth
+        | Short::Boolean
         | Short::Forward
         | Short::Vip
         | Short::Weight => None,
@@ -359,7 +364,7 @@ fn table_of<'n>(
 ) -> Result<&'n mut BTreeMap<String, Node>, String> {
     if !matches!(node.value, Value::Table(_)) {
         let word = node.word;
-        let before = std::mem::replace(&mut node.value, Value::Truth(true));
+        let before = std::mem::replace(&mut node.value, Value::Boolean(true));
         let mut now = match (&table.short, before) {
             (Short::Value(own) | Short::ValueOrEmpty(own), before @ Value::Text(_)) => {
                 Node::of(own, before)
@@ -373,8 +378,8 @@ fn table_of<'n>(
                 Short::Never
                 | Short::Value(_)
                 | Short::ValueOrEmpty(_)
-                | Short::Truth
-                | Short::Own(_)
+                | Short::Boolean
+                | Short::Identity(_)
                 | Short::Vip
                 | Short::Weight,
                 _,
@@ -385,9 +390,11 @@ fn table_of<'n>(
     }
     match &mut node.value {
         Value::Table(map) => Ok(map),
-        Value::Text(_) | Value::Number(_) | Value::Truth(_) | Value::Other(_) | Value::List(_) => {
-            Err("it is no table".to_owned())
-        }
+        Value::Text(_)
+        | Value::Number(_)
+        | Value::Boolean(_)
+        | Value::Other(_)
+        | Value::List(_) => Err("it is no table".to_owned()),
     }
 }
 

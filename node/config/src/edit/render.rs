@@ -81,7 +81,7 @@ impl Pen {
         match &node.value {
             Value::Text(text) => self.put(&string(text)),
             Value::Number(number) => self.put(&number.to_string()),
-            Value::Truth(truth) => self.put(&truth.to_string()),
+            Value::Boolean(boolean) => self.put(&boolean.to_string()),
             Value::Other(text) => self.put(text),
             Value::List(items) => self.list(items, lines),
             Value::Table(table) => {

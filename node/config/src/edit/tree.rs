@@ -15,7 +15,7 @@ pub(super) struct Node {
 pub(super) enum Value {
     Text(String),
     Number(i64),
-    Truth(bool),
+    Boolean(bool),
     /// Of a type that no setting has.
     Other(String),
     List(Vec<Node>),
@@ -49,7 +49,7 @@ impl Node {
     pub(super) fn mark(&mut self, word: usize) {
         self.word = Some(word);
         match &mut self.value {
-            Value::Text(_) | Value::Number(_) | Value::Truth(_) | Value::Other(_) => {}
+            Value::Text(_) | Value::Number(_) | Value::Boolean(_) | Value::Other(_) => {}
             Value::List(items) => items.iter_mut().for_each(|item| item.mark(word)),
             Value::Table(table) => table.values_mut().for_each(|item| item.mark(word)),
         }
@@ -60,7 +60,7 @@ impl Node {
             Value::Table(table) => table.get(name),
             Value::Text(_)
             | Value::Number(_)
-            | Value::Truth(_)
+            | Value::Boolean(_)
             | Value::Other(_)
             | Value::List(_) => None,
         }
@@ -71,7 +71,7 @@ impl Node {
             Value::Table(table) => table.get_mut(name),
             Value::Text(_)
             | Value::Number(_)
-            | Value::Truth(_)
+            | Value::Boolean(_)
             | Value::Other(_)
             | Value::List(_) => None,
         }
@@ -82,7 +82,7 @@ impl Node {
             Value::List(items) => Some(items),
             Value::Text(_)
             | Value::Number(_)
-            | Value::Truth(_)
+            | Value::Boolean(_)
             | Value::Other(_)
             | Value::Table(_) => None,
         }
@@ -92,7 +92,7 @@ impl Node {
         match &self.value {
             Value::Text(text) => Some(text),
             Value::Number(_)
-            | Value::Truth(_)
+            | Value::Boolean(_)
             | Value::Other(_)
             | Value::List(_)
             | Value::Table(_) => None,
@@ -139,7 +139,7 @@ fn node(value: &DeValue<'_>) -> Node {
             Err(_) => Value::Other(number.as_str().to_owned()),
         },
         DeValue::Float(number) => Value::Other(number.as_str().to_owned()),
-        DeValue::Boolean(truth) => Value::Truth(*truth),
+        DeValue::Boolean(boolean) => Value::Boolean(*boolean),
         DeValue::Datetime(instant) => Value::Other(instant.to_string()),
         DeValue::Array(items) => {
             Value::List(items.iter().map(|item| node(item.get_ref())).collect())

@@ -22,13 +22,13 @@ pub(super) fn of(kind: &Kind, text: &str) -> Result<Node, String> {
 
 fn of_plain(kind: Plain, text: &str) -> Node {
     match kind {
-        Plain::Truth => truth(text),
-        Plain::Number | Plain::NumberOrText => number(text),
+        Plain::Boolean => boolean(text),
+        Plain::Number => number(text),
         Plain::Text | Plain::Line => plain(text),
         Plain::Upper => Node::text(&text.to_uppercase()),
         Plain::Lower => Node::text(&text.to_lowercase()),
-        Plain::TruthOrText => match truth(text).value {
-            Value::Truth(truth) => Node::old(Value::Truth(truth)),
+        Plain::BooleanOrText => match boolean(text).value {
+            Value::Boolean(boolean) => Node::old(Value::Boolean(boolean)),
             Value::Text(_)
             | Value::Number(_)
             | Value::Other(_)
@@ -38,10 +38,10 @@ fn of_plain(kind: Plain, text: &str) -> Node {
     }
 }
 
-fn truth(text: &str) -> Node {
+fn boolean(text: &str) -> Node {
     match text {
-        "true" | "yes" | "on" => Node::old(Value::Truth(true)),
-        "false" | "no" | "off" => Node::old(Value::Truth(false)),
+        "true" | "yes" | "on" => Node::old(Value::Boolean(true)),
+        "false" | "no" | "off" => Node::old(Value::Boolean(false)),
         other => Node::text(other),
     }
 }
@@ -76,7 +76,7 @@ fn not_toml(why: &str) -> String {
     format!("that is not TOML: {why}")
 }
 
-fn one(table: &'static Table, text: &str) -> Result<Node, String> {
+fn one(table: &Table, text: &str) -> Result<Node, String> {
     if text.starts_with('{') {
         return tree::value(text).map_err(|why| not_toml(&why));
     }
@@ -89,10 +89,10 @@ fn one(table: &'static Table, text: &str) -> Result<Node, String> {
             ))
         }
         Short::Value(_) | Short::ValueOrEmpty(_) => Ok(plain(text)),
-        Short::Truth => Ok(truth(text)),
+        Short::Boolean => Ok(boolean(text)),
         Short::Forward => Ok(Node::text(&text.to_uppercase())),
-        Short::Own("type") => Ok(check(text)),
-        Short::Own(name) => Ok(Node::of(name, plain(text).value)),
+        Short::Identity("type") => Ok(check(text)),
+        Short::Identity(name) => Ok(Node::of(name, plain(text).value)),
         Short::Vip => vip(text),
         Short::Weight => weight(text),
     }
@@ -103,7 +103,7 @@ fn check(text: &str) -> Node {
     let word = text.to_lowercase();
     if word == "ssl_get" {
         let mut node = Node::of("type", Value::Text("http".to_owned()));
-        put(&mut node, "tls", Value::Truth(true));
+        put(&mut node, "tls", Value::Boolean(true));
         return node;
     }
     let known = alias::CHECKS.iter().find(|(theirs, _)| *theirs == word);
@@ -165,8 +165,8 @@ fn weight(text: &str) -> Result<Node, String> {
                 let value = words.next().ok_or("`weight` takes a number")?;
                 put(&mut node, "weight", number(value).value);
             }
-            "reverse" => put(&mut node, "reverse", Value::Truth(true)),
-            "noreverse" => put(&mut node, "reverse", Value::Truth(false)),
+            "reverse" => put(&mut node, "reverse", Value::Boolean(true)),
+            "noreverse" => put(&mut node, "reverse", Value::Boolean(false)),
             other => {
                 return Err(format!("`{other}` is no word of a weight: weight -20 reverse"));
             }

@@ -143,9 +143,9 @@ impl Taken {
         let own = table(self.noun);
         let first = key.split('.').next().unwrap_or_default();
         let known = own.key(first).is_some();
-        let row = alias::rows(self.noun).iter().find(|(word, ..)| *word == key);
-        let (key, change) = match row {
-            Some((_, key, change)) if !known => (*key, *change),
+        let alias = alias::aliases(own).into_iter().find(|alias| alias.keyword == key);
+        let (key, change) = match &alias {
+            Some(alias) if !known => (alias.path.as_str(), alias.change),
             Some(_) | None => (key, Change::Same),
         };
         if op != Op::Set && change == Change::Not {
@@ -347,7 +347,7 @@ fn below(noun: Noun, name: &str, kind: &'static Kind, rest: &[String]) -> Result
 fn unknown(noun: Noun, table: &'static Table, name: &str) -> String {
     let mut known = table.names();
     if std::ptr::eq(table, self::table(noun)) {
-        known.extend(alias::rows(noun).iter().map(|(word, ..)| *word));
+        known.extend(alias::aliases(table).iter().map(|alias| alias.keyword));
     }
     match spelling::nearest(name, &known) {
         Some(near) => format!("{name} is no setting of {}: did you mean {near}?", table.noun),

@@ -2,7 +2,7 @@
 
 mod bad;
 mod good;
-mod schema;
+mod listing;
 
 use leasehold_model::Config;
 

@@ -1,0 +1,147 @@
+//! The description of a value, without its Rust type: the input of the JSON Schema, the manual
+//! and the command words.
+
+use std::ops::RangeInclusive;
+
+use crate::document::write::Layout;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Shape {
+    Boolean,
+    Integer(RangeInclusive<i64>),
+    /// A string, and what it holds: "an IP address".
+    Text(&'static str),
+    Choice(Vec<&'static str>),
+    /// A lower-case word from a choice that depends on another setting.
+    Word,
+    List(Box<Shape>),
+    /// A table whose keys are names that the user chooses.
+    Named(Box<Shape>),
+    Table(Table),
+    /// A short and a long form, of different TOML types.
+    Either(Box<Shape>, Box<Shape>),
+    /// One of several tables, told apart by their first key. `merged` has the keys of them all.
+    Variants {
+        merged: Table,
+        each: Vec<(&'static str, Table)>,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Table {
+    /// Its name in messages: "a real server".
+    pub(crate) noun: &'static str,
+    pub(crate) keys: Vec<Key>,
+    pub(crate) short: Short,
+}
+
+/// One setting of a table.
+#[derive(Clone, Debug)]
+pub(crate) struct Key {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) shape: Shape,
+    /// As TOML, if the default is a fixed string, number or boolean.
+    pub(crate) default: Option<String>,
+    pub(crate) usage: Usage,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Usage {
+    pub(crate) presence: Presence,
+    pub(crate) layout: Layout,
+    pub(crate) default_means: Option<&'static str>,
+    /// keepalived's keywords, which commands accept for the setting. They count in seconds where
+    /// the key ends in `_ms` or `_us`, and `noKEY` negates `KEY`.
+    pub(crate) aliases: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// Written only if it differs from its default.
+    #[default]
+    Optional,
+    /// Optional in a document, but written whatever its value.
+    AlwaysWritten,
+    /// If it is missing or faulty, the table's default stands in, and the rest is still checked.
+    Required,
+    /// Required, and without it the whole table is dropped: no stand-in would make sense.
+    Essential,
+}
+
+/// How a command gives a whole table in one word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Short {
+    Never,
+    /// The value of this key, as in the document: `notify=/bin/tell`.
+    Value(&'static str),
+    /// The same, and the table is kept when its last key is unset.
+    ValueOrEmpty(&'static str),
+    /// `true` for a table of defaults.
+    Boolean,
+    /// `NAT`, `DR`, or `TUN` for an IPIP tunnel.
+    Forward,
+    /// The value of this key, which also identifies the table in a list: `check=tcp`. The document
+    /// has no such form.
+    Identity(&'static str),
+    /// `10.0.0.1/24@eth0`, or keepalived's `10.0.0.1/24 dev eth0`.
+    Vip,
+    /// keepalived's `eth1 weight -20 reverse`.
+    Weight,
+}
+
+impl Shape {
+    /// The table that this is, or is a collection or the short form of.
+    pub(crate) fn table(&self) -> Option<&Table> {
+        match self {
+            Self::Table(table) | Self::Variants { merged: table, .. } => Some(table),
+            Self::List(inner) | Self::Named(inner) | Self::Either(_, inner) => inner.table(),
+            Self::Boolean | Self::Integer(_) | Self::Text(_) | Self::Choice(_) | Self::Word => None,
+        }
+    }
+
+    /// The shape at a dotted path of keys, such as `virtual_server.real_server`.
+    pub(crate) fn find(&self, path: &str) -> Option<&Self> {
+        let mut names = path.split('.').filter(|name| !name.is_empty());
+        names.try_fold(self, |shape, name| Some(&shape.table()?.key(name)?.shape))
+    }
+
+    /// As the TOML parser names it; of two forms, the long one's.
+    pub(super) fn toml_type(&self) -> &'static str {
+        match self {
+            Self::Boolean => "boolean",
+            Self::Integer(_) => "integer",
+            Self::Text(_) | Self::Choice(_) | Self::Word => "string",
+            Self::List(_) => "array",
+            Self::Named(_) | Self::Table(_) | Self::Variants { .. } => "table",
+            Self::Either(_, long) => long.toml_type(),
+        }
+    }
+}
+
+impl Table {
+    pub(crate) fn key(&self, name: &str) -> Option<&Key> {
+        self.keys.iter().find(|key| key.name == name)
+    }
+
+    pub(crate) fn names(&self) -> Vec<&'static str> {
+        self.keys.iter().map(|key| key.name).collect()
+    }
+
+    /// Adds the keys that only `other` has, each before the key that follows it there.
+    pub(super) fn merge(&mut self, other: &Self) {
+        let mut next = self.keys.len();
+        for key in other.keys.iter().rev() {
+            match self.keys.iter().position(|known| known.name == key.name) {
+                Some(index) => next = index,
+                None => self.keys.insert(next, key.clone()),
+            }
+        }
+    }
+}
+
+impl Key {
+    pub(crate) fn is_required(&self) -> bool {
+        matches!(self.usage.presence, Presence::Required | Presence::Essential)
+    }
+}

@@ -1,0 +1,275 @@
+//! Tables: codecs bound to the fields of a struct.
+
+use std::sync::Arc;
+
+use super::{At, Codec, Key, Presence, Shape, Shared, Short, Table, Toml, Value, choice};
+use crate::document::write::Entry;
+
+/// Defines [`Settings`]: first the struct with its defaults, then one row for each field, in the
+/// order in which they are written.
+///
+/// A row is `field: definition`, or `field as "key": definition` if the names differ. Its doc
+/// comment is the help in the manual and the schema. See [`Definition`] for the right-hand side.
+macro_rules! settings {
+    ($defaults:expr; $(
+        $(#[doc = $help:literal])* $($field:ident).+ $(as $key:literal)? : $definition:expr,
+    )*) => {
+        Settings::new($defaults)$(.with(
+            { let [.., key] = [$(stringify!($field)),+ $(, $key)?]; key },
+            concat!($($help),*),
+            |table| &table.$($field).+,
+            |table| &mut table.$($field).+,
+            $definition,
+        ))*
+    };
+}
+pub(crate) use settings;
+
+/// Returns false if the table has to be dropped.
+type ReadStep<T> = Box<dyn Fn(&mut T, &At<'_>) -> bool + Send + Sync>;
+type WriteStep<T> = Box<dyn Fn(&T, &mut Vec<Entry>) + Send + Sync>;
+
+/// The keys that make up a `T`: a table of their own, or a part of another table.
+pub(crate) struct Settings<T> {
+    pub(crate) defaults: T,
+    keys: Vec<Key>,
+    guard: fn(&At<'_>, &[Key]) -> bool,
+    readers: Vec<ReadStep<T>>,
+    writers: Vec<WriteStep<T>>,
+}
+
+impl<T: Value> Settings<T> {
+    pub(crate) fn new(defaults: T) -> Self {
+        Self { defaults, keys: vec![], guard: |_, _| true, readers: vec![], writers: vec![] }
+    }
+
+    /// One row of [`settings!`].
+    pub(crate) fn with<V>(
+        mut self,
+        key: &'static str,
+        help: &'static str,
+        get: fn(&T) -> &V,
+        get_mut: fn(&mut T) -> &mut V,
+        definition: impl Definition<T, V>,
+    ) -> Self {
+        definition.add_to(&mut self, Field { key, help: help.trim(), get, get_mut });
+        self
+    }
+
+    /// Nothing is read unless `guard` accepts the combination of keys in the table.
+    pub(crate) fn guard(self, guard: fn(&At<'_>, &[Key]) -> bool) -> Self {
+        Self { guard, ..self }
+    }
+
+    /// Runs after reading: makes the value canonical, or warns of keys that have no effect.
+    pub(crate) fn finish(mut self, finish: impl Fn(&mut T, &At<'_>) + Shared) -> Self {
+        self.readers.push(Box::new(move |value, at| {
+            finish(value, at);
+            true
+        }));
+        self
+    }
+
+    /// The same keys for another type. Nothing is written if `back` returns `None`.
+    pub(crate) fn map<U: Value>(self, into: fn(T) -> U, back: fn(&U) -> Option<T>) -> Settings<U> {
+        let mut mapped = Settings::new(into(self.defaults.clone()));
+        mapped.include(
+            self,
+            move |outer, inner| inner.map(|inner| *outer = into(inner)).is_some(),
+            back,
+        );
+        mapped
+    }
+
+    /// A table of these keys and no others. `noun` is its name in messages.
+    pub(crate) fn table(self, noun: &'static str) -> Codec<T> {
+        self.short_table(noun, Short::Never)
+    }
+
+    /// A table that commands can give in one word.
+    pub(crate) fn short_table(self, noun: &'static str, short: Short) -> Codec<T> {
+        let shape = Shape::Table(Table { noun, keys: self.keys.clone(), short });
+        let names = self.names();
+        let (reader, writer) = twice(self);
+        let read = move |at: &At<'_>| {
+            at.refuse_unknown_keys(at.table()?, noun, &names);
+            for key in reader.keys.iter().filter(|key| key.is_required()) {
+                at.require(key.name);
+            }
+            reader.read(at)
+        };
+        Codec::new(shape, read, move |value| Some(Toml::Table(writer.write(value))))
+    }
+
+    pub(crate) fn names(&self) -> Vec<&'static str> {
+        self.keys.iter().map(|key| key.name).collect()
+    }
+
+    pub(crate) fn write(&self, value: &T) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        self.writers.iter().for_each(|write| write(value, &mut entries));
+        entries
+    }
+
+    /// Goes on after a fault, so that one run reports them all.
+    fn read(&self, at: &At<'_>) -> Option<T> {
+        if !(self.guard)(at, &self.keys) {
+            return None;
+        }
+        let (mut value, mut usable) = (self.defaults.clone(), true);
+        for read in &self.readers {
+            usable &= read(&mut value, at);
+        }
+        usable.then_some(value)
+    }
+
+    /// Adds all keys of `inner`.
+    fn include<V: Value>(
+        &mut self,
+        inner: Settings<V>,
+        store: impl Fn(&mut T, Option<V>) -> bool + Shared,
+        load: impl Fn(&T) -> Option<V> + Shared,
+    ) {
+        self.keys.extend(inner.keys.clone());
+        let (reader, writer) = twice(inner);
+        self.readers.push(Box::new(move |table, at| store(table, reader.read(at))));
+        self.writers.push(Box::new(move |table, entries| {
+            entries.extend(load(table).iter().flat_map(|value| writer.write(value)));
+        }));
+    }
+
+    /// Adds one key. Its codec may depend on the fields that are read before it.
+    fn add<V: Value>(&mut self, field: Field<T, V>, codec: impl Fn(&T) -> Arc<Codec<V>> + Shared) {
+        let Field { key, help, get, get_mut } = field;
+        let default = get(&self.defaults).clone();
+        let Codec { shape, usage, write, .. } = &*codec(&self.defaults);
+        let (presence, layout) = (usage.presence, usage.layout);
+        let is_fixed = presence == Presence::Optional && usage.default_means.is_none();
+        self.keys.push(Key {
+            name: key,
+            help,
+            shape: shape.clone(),
+            default: write(&default).and_then(Toml::into_scalar).filter(|_| is_fixed),
+            usage: usage.clone(),
+        });
+
+        let (reader, writer) = twice(codec);
+        self.readers.push(Box::new(move |table, at| {
+            let codec = reader(table);
+            let given = at.get(key).and_then(|at| (codec.read)(&at));
+            let Some(value) = given.or_else(|| codec.default.clone()) else {
+                return presence != Presence::Essential;
+            };
+            *get_mut(table) = value;
+            true
+        }));
+        self.writers.push(Box::new(move |table, entries| {
+            let (codec, value) = (writer(table), get(table));
+            let default = codec.default.as_ref().unwrap_or(&default);
+            if presence != Presence::Optional || value != default {
+                entries.extend((codec.write)(value).map(|value| Entry { key, value, layout }));
+            }
+        }));
+    }
+}
+
+/// The left-hand side of a row: a field of type `V` in a `T`.
+pub(crate) struct Field<T, V> {
+    key: &'static str,
+    help: &'static str,
+    get: fn(&T) -> &V,
+    get_mut: fn(&mut T) -> &mut V,
+}
+
+/// The right-hand side of a row.
+pub(crate) trait Definition<T, V> {
+    fn add_to(self, settings: &mut Settings<T>, field: Field<T, V>);
+}
+
+/// The usual row: one key.
+impl<T: Value, V: Value> Definition<T, V> for Codec<V> {
+    fn add_to(self, settings: &mut Settings<T>, field: Field<T, V>) {
+        let codec = Arc::new(self);
+        settings.add(field, move |_| Arc::clone(&codec));
+    }
+}
+
+/// One key whose codec depends on earlier rows, as the names of flags depend on the scheduler.
+pub(crate) struct Dependent<T, V>(pub(crate) fn(&T) -> Codec<V>);
+
+impl<T: Value, V: Value> Definition<T, V> for Dependent<T, V> {
+    fn add_to(self, settings: &mut Settings<T>, field: Field<T, V>) {
+        settings.add(field, move |table| Arc::new(self.0(table)));
+    }
+}
+
+/// A struct whose keys stand directly in the outer table.
+impl<T: Value, V: Value> Definition<T, V> for Settings<V> {
+    fn add_to(self, settings: &mut Settings<T>, Field { get, get_mut, .. }: Field<T, V>) {
+        let store = move |table: &mut T, value| {
+            if let Some(value) = value {
+                *get_mut(table) = value;
+            }
+            true
+        };
+        settings.include(self, store, move |table| Some(get(table).clone()));
+    }
+}
+
+/// A row that only some variants of a table have.
+impl<T, V, D: Definition<T, V>> Definition<T, V> for Option<D> {
+    fn add_to(self, settings: &mut Settings<T>, field: Field<T, V>) {
+        if let Some(definition) = self {
+            definition.add_to(settings, field);
+        }
+    }
+}
+
+pub(crate) struct Variant<T> {
+    /// The value of the tag.
+    pub(crate) word: &'static str,
+    pub(crate) noun: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) settings: Settings<T>,
+}
+
+/// A table whose keys depend on the value of its key `tag`.
+pub(crate) fn variants<T: Value>(
+    noun: &'static str,
+    tag: &'static str,
+    word_of: fn(&T) -> &'static str,
+    variants: impl IntoIterator<Item = Variant<T>>,
+) -> Codec<T> {
+    let mut merged = Table { noun, keys: Vec::new(), short: Short::Identity(tag) };
+    let (mut each, mut codecs) = (Vec::new(), Vec::new());
+    for Variant { word, noun, help, mut settings } in variants {
+        let Codec { shape, usage, .. } = choice([(word, ())]).required();
+        let layout = usage.layout;
+        let entry = move || Entry { key: tag, value: Toml::string(word), layout };
+        settings.keys.insert(0, Key { name: tag, help, shape, default: None, usage });
+        settings.writers.insert(0, Box::new(move |_, entries| entries.push(entry())));
+        let table = Table { noun, keys: settings.keys.clone(), short: Short::Never };
+        merged.merge(&table);
+        each.push((word, table));
+        codecs.push((word, settings.table(noun)));
+    }
+    let index = choice(each.iter().map(|(word, _)| *word).zip(0_usize..));
+    let (readers, writers) = twice(codecs);
+    let read = move |at: &At<'_>| {
+        at.table()?;
+        at.require(tag);
+        let (_, codec) = &readers[(index.read)(&at.get(tag)?)?];
+        (codec.read)(at)
+    };
+    let write = move |value: &T| {
+        let (_, codec) = writers.iter().find(|(word, _)| *word == word_of(value))?;
+        (codec.write)(value)
+    };
+    Codec::new(Shape::Variants { merged, each }, read, write)
+}
+
+/// One handle for the closure that reads, and one for the closure that writes.
+fn twice<T>(value: T) -> (Arc<T>, Arc<T>) {
+    let shared = Arc::new(value);
+    (Arc::clone(&shared), shared)
+}

@@ -1,0 +1,158 @@
+//! The codecs of booleans, numbers, strings and collections.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use super::{At, Codec, Shape, Shared, Toml, Value};
+
+pub(crate) fn boolean() -> Codec<bool> {
+    let read = |at: &At<'_>| at.value().as_bool().or_else(|| at.mistyped("true or false"));
+    Codec::new(Shape::Boolean, read, |value| Some(Toml::Scalar(value.to_string())))
+}
+
+pub(crate) trait Number: Value + Copy + Display + Into<i64> + TryFrom<i64> {}
+impl<N: Value + Copy + Display + Into<i64> + TryFrom<i64>> Number for N {}
+
+pub(crate) fn number<N: Number>(range: RangeInclusive<N>) -> Codec<N> {
+    let (min, max): (i64, i64) = ((*range.start()).into(), (*range.end()).into());
+    let wanted = move || format!("a whole number from {min} to {max}");
+    let read = move |at: &At<'_>| {
+        let digits = at.value().as_integer().or_else(|| at.mistyped(&wanted()))?;
+        i64::from_str_radix(digits.as_str(), digits.radix())
+            .ok()
+            .filter(|number| (min..=max).contains(number))
+            .and_then(|number| N::try_from(number).ok())
+            .or_else(|| at.refuse(format!("{} {digits} is out of range", at.name), &wanted()))
+    };
+    Codec::new(Shape::Integer(min..=max), read, |value| Some(Toml::Scalar(value.to_string())))
+}
+
+/// A number up to `max`, where 0 means the same as no setting.
+pub(crate) fn nonzero(max: u32) -> Codec<Option<u32>> {
+    number(0..=max).map(|value| (value != 0).then_some(value), Option::clone)
+}
+
+pub(crate) fn text() -> Codec<String> {
+    from_str("text")
+}
+
+/// A string with a syntax. `parse` reports its own faults.
+pub(crate) fn custom_text<V: Value>(
+    shape: Shape,
+    parse: impl Fn(&str, &At<'_>) -> Option<V> + Shared,
+    show: impl Fn(&V) -> Option<String> + Shared,
+) -> Codec<V> {
+    let read =
+        move |at: &At<'_>| parse(at.value().as_str().or_else(|| at.mistyped("a string"))?, at);
+    Codec::new(shape, read, move |value| Some(Toml::string(&show(value)?)))
+}
+
+/// A string whose error is `"x" is not WHAT`.
+pub(crate) fn parsed<V: Value>(
+    what: &'static str,
+    parse: fn(&str) -> Option<V>,
+    show: fn(&V) -> String,
+) -> Codec<V> {
+    custom_text(
+        Shape::Text(what),
+        move |text, at| parse(text).or_else(|| at.refuse(format!("{text:?} is not {what}"), "")),
+        move |value| Some(show(value)),
+    )
+}
+
+pub(crate) fn from_str<V: Value + FromStr + Display>(what: &'static str) -> Codec<V> {
+    parsed(what, |text| text.parse().ok(), V::to_string)
+}
+
+/// A string whose error is `"x" is no NOUN`, with a hint at the format.
+pub(crate) fn formatted<V: Value>(
+    noun: &'static str,
+    hint: &'static str,
+    parse: fn(&str) -> Option<V>,
+    show: fn(&V) -> Option<String>,
+) -> Codec<V> {
+    custom_text(
+        Shape::Text(noun),
+        move |text, at| parse(text).or_else(|| at.refuse(format!("{text:?} is no {noun}"), hint)),
+        show,
+    )
+}
+
+pub(crate) fn choice<V: Value>(choices: impl IntoIterator<Item = (&'static str, V)>) -> Codec<V> {
+    let choices: Vec<_> = choices.into_iter().collect();
+    let by_word = BTreeMap::from_iter(choices.clone());
+    let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+    let hint = format!("one of {}", words.join(", "));
+    custom_text(
+        Shape::Choice(words),
+        move |text, at| {
+            let chosen = by_word.get(text).cloned();
+            chosen.or_else(|| at.refuse(format!("{text:?} is no {}", at.name), &hint))
+        },
+        move |value| Some(choices.iter().find(|(_, choice)| choice == value)?.0.to_owned()),
+    )
+}
+
+/// Two forms of one value. `short` is written if it can express the value, and it reports a TOML
+/// type that fits neither.
+pub(crate) fn either<V: Value>(short: Codec<V>, long: Codec<V>) -> Codec<V> {
+    let long_type = long.shape.toml_type();
+    Codec::new(
+        Shape::Either(Box::new(short.shape), Box::new(long.shape)),
+        move |at| if at.is(long_type) { (long.read)(at) } else { (short.read)(at) },
+        move |value| (short.write)(value).or_else(|| (long.write)(value)),
+    )
+}
+
+pub(crate) fn list<V: Value>(item: Codec<V>) -> Codec<Vec<V>> {
+    sequence(item, |at, read| {
+        let mut items = Vec::new();
+        for (index, value) in at.array()?.iter().enumerate() {
+            match read(&at.child(&index.to_string(), value)) {
+                Some(item) => items.push(item),
+                // Later items move up, so their faults would be reported at the wrong places.
+                None => at.mark_unread(),
+            }
+        }
+        Some(items)
+    })
+}
+
+/// A list of strings, sorted and without duplicates. Paths name an item by its text.
+pub(crate) fn set<V: Value + Ord>(item: Codec<V>) -> Codec<Vec<V>> {
+    sequence(item, |at, read| {
+        let mut items = Vec::new();
+        for value in at.array()? {
+            items.extend(read(&at.child(value.get_ref().as_str().unwrap_or("0"), value)));
+        }
+        items.sort();
+        items.dedup();
+        Some(items)
+    })
+}
+
+fn sequence<V: Value>(
+    item: Codec<V>,
+    read_items: impl Fn(&At<'_>, &super::Read<V>) -> Option<Vec<V>> + Shared,
+) -> Codec<Vec<V>> {
+    Codec::new(
+        Shape::List(Box::new(item.shape)),
+        move |at| read_items(at, &item.read),
+        move |items| Some(Toml::List(items.iter().filter_map(&item.write).collect())),
+    )
+}
+
+/// A table of values under names that the user chooses.
+pub(crate) fn named<V: Value>(item: Codec<V>) -> Codec<BTreeMap<String, V>> {
+    let read = move |at: &At<'_>| {
+        let items = at.table()?.iter().map(|(name, value)| at.child(name.get_ref(), value));
+        Some(items.filter_map(|at| Some((at.name.to_owned(), (item.read)(&at)?))).collect())
+    };
+    let write = move |items: &BTreeMap<String, V>| {
+        let entry = |(name, value): (&String, &V)| Some((name.clone(), (item.write)(value)?));
+        Some(Toml::Named(items.iter().filter_map(entry).collect()))
+    };
+    Codec::new(Shape::Named(Box::new(item.shape)), read, write)
+}

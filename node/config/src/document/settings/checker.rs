@@ -1,0 +1,280 @@
+//! `[[virtual_server.real_server.check]]`: the health checks.
+
+use std::net::SocketAddr;
+
+use leasehold_model::{
+    Check, CheckKind, DnsCheck, FileCheck, HttpCheck, MiscCheck, Pattern, RecordType, SmtpCheck,
+    SmtpHost, Sni, Source, TlsCheck, Trust, UdpCheck, UdpReply, Url, Weight,
+};
+
+use super::notify::{command, script};
+use super::{UNREAD, socket, switch};
+use crate::document::checks::{self, Kind, MAX_FILE_WEIGHT};
+use crate::document::codec::*;
+use crate::document::hex;
+use crate::document::read::At;
+
+/// Wraps the settings of one kind of check in its variant of [`CheckKind`].
+macro_rules! kind {
+    ($variant:ident, $settings:expr) => {
+        $settings.map(CheckKind::$variant, |kind| {
+            let CheckKind::$variant(inner) = kind else { return None };
+            Some(inner.clone())
+        })
+    };
+}
+
+pub(super) fn check() -> Codec<Check> {
+    let each = Kind::ALL.map(|kind| {
+        let (own, help) = match kind {
+            Kind::Tcp => (Settings::new(CheckKind::Tcp), "The connection is accepted."),
+            Kind::Http => (kind!(Http, http()), "Every page is answered as expected."),
+            Kind::Smtp => (kind!(Smtp, smtp()), "The server greets, and takes HELO and QUIT."),
+            Kind::Dns => (kind!(Dns, dns()), "A query over UDP is answered without an error."),
+            Kind::Udp => (kind!(Udp, udp()), "A datagram is answered, or at least not refused."),
+            Kind::Ping => (Settings::new(CheckKind::Ping), "An ICMP echo comes back."),
+            Kind::Misc => (kind!(Misc, misc()), "A program exits with status 0."),
+            Kind::File => (kind!(File, file()), "A number in a file changes the weight."),
+        };
+        Variant { word: kind.word(), noun: kind.noun(), help, settings: common(kind, own) }
+    });
+    variants("a check", "type", |check| Kind::of(&check.kind).word(), each)
+}
+
+/// The settings of one kind, followed by those that the kinds share.
+fn common(kind: Kind, own: Settings<CheckKind>) -> Settings<Check> {
+    let sends_packets = kind.is_of_network();
+    let target = match kind.has_port() {
+        true => socket(),
+        false => from_str("an address").map(|ip| SocketAddr::new(ip, 0), |to| Some(to.ip())),
+    };
+    settings! { Check::new(own.defaults.clone());
+        kind: own,
+        /// The target. A check that uses a port needs it if the real server has port 0.
+        connect: sends_packets.then(|| target.or("the real server's")),
+        source: sends_packets.then(|| source(kind)),
+        /// The time from one check to the next.
+        delay_loop_ms: number(checks::DELAY_LOOP_MS).alias("delay_loop"),
+        /// The time for the connection, and for each answer on it.
+        connect_timeout_ms:
+            sends_packets.then(|| number(checks::CONNECT_TIMEOUT_MS).alias("connect_timeout")),
+        /// Failures in a row, after the first, before the real server is down.
+        retry: number(checks::RETRY).alias("retry"),
+        /// The time from a failure to the next check, while retries are left.
+        delay_before_retry_ms: Dependent(retry_delay),
+        /// Successes in a row before a real server that is down is up.
+        rise: number(checks::RISE),
+        /// The first check comes at a random time within this.
+        warmup_ms: number(checks::WARMUP_MS).or("0").alias("warmup"),
+        /// The check counts as failed until it has passed.
+        alpha: boolean().default_means("the real server's"),
+        /// Logs every failure, not only those that change the state.
+        log_all_failures: boolean().alias("log_all_failures"),
+    }
+}
+
+fn retry_delay(check: &Check) -> Codec<u32> {
+    let delay = number(checks::DELAY_BEFORE_RETRY_MS).alias("delay_before_retry");
+    match Kind::of(&check.kind) == Kind::Dns {
+        true => delay.with_default(check.delay_loop_ms).default_means("`delay_loop_ms`"),
+        false => delay,
+    }
+}
+
+fn source(kind: Kind) -> Settings<Source> {
+    settings! { Source::default();
+        /// The source address, of the target's family. Every director must have it.
+        bindto: from_str("an address").or("by the routes").alias("bindto"),
+        /// The source port.
+        bind_port: kind.has_port().then(|| number(1..=65535).or("any").alias("bind_port")),
+        /// The outgoing interface. A link-local target (fe80::/10) needs it.
+        bind_if: text().or("by the routes").alias("bind_if"),
+        /// The mark of the check's packets, for routing rules and packet filters.
+        fwmark: number(0..=u32::MAX).optional().alias("fwmark"),
+    }
+}
+
+fn http() -> Settings<HttpCheck> {
+    settings! { HttpCheck::default();
+        /// One or more pages. Each is requested over a connection of its own.
+        urls as "url": list(url()).required(),
+        /// The version of HTTP. `"1.0C"` is 1.0 with `Connection: close`.
+        version: choice(checks::VERSIONS).alias("http_protocol"),
+        /// Uses HTTPS.
+        tls: switch(tls(), "tls", "true, false, or a table of sni and trust"),
+    }
+}
+
+fn tls() -> Settings<TlsCheck> {
+    let sni_switch = boolean()
+        .expecting("a name, true or false")
+        .short_for(|on| if on { Sni::Virtualhost } else { Sni::Off }, |sni| *sni != Sni::Off);
+    let sni_name = text().map(Sni::Name, |sni| match sni {
+        Sni::Name(name) => Some(name.clone()),
+        Sni::Off | Sni::Virtualhost => None,
+    });
+    let trust = text().map(
+        |text| match text.as_str() {
+            "any" => Trust::Any,
+            "system" => Trust::System,
+            _ => Trust::File(text),
+        },
+        |trust| match trust {
+            Trust::Any => Some("any".to_owned()),
+            Trust::System => Some("system".to_owned()),
+            Trust::File(path) => Some(path.clone()),
+        },
+    );
+    settings! { TlsCheck::default();
+        /// The server name in the handshake, or true for the page's virtual host.
+        sni: either(sni_switch, sni_name),
+        /// `"any"` accepts every certificate, even an expired one. `"system"` wants one that is
+        /// valid now, for the name or else the address, from an authority that this machine
+        /// trusts; `"/path.pem"` from an authority in that file.
+        trust: trust,
+    }
+}
+
+fn url() -> Codec<Url> {
+    let hint = "100 to 999, or a range such as \"200-299\"";
+    let status = formatted("status code", hint, checks::status_codes, |(first, last)| {
+        Some(if first == last { first.to_string() } else { format!("{first}-{last}") })
+    })
+    .expecting("a string such as \"200\" or \"200-299\"");
+    let hint = "\"md5:\" and 32 hexadecimal digits, as genhash prints them, or \"sha256:\" and 64";
+    let digest = formatted("digest", hint, hex::digest, |digest| Some(hex::write_digest(digest)));
+    settings! { Url { path: "/".to_owned(), ..Url::default() };
+        /// The page; begins with `/`.
+        path: text().required().alias("path"),
+        /// The accepted codes and ranges of codes, from 100 to 999.
+        status_code: list(status).default_means("`[\"200-299\"]`").alias("status_code"),
+        /// The Host header.
+        virtualhost: text().or("the real server's, or else the virtual server's"),
+        /// The hash of the body: `"md5:"` and 32 hexadecimal digits, as `genhash` prints them, or
+        /// `"sha256:"` and 64.
+        digest: digest.optional().alias("digest"),
+        regex: pattern(),
+    }
+    .short_table("a url", Short::Identity("path"))
+}
+
+fn pattern() -> Settings<Option<Pattern>> {
+    settings! { Pattern { regex: String::new(), no_match: false, min_offset: 0, max_offset: 0 };
+        /// A pattern that the body must match, in the syntax of
+        /// [regex](https://docs.rs/regex/latest/regex/#syntax), with options inside, as `(?i)`.
+        regex: text().always_written(),
+        /// The body must not match.
+        no_match: boolean(),
+        /// The match begins at this byte or later.
+        min_offset: number(0..=u32::MAX),
+        /// The match begins before this byte, which is above `min_offset`; 0 for no limit.
+        max_offset: number(0..=u32::MAX),
+    }
+    .guard(|at, keys| {
+        if !at.has("regex") {
+            for key in keys {
+                at.warn_of(key.name, "has no effect without regex", "remove it");
+            }
+        }
+        at.has("regex")
+    })
+    .map(Some, Option::clone)
+}
+
+fn smtp() -> Settings<SmtpCheck> {
+    let host = settings! { SmtpHost { connect: UNREAD, source: Source::default() };
+        /// The target.
+        connect: socket().required(),
+        source: source(Kind::Smtp),
+    };
+    let host_keys = host.names();
+    let host = host.short_table("a host", Short::Identity("connect"));
+    settings! { SmtpCheck { helo_name: checks::HELO_NAME.to_owned(), hosts: Vec::new() };
+        /// The name in the HELO command.
+        helo_name: text().alias("helo_name"),
+        /// Several targets, which must all answer.
+        hosts as "host": list(host).default_means("the check's own target"),
+    }
+    .finish(move |smtp, at| {
+        if !smtp.hosts.is_empty() {
+            for key in &host_keys {
+                at.warn_of(key, "has no effect beside host", "each host has its own");
+            }
+        }
+    })
+}
+
+fn dns() -> Settings<DnsCheck> {
+    settings! { DnsCheck { record: RecordType::default(), name: checks::DNS_NAME.to_owned() };
+        /// The record type of the query.
+        record: choice(checks::RECORDS),
+        /// The domain of the query: labels of up to 63 characters, 253 in all. `"."` is the root.
+        name: text(),
+    }
+}
+
+fn udp() -> Settings<UdpCheck> {
+    let payload = hexadecimal(
+        "two digits a byte, such as \"0a1b\"",
+        |text| hex::bytes(&hex::nibbles(text)?),
+        hex::write_bytes,
+    );
+    settings! { UdpCheck::default();
+        /// The datagram: two digits a byte, up to 65507 bytes.
+        payload: payload.alias("payload"),
+        /// The expected reply, or just its `begins`. Without this, silence passes and only an ICMP
+        /// error fails.
+        reply: reply().optional(),
+    }
+}
+
+fn reply() -> Codec<UdpReply> {
+    let hint = "two digits a byte, X for any digit, such as \"0aX1\"";
+    let begins = || hexadecimal(hint, hex::nibbles, hex::write_nibbles);
+    let plain =
+        |begins| UdpReply { begins, min_length: 0, max_length: checks::DEFAULT_REPLY_LENGTH };
+    let long = settings! { plain(Vec::new());
+        /// The first bytes of the reply, with X for any digit; `""` for any reply.
+        begins: begins(),
+        /// The shortest reply, in bytes.
+        min_length: number(0..=checks::MAX_DATAGRAM),
+        /// The longest reply, in bytes.
+        max_length: number(0..=checks::MAX_DATAGRAM),
+    };
+    let short = begins().short_for(plain, |reply| reply.begins.clone());
+    either(short, long.short_table("a reply", Short::ValueOrEmpty("begins")))
+}
+
+fn hexadecimal<V: Value>(
+    hint: &'static str,
+    parse: fn(&str) -> Option<Vec<V>>,
+    show: fn(&[V]) -> String,
+) -> Codec<Vec<V>> {
+    let read = move |text: &str, at: &At<'_>| {
+        parse(text).or_else(|| at.refuse(format!("{} {text:?} is not hexadecimal", at.name), hint))
+    };
+    custom_text(Shape::Text("hexadecimal"), read, move |value| Some(show(value)))
+}
+
+fn misc() -> Settings<MiscCheck> {
+    settings! { MiscCheck { script: command(String::new()), timeout_ms: None, dynamic: false };
+        /// The program to run.
+        script: script().required().alias("misc_path"),
+        /// After this time the program is killed, which counts as a failure.
+        timeout_ms: number(checks::SCRIPT_TIMEOUT_MS).or("`delay_loop_ms`").alias("misc_timeout"),
+        /// An exit status from 2 to 255 passes too, and sets the weight to the status minus 2.
+        dynamic: boolean().alias("misc_dynamic"),
+    }
+}
+
+fn file() -> Settings<FileCheck> {
+    settings! { FileCheck { track_file: String::new(), weight: Weight::default() };
+        /// The name of a `[file.NAME]`.
+        track_file: text().required(),
+        /// The file's number times this is added to the real server's weight. With 0, the real
+        /// server is down unless the number is 0.
+        weight.weight: number(-MAX_FILE_WEIGHT..=MAX_FILE_WEIGHT).or("the file's"),
+        /// Inverts the effect of the weight.
+        weight.reverse: boolean().default_means("the file's"),
+    }
+}

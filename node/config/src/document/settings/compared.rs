@@ -1,0 +1,54 @@
+//! Settings as text, for the import of keepalived.conf to name those on which two nodes differ.
+
+use std::sync::LazyLock;
+
+use leasehold_model::{
+    Alerts, Global, Instance, RealServer, SyncGroup, TrackFile, TrackProcess, TrackScript,
+    VirtualServer,
+};
+
+use super::{global, instance, notify, track, virtual_server};
+use crate::document::codec::{Settings, Value};
+use crate::document::write::Layout;
+
+/// A key and the TOML of its value.
+pub(crate) type Setting = (&'static str, String);
+
+/// Defines functions that list the settings of a table, but for its inner sections and for the
+/// keys that the import merges by rules of their own.
+macro_rules! compared {
+    ($(fn $name:ident($type:ty) = $settings:expr $(, except $except:expr)*;)*) => {$(
+        pub(crate) fn $name(value: &$type) -> Vec<Setting> {
+            static TABLE: LazyLock<(Settings<$type>, Vec<&str>)> = LazyLock::new(|| {
+                ($settings, std::iter::empty()$(.chain($except))*.collect())
+            });
+            written(&TABLE.0, &TABLE.1, value)
+        }
+    )*};
+}
+
+compared! {
+    fn global_settings(Global) = global::global(),
+        except ["dataplane", "drain_timeout_ms", "lvs_timeouts", "lvs_sync_daemon"];
+    fn alerts_settings(Alerts) = notify::alerts();
+    fn vrrp_settings(Instance) = instance::instance(),
+        except ["virtual_router_id", "interface", "priority", "advert_int_ms", "authentication"],
+        except ["preempt", "preempt_delay_ms", "virtual_ipaddress", "virtual_ipaddress_excluded"],
+        except notify::notify().names();
+    fn sync_group_settings(SyncGroup) = instance::sync_group();
+    fn script_settings(TrackScript) = track::script();
+    fn process_settings(TrackProcess) = track::process();
+    fn file_settings(TrackFile) = track::file();
+    fn server_settings(VirtualServer) = virtual_server::virtual_server(),
+        except ["address", "fwmark", "family", "group", "protocol"];
+    fn real_server_settings(RealServer) = virtual_server::real_server(), except ["address"];
+}
+
+fn written<T: Value>(settings: &Settings<T>, except: &[&str], value: &T) -> Vec<Setting> {
+    let entries = settings.write(value).into_iter();
+    entries
+        .filter(|entry| matches!(entry.layout, Layout::Inline | Layout::Lines))
+        .filter(|entry| !except.contains(&entry.key))
+        .map(|entry| (entry.key, entry.value.text(entry.layout)))
+        .collect()
+}

@@ -1,0 +1,90 @@
+//! `[global]`: the settings of the whole cluster.
+
+use leasehold_model::{Dataplane, Global, LvsTimeouts, SyncDaemon};
+
+use super::instance::{garp, vrrp_version};
+use super::notify::alerts;
+use crate::document::codec::*;
+use crate::document::write::Layout::Section;
+use crate::document::{MAX_LVS_TIMEOUT_S, canonical};
+
+/// With more than a second between announcements, many VIPs would not be announced in time.
+const MAX_PACING_US: u32 = 1_000_000;
+
+pub(super) fn global() -> Settings<Global> {
+    settings! { Global::default();
+        /// The multicast group of IPv4 adverts.
+        vrrp_mcast_group4: from_str("an IPv4 address").or("224.0.0.18"),
+        /// The multicast group of IPv6 adverts.
+        vrrp_mcast_group6: from_str("an IPv6 address").or("ff02::12"),
+        /// The default `version` of instances. IPv6, and a fraction of a second in
+        /// `advert_int_ms`, always use version 3.
+        vrrp_version: vrrp_version().or("2"),
+        /// The default `garp` of instances.
+        garp: garp("vrrp_garp").default_means("keepalived's"),
+        /// The pause between two gratuitous ARP packets on one interface.
+        garp_interval_us: nonzero(MAX_PACING_US).alias("vrrp_garp_interval"),
+        /// The pause between two unsolicited neighbour advertisements on one interface.
+        gna_interval_us: nonzero(MAX_PACING_US).alias("vrrp_gna_interval"),
+        /// Pipes, mail, webhooks, and the user of scripts.
+        alerts: alerts().table("[global.alerts]").layout(Section),
+        /// What forwards packets. `"auto"` is IPVS if the kernel has it, and nftables otherwise.
+        dataplane: choice([
+            ("auto", Dataplane::Auto),
+            ("ipvs", Dataplane::Ipvs),
+            ("nftables", Dataplane::Nftables),
+        ]),
+        /// How long a real server that left the configuration keeps its connections.
+        drain_timeout_ms: number(0..=86_400_000).or("60000"),
+        /// How long IPVS remembers idle connections. A timeout that is absent or 0 stays as the
+        /// kernel has it.
+        lvs_timeouts: lvs_timeouts(),
+        /// Has the kernel copy the holder's connections to the other directors.
+        lvs_sync_daemon: sync_daemon().optional(),
+        /// For each director, its name in logs and mail.
+        router_id: named(text()).layout(Section),
+    }
+    .finish(|global, _| canonical::global(global))
+}
+
+fn lvs_timeouts() -> Codec<Option<LvsTimeouts>> {
+    settings! { LvsTimeouts::default();
+        /// Seconds, for an established TCP connection.
+        tcp: nonzero(MAX_LVS_TIMEOUT_S),
+        /// Seconds, for a TCP connection after its FIN.
+        tcpfin: nonzero(MAX_LVS_TIMEOUT_S),
+        /// Seconds, for a UDP flow.
+        udp: nonzero(MAX_LVS_TIMEOUT_S),
+    }
+    .table("lvs_timeouts")
+    .map(|timeouts| (timeouts != LvsTimeouts::default()).then_some(timeouts), Option::clone)
+}
+
+fn sync_daemon() -> Codec<SyncDaemon> {
+    let defaults = SyncDaemon {
+        interface: "unread".to_owned(),
+        instance: None,
+        id: 0,
+        maxlen: None,
+        port: None,
+        ttl: None,
+        group: None,
+    };
+    settings! { defaults;
+        /// The interface that carries the messages.
+        interface: text().required(),
+        /// The instance whose holder sends.
+        instance: text().or("any"),
+        /// Directors with another id do not listen.
+        id: number(0..=255),
+        /// The largest message, in bytes.
+        maxlen: number(1..=65507).or("by the interface's MTU"),
+        /// The UDP port of the messages.
+        port: number(1..=65535).or("8848"),
+        /// The TTL of the messages.
+        ttl: number(1..=255).or("1"),
+        /// The multicast group of the messages.
+        group: from_str("an address").or("224.0.0.81"),
+    }
+    .short_table("lvs_sync_daemon", Short::Identity("interface"))
+}

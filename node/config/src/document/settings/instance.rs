@@ -1,0 +1,190 @@
+//! `[instance.NAME]` and `[sync_group.NAME]`: virtual routers, their VIPs and their adverts.
+
+use std::net::IpAddr;
+
+use leasehold_model::{
+    Adverts, Auth, AuthType, Candidate, Family, ForeignMaster, Garp, Instance, Scope, SyncGroup,
+    Vip, Vmac, VrrpVersion,
+};
+
+use super::notify::notify;
+use super::route::{route, rule, scope};
+use super::track::tracking;
+use super::{UNREAD, ip, switch};
+use crate::document::canonical;
+use crate::document::codec::*;
+use crate::document::write::Layout::{Lines, Sections};
+
+pub(super) fn instance() -> Settings<Instance> {
+    settings! { Instance::new(1, "unread");
+        /// The VRID. Unique per interface and family, unless adverts go to different groups.
+        virtual_router_id: number(1..=255).required(),
+        /// The interface of the VIPs.
+        interface: text().required(),
+        /// The priority of directors that have none of their own.
+        priority: number(1..=254).or("a spare, below all others"),
+        /// The time between two adverts.
+        advert_int_ms: number(10..=255_000).alias("advert_int"),
+        /// The authentication of adverts; VRRPv2 only.
+        authentication: authentication().optional(),
+        /// A director of higher priority takes over from a healthy holder. If false, the first
+        /// holder is chosen once every director has its first tracking results, or after 3 s.
+        preempt: boolean().alias("nopreempt"),
+        /// How long a director must have been eligible before it preempts.
+        preempt_delay_ms: number(0..=1_000_000).alias("preempt_delay"),
+        /// The VIPs, such as `"10.0.0.1/24"`. An address occurs once in the document; one of
+        /// `fe80::/64` once for each link.
+        virtual_ipaddress: list(vip()).required().layout(Lines),
+        /// Further VIPs, of either family, that adverts do not list.
+        virtual_ipaddress_excluded: list(vip()).layout(Lines),
+        adverts: adverts(),
+        /// When gratuitous ARP and neighbour advertisements are sent; the keys of `global.garp`.
+        garp: garp("garp").default_means("the cluster's"),
+        /// Gives the VIPs a virtual MAC address that moves with them.
+        use_vmac: switch(vmac(), "use_vmac", "true, false or a table"),
+        /// The instance's own interface may be down.
+        dont_track_primary: boolean(),
+        /// Routers on the instance's interface that the holder should reach; 8 at most.
+        track_gateway: set(ip()),
+        /// Routes that come and go with the instance.
+        virtual_routes: list(route()).layout(Lines),
+        /// Routing rules that come and go with the instance.
+        virtual_rules: list(rule()).layout(Lines),
+        tracking: tracking(),
+        notify: notify(),
+        /// The settings of single directors.
+        directors as "director": named(director()).layout(Sections),
+    }
+    .finish(|instance, _| canonical::instance(instance))
+}
+
+pub(super) fn sync_group() -> Settings<SyncGroup> {
+    settings! { SyncGroup::default();
+        /// The names of instances, each in one group at most.
+        members: set(text()).required(),
+        tracking: tracking(),
+        notify: notify(),
+    }
+}
+
+fn director() -> Codec<Candidate> {
+    settings! { Candidate::default();
+        /// This director's priority.
+        priority: number(1..=255).or("the instance's"),
+        /// This director's name for the instance's interface.
+        interface: text().or("the instance's"),
+        /// The source address of its adverts.
+        src_ip: ip().or("the interface's first address that is no VIP"),
+        notify: notify(),
+    }
+    .table("a director")
+}
+
+fn adverts() -> Settings<Adverts> {
+    settings! { Adverts::default();
+        /// The version of VRRP.
+        version: vrrp_version().or("the cluster's"),
+        /// The multicast group of this instance's adverts.
+        mcast_dst_ip: ip().or("the cluster's"),
+        /// The addresses of all directors. Each sends adverts to all but its own.
+        unicast_peer: set(ip()).default_means("multicast"),
+        /// The TTL of unicast adverts.
+        unicast_ttl: number(1..=255).or("255"),
+        /// Leaves the pseudo-header out of the checksum of VRRPv3 over IPv4, as some routers do.
+        v3_checksum_as_v2: boolean(),
+        /// The reaction to a router outside the cluster with the same VRID. `"yield"` holds
+        /// nothing while one of higher priority is heard.
+        foreign_master: choice([("warn", ForeignMaster::Warn), ("yield", ForeignMaster::Yield)]),
+    }
+}
+
+pub(super) fn vrrp_version() -> Codec<VrrpVersion> {
+    number(2..=3_u8).map(
+        |number| if number == 2 { VrrpVersion::V2 } else { VrrpVersion::V3 },
+        |version| Some(if *version == VrrpVersion::V2 { 2 } else { 3 }),
+    )
+}
+
+fn authentication() -> Codec<Auth> {
+    let methods = choice([("PASS", AuthType::Pass), ("AH", AuthType::Ah)]);
+    settings! { Auth { auth_type: AuthType::Pass, auth_pass: String::new() };
+        /// A plain password, or an IPsec authentication header.
+        auth_type: methods.essential().alias("auth_type"),
+        /// The password. Only its first eight bytes are used.
+        auth_pass: text().essential().alias("auth_pass"),
+    }
+    .table("authentication")
+}
+
+/// keepalived's keywords for these settings begin with `prefix`.
+pub(super) fn garp(prefix: &str) -> Codec<Garp> {
+    let keyword = |name| format!("{prefix}_{name}");
+    let seconds = || number(0..=86_400);
+    settings! { Garp::default();
+        /// The time from a takeover to the second burst of announcements; 0 for no second burst.
+        master_delay_s: seconds().or("5").alias(keyword("master_delay")),
+        /// Announcements of each address in a burst.
+        master_repeat: number(1..=1000).or("5").alias(keyword("master_repeat")),
+        /// The time between refreshing announcements by the holder; 0 for none.
+        master_refresh_s: seconds().or("0").alias(keyword("master_refresh")),
+        /// Announcements of each address in a refresh.
+        master_refresh_repeat: number(1..=1000).or("1").alias(keyword("master_refresh_repeat")),
+        /// The time from an advert of lower priority to the second burst.
+        lower_prio_delay_s: seconds().or("`master_delay_s`").alias(keyword("lower_prio_delay")),
+        /// Announcements of each address after an advert of lower priority.
+        lower_prio_repeat:
+            number(0..=1000).or("`master_repeat`").alias(keyword("lower_prio_repeat")),
+    }
+    .table("garp")
+}
+
+fn vmac() -> Settings<Vmac> {
+    settings! { Vmac::default();
+        /// The name of the macvlan interface.
+        name: text().or("`vrrp.VRID` or `vrrp6.VRID`"),
+        /// Sends adverts from the underlying interface. Unicast needs this.
+        xmit_base: boolean().alias("vmac_xmit_base"),
+    }
+}
+
+fn vip() -> Codec<Vip> {
+    let what = "an address such as 10.0.0.1 or fd00::1";
+    let address = parsed(what, |text| Some(parse_vip(text)?.address), IpAddr::to_string);
+    let long = settings! { plain_vip(UNREAD.ip(), 0);
+        /// The address, with or without `/PREFIX`.
+        address: address.essential(),
+        /// The prefix length.
+        prefix: number(1..=128).always_written().default_means("as in `address`, or 32 or 128"),
+        /// The interface of this VIP.
+        dev: text().or("the instance's"),
+        /// The address label, such as `"eth0:1"`; IPv4 only.
+        label: text().optional(),
+        /// The broadcast address.
+        broadcast: from_str("an IPv4 address").optional(),
+        /// The scope of the address.
+        scope: scope(),
+    }
+    .finish(|vip, at| {
+        if vip.prefix == 0 {
+            let written = at.get("address").and_then(|at| parse_vip(at.value().as_str()?));
+            vip.prefix = written.map_or(0, |written| written.prefix);
+        }
+    });
+    let hint = "for example \"10.0.0.1/24\" or \"fd00::1/64\"";
+    let short = formatted("address", hint, parse_vip, |_| None)
+        .expecting("a table or a string such as \"10.0.0.1/24\"");
+    either(short, long.short_table("a virtual address", Short::Vip))
+}
+
+/// `10.0.0.1/24`, or a bare address with the longest prefix.
+fn parse_vip(text: &str) -> Option<Vip> {
+    if let Some((address, prefix)) = text.split_once('/') {
+        return Some(plain_vip(address.parse().ok()?, prefix.parse().ok()?));
+    }
+    let address = text.parse().ok()?;
+    Some(plain_vip(address, canonical::longest(Family::of(address))))
+}
+
+fn plain_vip(address: IpAddr, prefix: u8) -> Vip {
+    Vip { address, prefix, dev: None, label: None, broadcast: None, scope: Scope::Global }
+}

@@ -1,0 +1,101 @@
+//! Every setting of the document, defined once.
+//!
+//! A row gives the reader, the writer, the JSON Schema, the command word and the manual's row:
+//!
+//! ```text
+//! settings! { RealServer::new(UNREAD);
+//!     /// Its share of new connections.
+//!     weight: number(0..=65535),
+//! }
+//! ```
+//!
+//! # Adding a setting
+//!
+//! 1. Give the struct in `leasehold_model` the field. Its value in the constructor is the default.
+//! 2. Add a row to the struct's table here. [`codec`](super::codec) has the kinds of values.
+//! 3. Run `LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config --test schema` to regenerate
+//!    the schema file and the manual.
+//!
+//! A rule that involves other settings belongs in [`check`](super::check).
+
+mod checker;
+pub(super) mod compared;
+mod global;
+mod instance;
+mod notify;
+mod route;
+mod track;
+mod virtual_server;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::LazyLock;
+
+use leasehold_model::Config;
+
+use super::codec::*;
+use super::read::At;
+use super::write::Layout::{Section, Sections};
+
+pub(super) static DOCUMENT: LazyLock<Codec<Config>> = LazyLock::new(document);
+
+/// Stands in for an address that could not be read.
+const UNREAD: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+const SOCKET_HINT: &str = "for example \"10.0.0.1:80\" or \"[fd00::1]:80\"";
+
+fn document() -> Codec<Config> {
+    settings! { Config::default();
+        /// Settings of the whole cluster.
+        global: global::global().table("[global]").layout(Section),
+        /// Virtual routers: VIPs that move together.
+        instances as "instance": named(instance::instance().table("an instance")).layout(Sections),
+        /// Instances that are held together.
+        sync_groups as "sync_group":
+            named(instance::sync_group().table("a sync group")).layout(Sections),
+        /// Scripts for `track_script`.
+        scripts as "script": named(track::script().table("a script")).layout(Sections),
+        /// Processes for `track_process`.
+        processes as "process": named(track::process().table("a process")).layout(Sections),
+        /// Files for `track_file` and for file checks.
+        files as "file": named(track::file().table("a file")).layout(Sections),
+        /// Sets of addresses and firewall marks that one virtual server serves.
+        groups as "virtual_server_group": named(virtual_server::group()).layout(Sections),
+        /// Load-balanced services.
+        virtual_servers as "virtual_server":
+            list(virtual_server::virtual_server().table("a virtual server")).layout(Sections),
+    }
+    .finish(sort_virtual_servers)
+    .table("the document")
+}
+
+/// Faults name a virtual server by its index in the sorted list, so the places move along.
+fn sort_virtual_servers(config: &mut Config, at: &At<'_>) {
+    let mut servers: Vec<_> = config.virtual_servers.drain(..).enumerate().collect();
+    servers.sort_by_key(|(_, server)| server.key());
+    let order: Vec<usize>;
+    (order, config.virtual_servers) = servers.into_iter().unzip();
+    at.reorder("virtual_server", &order);
+}
+
+fn ip() -> Codec<IpAddr> {
+    from_str("an IP address")
+}
+
+/// An IPv6 zone is refused: it is the index of an interface, which differs between directors.
+fn socket() -> Codec<SocketAddr> {
+    let parse = |text: &str| {
+        let address: SocketAddr = text.parse().ok()?;
+        let zoned = matches!(address, SocketAddr::V6(v6) if v6.scope_id() != 0);
+        (!zoned).then_some(address)
+    };
+    formatted("address with a port", SOCKET_HINT, parse, |address| Some(address.to_string()))
+}
+
+/// A feature that is `false`, `true` with its defaults, or a table of options.
+fn switch<T: Value + Default>(
+    options: Settings<T>,
+    noun: &'static str,
+    wanted: &'static str,
+) -> Codec<Option<T>> {
+    let short = boolean().expecting(wanted).short_for(|on| on.then(T::default), Option::is_some);
+    either(short, options.short_table(noun, Short::Boolean).optional())
+}

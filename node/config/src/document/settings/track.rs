@@ -1,0 +1,105 @@
+//! Tracking: `[script.NAME]`, `[process.NAME]` and `[file.NAME]`, and the references to them.
+
+use leasehold_model::{ParamMatch, TrackFile, TrackProcess, TrackScript, Tracking, Weight};
+
+use super::notify::command;
+use crate::document::canonical;
+use crate::document::codec::*;
+use crate::document::tracks::{COUNT, DELAY_MS, INTERVAL_MS, QUORUM, Tracked};
+
+pub(super) fn tracking() -> Settings<Tracking> {
+    settings! { Tracking::default();
+        /// Tracked interfaces, and their weights.
+        interfaces as "track_interface": named(reference(Tracked::Interface)),
+        /// Tracked scripts, and their weights.
+        scripts as "track_script": named(reference(Tracked::Script)),
+        /// Tracked processes, and their weights.
+        processes as "track_process": named(reference(Tracked::Process)),
+        /// Tracked files, and their weights.
+        files as "track_file": named(reference(Tracked::File)),
+    }
+    .finish(|tracking, _| {
+        tracking.interfaces.values_mut().for_each(|weight| canonical::weight(weight, 0));
+    })
+}
+
+pub(super) fn script() -> Settings<TrackScript> {
+    settings! { TrackScript::new(command("/unread".to_owned()));
+        /// A command with its full path. A bare name is looked up in PATH, with a warning.
+        script.command as "script": text().required(),
+        /// The user that runs it.
+        script.user: text().or("`script_user`"),
+        /// The group that runs it.
+        script.group: text().or("that of `user`, or else `script_group`"),
+        /// The time from one start to the next.
+        interval_ms: number(INTERVAL_MS),
+        /// After this time it is killed, which counts as a failure.
+        timeout_ms: number(INTERVAL_MS).or("`interval_ms`"),
+        weight: weight(Tracked::Script, "0"),
+        /// Successes in a row that make it healthy.
+        rise: number(COUNT),
+        /// Failures in a row that make it failed.
+        fall: number(COUNT),
+        /// It counts as failed before its first result.
+        init_fail: boolean(),
+    }
+    .finish(|script, _| canonical::track_script(script))
+}
+
+pub(super) fn process() -> Settings<TrackProcess> {
+    settings! { TrackProcess::new("unread");
+        /// The name or path of the program, and its parameters.
+        process: text().required(),
+        /// How parameters are compared, as in keepalived.
+        param_match: choice([
+            ("exact", ParamMatch::Exact),
+            ("initial", ParamMatch::Initial),
+            ("partial", ParamMatch::Partial),
+        ]),
+        /// Compares the command line instead of the kernel's name for the process.
+        full_command: boolean(),
+        weight: weight(Tracked::Process, "0"),
+        /// The fewest processes that are healthy.
+        quorum: number(QUORUM),
+        /// The most processes that are healthy.
+        quorum_max: number(QUORUM).optional(),
+        /// How long enough processes must run before it is healthy.
+        fork_delay_ms: number(DELAY_MS),
+        /// How long too few processes must run before it has failed.
+        terminate_delay_ms: number(DELAY_MS),
+    }
+    .finish(|process, _| canonical::weight(&mut process.weight, 0))
+}
+
+pub(super) fn file() -> Settings<TrackFile> {
+    let file = "/unread".to_owned();
+    settings! { TrackFile { file, weight: Weight::default(), init: None, overwrite: false };
+        /// The path of the file.
+        file: text().required(),
+        weight: weight(Tracked::File, "1"),
+        /// A number to write at the start if the file does not exist.
+        init: number(i32::MIN..=i32::MAX).optional(),
+        /// Writes `init` even if the file exists.
+        overwrite: boolean(),
+    }
+    .finish(|file, _| canonical::weight(&mut file.weight, 1))
+}
+
+/// `-20`, `{ weight = -20, reverse = true }` or `{}`.
+fn reference(kind: Tracked) -> Codec<Weight> {
+    let short = number(-kind.most()..=kind.most())
+        .expecting("a weight, or a table of weight and reverse")
+        .optional()
+        .short_for(|weight| Weight { weight, reverse: false }, |long| long.weight);
+    let long = weight(kind, "0, or that of the script, process or file");
+    either(short, long.short_table(kind.setting(), Short::Weight)).recovering(Weight::default())
+}
+
+fn weight(kind: Tracked, default: &'static str) -> Settings<Weight> {
+    settings! { Weight::default();
+        /// The effect on the priority. With 0, a failure is a fault.
+        weight: number(-kind.most()..=kind.most()).or(default),
+        /// Inverts the effect of the weight.
+        reverse: boolean(),
+    }
+}

@@ -1,0 +1,339 @@
+//! `[[virtual_server]]` with its real servers, and `[virtual_server_group.NAME]`.
+
+use std::net::{IpAddr, SocketAddr};
+
+use leasehold_model::{
+    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
+    SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind, VirtualServer,
+    VirtualServerGroup,
+};
+
+use super::checker::check;
+use super::notify::script;
+use super::{SOCKET_HINT, UNREAD, socket};
+use crate::document::codec::*;
+use crate::document::read::At;
+use crate::document::write::Layout::{Lines, Sections};
+use crate::document::{DEFAULT_GUE_PORT, MAX_LVS_TIMEOUT_S, canonical, checks};
+
+pub(super) fn virtual_server() -> Settings<VirtualServer> {
+    let real_server = real_server().short_table("a real server", Short::Identity("address"));
+    settings! { VirtualServer::new(Service::Address(UNREAD), Protocol::default());
+        service: service(),
+        /// The transport protocol. A firewall mark has none.
+        protocol: choice(Protocol::ALL.map(|protocol| (protocol.name(), protocol))),
+        /// The instance whose holder serves it.
+        instance: text().or("the one with the address"),
+        /// The IPVS scheduler.
+        lb_algo: choice(Scheduler::ALL.map(|algo| (algo.name(), algo))).alias("lvs_sched"),
+        /// The forwarding method. `"TUN"` is an IPIP tunnel.
+        lb_kind: forward().alias("lvs_method"),
+        /// The scheduler's flags: `sh-port`, `sh-fallback`, `mh-port`, `mh-fallback`, or `flag-1`
+        /// to `flag-3`.
+        flags: Dependent(|server: &VirtualServer| flags(server.lb_algo)),
+        /// Schedules each packet on its own; UDP only.
+        ops: boolean(),
+        persistence: persistence(),
+        /// The default Host header of HTTP checks.
+        virtualhost: text().optional(),
+        /// A real server is down until its checks have passed.
+        alpha: boolean(),
+        /// Only the director that serves it runs scripts and sends to pipes, mail and webhooks;
+        /// when it gives the service up, all that is up is reported as down.
+        omega: boolean(),
+        /// A real server that fails keeps its entry, with weight 0.
+        inhibit_on_failure: boolean(),
+        /// The total weight of real servers that must be up.
+        quorum: number(1..=u32::MAX),
+        /// The quorum is gained at `quorum + hysteresis` and lost below `quorum - hysteresis`.
+        hysteresis: number(0..=u32::MAX),
+        /// Run by every director that sees the quorum gained.
+        quorum_up: script().optional(),
+        /// Run by every director that sees the quorum lost.
+        quorum_down: script().optional(),
+        /// Checks pause at a director that does not hold the VIP.
+        ha_suspend: boolean(),
+        /// Sends mail when the quorum is gained or lost.
+        smtp_alert: boolean().or("`smtp_alert_checker`, or else false"),
+        /// Keeps a flapping real server down.
+        damping: damping().optional(),
+        /// Serves in place of the real servers while the quorum is lost.
+        sorry_server: sorry_server().optional(),
+        /// The servers that get the traffic.
+        real_servers as "real_server": list(real_server).layout(Sections),
+    }
+    .finish(|server, at| {
+        if matches!(server.service, Service::Fwmark(_)) {
+            let complaint = "has no effect: a firewall mark has every protocol";
+            at.warn_of("protocol", complaint, "remove it");
+        }
+        canonical::virtual_server(server);
+    })
+}
+
+pub(super) fn real_server() -> Settings<RealServer> {
+    const INHERITED: &str = "the virtual server's";
+    settings! { RealServer::new(UNREAD);
+        /// With DR and TUN the port is the service's, or 0 behind a firewall mark or a group.
+        address: socket().required(),
+        /// Its share of new connections.
+        weight: number(0..=65535),
+        /// The forwarding method.
+        lb_kind: forward().or(INHERITED).alias("lvs_method"),
+        /// Above this many connections it takes no new ones; 0 for no limit.
+        uthreshold: number(0..=u32::MAX),
+        /// Below this many it takes new ones again; 0 for three quarters of `uthreshold`.
+        lthreshold: number(0..=u32::MAX),
+        /// When it fails it keeps its entry, with weight 0.
+        inhibit_on_failure: boolean().default_means(INHERITED),
+        /// It is down until its checks have passed.
+        alpha: boolean().default_means(INHERITED),
+        /// The default Host header of its HTTP checks.
+        virtualhost: text().or(INHERITED),
+        /// Run by every director that sees it come up.
+        notify_up: script().optional(),
+        /// Run by every director that sees it go down.
+        notify_down: script().optional(),
+        /// Sends mail when it comes up or goes down.
+        smtp_alert: boolean().or("`smtp_alert_checker`, or else true"),
+        /// Health checks, which must all pass. Without any it is up.
+        checks as "check": list(check()).layout(Lines),
+    }
+}
+
+/// A [`Service`] as the document has it.
+#[derive(Clone, Default, PartialEq)]
+struct ServiceKeys {
+    address: Option<SocketAddr>,
+    fwmark: Option<u32>,
+    family: Family,
+    group: Option<String>,
+}
+
+fn service() -> Settings<Service> {
+    settings! { ServiceKeys::default();
+        /// The address that is served. Port 0 is every port, and needs persistence.
+        address: socket().optional(),
+        /// The firewall mark of the packets that are served.
+        fwmark: number(1..=u32::MAX).optional(),
+        /// The address family of `fwmark`.
+        family: choice([("inet", Family::Inet), ("inet6", Family::Inet6)]).alias("ip_family"),
+        /// The `virtual_server_group` that is served.
+        group: text().optional(),
+    }
+    .guard(|at, _| names_one_service(at))
+    .finish(|keys, at| {
+        if let Some(key) = ["address", "group"].into_iter().find(|key| at.has(key))
+            && at.in_place_of("family").was_read()
+        {
+            at.warn_of("family", &format!("has no effect: the {key} says it"), "it is for fwmark");
+        }
+        if keys.service().is_none() {
+            // The stand-in is an address, whichever key was faulty.
+            at.in_place_of("address").mark_unread();
+        }
+    })
+    .map(
+        |keys| keys.service().unwrap_or(Service::Address(UNREAD)),
+        |service| Some(ServiceKeys::of(service)),
+    )
+}
+
+impl ServiceKeys {
+    fn of(service: &Service) -> Self {
+        let none = Self::default();
+        match service.clone() {
+            Service::Address(address) => Self { address: Some(address), ..none },
+            Service::Fwmark(Fwmark { mark, family }) => Self { fwmark: Some(mark), family, ..none },
+            Service::Group(name) => Self { group: Some(name), ..none },
+        }
+    }
+
+    fn service(&self) -> Option<Service> {
+        let fwmark = self.fwmark.map(|mark| Service::Fwmark(Fwmark { mark, family: self.family }));
+        self.address.map(Service::Address).or(fwmark).or(self.group.clone().map(Service::Group))
+    }
+}
+
+fn names_one_service(at: &At<'_>) -> bool {
+    let given: Vec<_> =
+        ["address", "fwmark", "group"].into_iter().filter(|key| at.has(key)).collect();
+    let at = at.in_place_of("address");
+    match given.len() {
+        0 => at.error("the virtual server has no address, fwmark or group", SOCKET_HINT),
+        1 => return true,
+        _ => at.error(&format!("{} exclude each other", given.join(" and ")), "keep one of them"),
+    }
+    false
+}
+
+fn forward() -> Codec<Forward> {
+    let ipip = Forward::Tun(Tunnel::default());
+    either(choice([("NAT", Forward::Nat), ("DR", Forward::Dr), ("TUN", ipip)]), tunnel())
+}
+
+/// A [`Tunnel`] as the document has it: the port of GUE is a key of its own.
+#[derive(Clone, PartialEq)]
+struct TunnelKeys {
+    tunnel: TunnelKind,
+    port: Option<u16>,
+    checksum: TunnelChecksum,
+}
+
+fn tunnel() -> Codec<Forward> {
+    const GUE: TunnelKind = TunnelKind::Gue { port: DEFAULT_GUE_PORT };
+    let from_keys = |TunnelKeys { tunnel, port, checksum }| {
+        let kind = port.filter(|_| tunnel == GUE).map_or(tunnel, |port| TunnelKind::Gue { port });
+        Forward::Tun(Tunnel { kind, checksum })
+    };
+    let to_keys = |forward: &Forward| {
+        let Forward::Tun(Tunnel { kind, checksum }) = *forward else { return None };
+        let (tunnel, port) = match kind {
+            TunnelKind::Gue { port } => (GUE, Some(port)),
+            TunnelKind::Ipip | TunnelKind::Gre => (kind, None),
+        };
+        Some(TunnelKeys { tunnel, port, checksum })
+    };
+    let kinds = choice([("ipip", TunnelKind::Ipip), ("gue", GUE), ("gre", TunnelKind::Gre)]);
+    settings! { TunnelKeys { tunnel: GUE, port: None, checksum: TunnelChecksum::default() };
+        /// The encapsulation.
+        tunnel: kinds.essential(),
+        /// The UDP port of GUE.
+        port: number(1..=65535).or("6080"),
+        /// The checksum of the encapsulation.
+        checksum: choice([
+            ("nocsum", TunnelChecksum::Nocsum),
+            ("csum", TunnelChecksum::Csum),
+            ("remcsum", TunnelChecksum::Remcsum),
+        ]),
+    }
+    .finish(|keys, at| {
+        if keys.tunnel != GUE && keys.port.is_some() {
+            at.warn_of("port", "has no effect: only gue has one", "remove it");
+        }
+    })
+    .short_table("a tunnel", Short::Forward)
+    .map(from_keys, to_keys)
+}
+
+/// Three bits, by the scheduler's names for them or by their numbers.
+fn flags(scheduler: Scheduler) -> Codec<SchedulerFlags> {
+    let names = canonical::flag_words(scheduler);
+    let parse = move |word: &str, at: &At<'_>| {
+        (0..3)
+            .find(|bit: &usize| word == names[*bit] || word == format!("flag-{}", bit + 1))
+            .or_else(|| {
+                let message = format!("{word:?} is no flag of {}", scheduler.name());
+                at.refuse(message, &format!("one of {}", names.join(", ")))
+            })
+    };
+    list(custom_text(Shape::Word, parse, move |bit| Some(names[*bit].to_owned()))).map(
+        |bits| {
+            let [flag_1, flag_2, flag_3] = [0, 1, 2].map(|bit| bits.contains(&bit));
+            SchedulerFlags { flag_1, flag_2, flag_3 }
+        },
+        |set| Some((0..3).filter(|bit| [set.flag_1, set.flag_2, set.flag_3][*bit]).collect()),
+    )
+}
+
+fn persistence() -> Settings<Option<Persistence>> {
+    let hint = "for example 24 or \"255.255.255.0\"";
+    let netmask = formatted("netmask", hint, canonical::prefix_of_mask, |_| None);
+    settings! { Persistence { timeout_s: 0, granularity: None, engine: None };
+        /// Seconds for which a client returns to the same real server; 0 for no persistence.
+        timeout_s as "persistence_timeout": number(0..=MAX_LVS_TIMEOUT_S).always_written(),
+        /// Clients that share a prefix of this length, or this IPv4 netmask, count as one.
+        granularity as "persistence_granularity":
+            either(number(1..=128), netmask).or("each address"),
+        /// `"sip"` goes by the call's identifier instead of the client's address; UDP only.
+        engine as "persistence_engine": text().optional(),
+    }
+    .finish(|persistence, at| {
+        if persistence.timeout_s == 0 && at.in_place_of("persistence_timeout").was_read() {
+            let complaint = "has no effect without persistence_timeout";
+            for key in ["persistence_granularity", "persistence_engine"] {
+                at.warn_of(key, complaint, "persistence_timeout = 360");
+            }
+        }
+    })
+    .map(|persistence| (persistence.timeout_s > 0).then_some(persistence), Option::clone)
+}
+
+fn damping() -> Codec<Damping> {
+    settings! { Damping { flaps: 0, window_ms: 0, hold_ms: 0 };
+        /// The limit on changes from up to down within `window_ms`.
+        flaps: number(checks::FLAPS).essential(),
+        /// The time in which flaps are counted.
+        window_ms: number(checks::WINDOW_MS).essential(),
+        /// How long it stays down after the last flap, at least.
+        hold_ms: number(checks::HOLD_MS).essential(),
+    }
+    .table("damping")
+}
+
+fn sorry_server() -> Codec<SorryServer> {
+    let plain = |address| SorryServer { address, lb_kind: None, inhibit: false };
+    let long = settings! { plain(UNREAD);
+        /// The address of the sorry server.
+        address: socket().essential(),
+        /// The forwarding method.
+        lb_kind: forward().or("the virtual server's").alias("sorry_server_lvs_method"),
+        /// While it does not serve it keeps its entry, with weight 0.
+        inhibit: boolean().alias("sorry_server_inhibit"),
+    };
+    let short = socket().short_for(plain, |server| server.address);
+    either(short, long.short_table("a sorry server", Short::Value("address")))
+}
+
+pub(super) fn group() -> Codec<VirtualServerGroup> {
+    let hint =
+        "for example \"10.0.0.1:80\", \"10.0.0.1-10.0.0.9:80\", \"[fd00::1]:80\" or \"fwmark 7\"";
+    let entry = formatted("entry of a group", hint, parse_entry, |entry| Some(show_entry(entry)));
+    settings! { VirtualServerGroup::default();
+        /// `"10.0.0.1:80"`, `"10.0.0.1-10.0.0.9:80"`, `"[fd00::1]:80"`, `"[fd00::1-fd00::9]:80"`,
+        /// `"fwmark 7"` or `"fwmark 7 inet6"`. A range has at most 1024 addresses.
+        entries: list(entry.expecting("a string such as \"10.0.0.1:80\"")).required(),
+    }
+    .table("a virtual server group")
+}
+
+fn parse_entry(text: &str) -> Option<GroupEntry> {
+    if let Some(rest) = text.strip_prefix("fwmark ") {
+        let (mark, family) = match rest.split_once(' ') {
+            Some((mark, "inet6")) => (mark, Family::Inet6),
+            Some((mark, "inet")) => (mark, Family::Inet),
+            Some(_) => return None,
+            None => (rest, Family::Inet),
+        };
+        return Some(GroupEntry::Fwmark(Fwmark { mark: mark.parse().ok()?, family }));
+    }
+    let (addresses, port) = text.rsplit_once(':')?;
+    let inner = addresses.strip_prefix('[').and_then(|inner| inner.strip_suffix(']'));
+    let (first, last) = match inner.unwrap_or(addresses).split_once('-') {
+        Some((first, last)) => (first.parse::<IpAddr>().ok()?, last.parse::<IpAddr>().ok()?),
+        None => {
+            let only = inner.unwrap_or(addresses).parse::<IpAddr>().ok()?;
+            (only, only)
+        }
+    };
+    // Without the brackets the end of an IPv6 address and a port can't be told apart.
+    let bracketed = first.is_ipv4() || inner.is_some();
+    bracketed.then_some(GroupEntry::Range { first, last, port: port.parse().ok()? })
+}
+
+fn show_entry(entry: &GroupEntry) -> String {
+    match entry {
+        GroupEntry::Range { first, last, port } => {
+            let addresses =
+                if first == last { first.to_string() } else { format!("{first}-{last}") };
+            match first {
+                IpAddr::V4(_) => format!("{addresses}:{port}"),
+                IpAddr::V6(_) => format!("[{addresses}]:{port}"),
+            }
+        }
+        GroupEntry::Fwmark(Fwmark { mark, family: Family::Inet }) => format!("fwmark {mark}"),
+        GroupEntry::Fwmark(Fwmark { mark, family: Family::Inet6 }) => {
+            format!("fwmark {mark} inet6")
+        }
+    }
+}
