@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// The configuration means something, but not all that was written, or not safely.
+    /// The configuration is usable, but a part of it is ignored or unsafe.
     Warning,
-    /// There is no configuration.
+    /// The configuration is refused.
     Error,
 }
 
@@ -49,7 +49,7 @@ impl Diagnostic {
         self
     }
 
-    /// As displayed, and between what and what to do the line of `text` with its place marked.
+    /// The displayed form, with the marked line of `text` between the message and the hint.
     #[must_use]
     pub fn marked(&self, text: &str) -> String {
         let plain = self.to_string();
@@ -67,22 +67,22 @@ impl Diagnostic {
     }
 }
 
-/// Of a line that is longer, what stands around the place is shown.
+/// Longer lines are cut to this many characters around the place.
 const EXCERPT: usize = 96;
 
 impl Place {
-    /// The line of `text` that it is in, and below it a mark under the word that begins there.
+    /// The place's line of `text`, with the word at the place underlined.
     fn excerpt(&self, text: &str) -> Option<String> {
         let index = usize::try_from(self.line).ok()?.checked_sub(1)?;
         let line = text.split('\n').nth(index)?.trim_end_matches('\r');
         let line: Vec<char> = line.chars().collect();
         let column = usize::try_from(self.column).ok()?.checked_sub(1)?;
-        // What is missing is missing after the last character.
+        // The place may be just past the last character, where something is missing.
         if line.is_empty() || column > line.len() {
             return None;
         }
         let indent = line.iter().take_while(|c| c.is_whitespace()).count().min(column);
-        // A tab would move the mark, and what can't be printed might move the screen.
+        // A tab would shift the mark, and other control characters could disturb the terminal.
         let shown = |c: &char| if c.is_control() { ' ' } else { *c };
         let start = indent.max((column + 1).saturating_sub(EXCERPT / 2));
         let end = line.len().min(start + EXCERPT).max(column);
@@ -92,7 +92,7 @@ impl Place {
     }
 }
 
-/// How many characters the word has that begins here: to its closing quote, or to what ends it.
+/// The length of the word at the start of `rest`, up to its closing quote or a delimiter.
 fn word(rest: &[char]) -> usize {
     let ends = |c: &char| c.is_whitespace() || "{}[],=()".contains(*c);
     match rest.first() {
@@ -133,8 +133,8 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Errors that are told, and as many warnings. Nobody reads more, and a text that earns one with
-/// each line is not to fill the memory.
+/// The limit on errors, and on warnings, so that a text with a fault in every line can't fill the
+/// memory.
 pub(crate) const MAX_DIAGNOSTICS: usize = 1000;
 
 /// Diagnostics as they are found: each once, and no more than [`MAX_DIAGNOSTICS`] of a severity.
@@ -149,13 +149,13 @@ pub(crate) struct Found {
 #[derive(Clone, Debug, Default)]
 struct Kept {
     count: usize,
-    /// What stands in for those that are not told, at the first of them.
+    /// The notice that more were dropped, placed at the first dropped diagnostic.
     more: Option<Diagnostic>,
 }
 
 impl Found {
     pub(crate) fn push(&mut self, one: Diagnostic) {
-        // A definition that is used again says again what is wrong with it.
+        // A faulty keepalived `$definition` yields the same diagnostic at every use.
         if self.known.contains(&one) {
             return;
         }
@@ -179,7 +179,7 @@ impl Found {
         self.kept.iter()
     }
 
-    /// Whether a warning would not be told.
+    /// Whether a further warning would be dropped.
     pub(crate) fn is_full_of_warnings(&self) -> bool {
         self.warnings.count >= MAX_DIAGNOSTICS
     }
@@ -204,7 +204,7 @@ impl Extend<Diagnostic> for Found {
     }
 }
 
-/// What is said in place of what is not told.
+/// The notice that replaces diagnostics over the limit.
 pub(crate) fn too_many(severity: Severity) -> String {
     format!("there are more than {MAX_DIAGNOSTICS} {severity}s: the others are not shown")
 }
@@ -218,7 +218,7 @@ pub(crate) fn cut(name: &str) -> String {
     }
 }
 
-/// Some of the names that there are, for a hint.
+/// The first names of a list, for a hint.
 pub(crate) fn some_of<T: fmt::Display>(names: impl ExactSizeIterator<Item = T>) -> String {
     const SHOWN: usize = 20;
     let count = names.len();
@@ -229,7 +229,7 @@ pub(crate) fn some_of<T: fmt::Display>(names: impl ExactSizeIterator<Item = T>) 
     }
 }
 
-/// The way from the root of a configuration to one value: `["instance", "VI_1", "priority"]`.
+/// The keys and indices that lead to a value: `["instance", "VI_1", "priority"]`.
 pub(crate) type Path = Vec<String>;
 
 /// Where each value of a configuration was written, and which could not be read.
@@ -244,8 +244,8 @@ impl Places {
         self.places.insert(owned(path), place);
     }
 
-    /// The value at `path` was reported as unreadable: what is said about the stand-in for it
-    /// would only confuse.
+    /// Records that the value at `path` was reported as unreadable, which suppresses further faults
+    /// about its stand-in.
     pub(crate) fn put_unread(&mut self, path: &[&str]) {
         self.unread.insert(owned(path));
     }
@@ -269,12 +269,12 @@ impl Places {
         self.unread = std::mem::take(&mut self.unread).into_iter().map(step).collect();
     }
 
-    /// The place of the value, or of the nearest thing around it that has one.
+    /// The place of the value, or of its nearest ancestor that has one.
     pub(crate) fn of(&self, path: &[String]) -> Option<Place> {
         (0..=path.len()).rev().find_map(|length| self.places.get(&path[..length]).cloned())
     }
 
-    /// Whether what stands at `path` is what was written there.
+    /// Whether the value at `path` is free of stand-ins.
     pub(crate) fn was_read(&self, path: &[String]) -> bool {
         let inside = self.unread.range::<[String], _>((Bound::Included(path), Bound::Unbounded));
         let around = (0..path.len()).any(|length| self.unread.contains(&path[..length]));

@@ -1,4 +1,4 @@
-//! From what an operator wrote to the real server that is meant.
+//! Finds the virtual server or real server that an operator names.
 //!
 //! A virtual server is written as `status` shows it, and in some ways that keepalived and ipvsadm
 //! know: `192.168.1.100:80`, with `/udp` behind or `udp://` in front, `192.168.1.100 80`,
@@ -13,7 +13,7 @@ use leasehold_model::{Config, Family, Fwmark, Protocol, RealName, Service, Virtu
 
 use crate::document::spelling::distance;
 
-/// What was named is not in the configuration.
+/// The named server is not in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotThere {
     #[error("no virtual server is configured: there is no real server to speak of")]
@@ -26,10 +26,10 @@ pub enum NotThere {
     RealServer { asked: String, virtual_server: String, nearest: SocketAddr },
 }
 
-/// The real server that is meant.
+/// Looks up a real server of a virtual server.
 ///
 /// # Errors
-/// Where there is none of these names; then the nearest is told.
+/// If either is unknown. The error suggests the closest name.
 pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealName, NotThere> {
     let server = virtual_server_named(config, virtual_server.trim())?;
     let asked = real.trim();
@@ -52,7 +52,7 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
 }
 
 /// # Errors
-/// Where there is none of this name; then the nearest is told.
+/// If the name is unknown. The error suggests the closest name.
 pub fn virtual_server_named<'a>(
     config: &'a Config,
     asked: &str,
@@ -76,10 +76,10 @@ pub fn virtual_server_named<'a>(
     Err(NotThere::VirtualServer { asked: asked.to_owned(), nearest })
 }
 
-/// What was written, taken apart.
+/// The parsed name of a virtual server.
 pub(crate) struct Read {
     pub(crate) service: Service,
-    /// Absent: nothing was said of it, which is TCP.
+    /// `None` if the name has no protocol, which means TCP.
     pub(crate) protocol: Option<Protocol>,
 }
 

@@ -1,6 +1,6 @@
-//! A command line as the configuration has it, in words.
+//! Splits the command of a script into arguments.
 
-/// Why it is none.
+/// Why a command can't be split.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
     #[error("`{0}`: a quote is not closed: close it, or put a backslash before it")]
@@ -15,7 +15,7 @@ pub enum WordsError {
 /// Nothing is expanded.
 ///
 /// # Errors
-/// Where it names no program, or one that can't be passed to the kernel.
+/// If a quote is open, the command is empty, or it contains a zero byte.
 pub fn split(command: &str) -> Result<Vec<String>, WordsError> {
     let open = || WordsError::OpenQuote(command.to_owned());
     if command.contains('\0') {
@@ -52,7 +52,7 @@ pub fn split(command: &str) -> Result<Vec<String>, WordsError> {
             }
             other => word.get_or_insert_default().push(other),
         }
-        // Also "" is a word.
+        // An empty pair of quotes is a word too.
         word.get_or_insert_default();
     }
     words.extend(word);

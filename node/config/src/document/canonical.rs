@@ -1,4 +1,4 @@
-//! One form for everything that means the same, so that configurations can be compared.
+//! The canonical form: configurations with the same meaning compare equal.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -9,10 +9,10 @@ use leasehold_model::{
 
 use super::checks::{self, Kind};
 
-/// keepalived's.
+/// As in keepalived.
 const DEFAULT_SMTP_TIMEOUT_MS: u32 = 30_000;
 
-/// Leaves out what is said twice, or says what would be so anyway.
+/// Drops values that equal their default or the value they would inherit.
 pub(crate) fn virtual_server(server: &mut VirtualServer) {
     let family = match server.service {
         Service::Address(address) => Some(Family::of(address.ip())),
@@ -43,7 +43,7 @@ pub(crate) fn virtual_server(server: &mut VirtualServer) {
     }
 }
 
-/// `address` is the real server's, and `host` what its pages have that name none.
+/// `address`, `alpha` and the virtual `host` are inherited from the real server.
 fn check(check: &mut Check, address: SocketAddr, alpha: bool, host: Option<&str>) {
     check.alpha &= !alpha;
     let every = check.delay_loop_ms;
@@ -74,14 +74,14 @@ fn check(check: &mut Check, address: SocketAddr, alpha: bool, host: Option<&str>
     }
     check.connect = check.connect.filter(|connect| *connect != address);
     if !Kind::of(&check.kind).is_of_network() {
-        // It sends nothing anywhere.
+        // The check sends no packets, so its network settings have no effect.
         let plain = Check::new(CheckKind::Tcp);
         (check.connect, check.source) = (plain.connect, plain.source);
         check.connect_timeout_ms = plain.connect_timeout_ms;
     }
 }
 
-/// No mark is what packets have anyway.
+/// Mark 0 is the same as no mark.
 fn mark(source: &mut Source) {
     source.fwmark = source.fwmark.filter(|mark| *mark != 0);
 }
@@ -96,7 +96,7 @@ fn url(url: &mut Url, host: Option<&str>) {
     }
 }
 
-/// What is so without being said is left out.
+/// Drops a weight that equals the default, `otherwise`.
 pub(crate) fn weight(weight: &mut Weight, otherwise: i16) {
     weight.weight = weight.weight.filter(|weight| *weight != otherwise);
 }
@@ -113,7 +113,7 @@ pub(crate) fn global(global: &mut Global) {
     *timeout = timeout.filter(|timeout| *timeout != DEFAULT_SMTP_TIMEOUT_MS);
 }
 
-/// A director that runs what the instance does has nothing of its own to run.
+/// Drops defaults, and a director's notify settings that repeat the instance's.
 pub(crate) fn instance(instance: &mut Instance) {
     instance.adverts.unicast_ttl = instance.adverts.unicast_ttl.filter(|ttl| *ttl != u8::MAX);
     let default = instance.default_vmac_name();
@@ -140,7 +140,7 @@ pub(crate) fn route(route: &mut Route) {
     route.to = route.to.filter(|to| to.prefix != 0 || to.address.is_ipv4() != v4);
 }
 
-/// Sorted, with ranges that touch made one.
+/// Sorts the ranges, and merges those that overlap or touch.
 fn merged(ranges: &[(u16, u16)]) -> Vec<(u16, u16)> {
     let mut sorted = ranges.to_vec();
     sorted.sort_unstable();
@@ -154,7 +154,7 @@ fn merged(ranges: &[(u16, u16)]) -> Vec<(u16, u16)> {
     merged
 }
 
-/// The prefix length of an address that is one client.
+/// The prefix length of a single address.
 pub(crate) fn longest(family: Family) -> u8 {
     match family {
         Family::Inet => 32,
@@ -170,7 +170,7 @@ pub(crate) fn prefix_of_mask(text: &str) -> Option<u8> {
     u8::try_from(ones).ok().filter(|_| solid)
 }
 
-/// What the three bits are called with a scheduler (`ip_vs_sh.c`, `ip_vs_mh.c`).
+/// The scheduler's names for the three flag bits (`ip_vs_sh.c`, `ip_vs_mh.c`).
 pub(crate) fn flag_words(scheduler: Scheduler) -> [&'static str; 3] {
     match scheduler {
         Scheduler::Sh => ["sh-fallback", "sh-port", "flag-3"],

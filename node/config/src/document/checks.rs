@@ -1,4 +1,4 @@
-//! What checks have where nothing is said, and the limits of what may be said. As keepalived's.
+//! The kinds of health checks, and the limits and defaults that TOML shares with keepalived.conf.
 
 use std::ops::RangeInclusive;
 
@@ -16,7 +16,7 @@ pub(crate) enum Kind {
     File,
 }
 
-/// A day at most: what is checked less often is not watched.
+/// Up to a day.
 pub(crate) const DELAY_LOOP_MS: RangeInclusive<u32> = 10..=86_400_000;
 pub(crate) const CONNECT_TIMEOUT_MS: RangeInclusive<u32> = 1..=3_600_000;
 pub(crate) const DELAY_BEFORE_RETRY_MS: RangeInclusive<u32> = 0..=86_400_000;
@@ -28,7 +28,7 @@ pub(crate) const SCRIPT_TIMEOUT_MS: RangeInclusive<u32> = 1..=86_400_000;
 pub(crate) const MAX_DATAGRAM: u32 = 65_507;
 /// keepalived's `max_reply_length`.
 pub(crate) const DEFAULT_REPLY_LENGTH: u32 = 255;
-/// What a number in a file is multiplied with.
+/// The largest factor for the number in a file.
 pub(crate) const MAX_FILE_WEIGHT: i16 = i16::MAX;
 /// keepalived's `SMTP_DEFAULT_HELO`.
 pub(crate) const HELO_NAME: &str = "smtpchecker.keepalived.org";
@@ -100,7 +100,7 @@ impl Kind {
         }
     }
 
-    /// What one is called in a message.
+    /// Its name in messages.
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Tcp => "a tcp check",
@@ -119,13 +119,13 @@ impl Kind {
         !matches!(self, Self::Misc | Self::File)
     }
 
-    /// Whether what it asks has a port.
+    /// Whether its target has a port.
     pub(crate) fn has_port(self) -> bool {
         self.is_of_network() && self != Self::Ping
     }
 }
 
-/// One of this kind that says no more than how often it is made.
+/// A check with this interval and defaults otherwise.
 pub(crate) fn defaults(kind: CheckKind, delay_loop_ms: u32) -> Check {
     let mut check = Check { delay_loop_ms, ..Check::new(kind) };
     if matches!(check.kind, CheckKind::Dns(_)) {
@@ -135,7 +135,7 @@ pub(crate) fn defaults(kind: CheckKind, delay_loop_ms: u32) -> Check {
     check
 }
 
-/// How often a check is made where nothing is said.
+/// The default interval of checks.
 pub(crate) fn default_delay_loop_ms() -> u32 {
     Check::new(CheckKind::Tcp).delay_loop_ms
 }
@@ -148,8 +148,8 @@ pub(crate) fn status_codes(text: &str) -> Option<(u16, u16)> {
     (first <= last).then_some((first, last))
 }
 
-/// A name that a question to a name server can carry: labels of 1 to 63 bytes, 253 in all
-/// (RFC 1035, 2.3.4). `.` is the root.
+/// Whether a DNS query can carry the name: labels of 1 to 63 bytes, 253 in all (RFC 1035, 2.3.4).
+/// `.` is the root.
 pub(crate) fn is_domain(name: &str) -> bool {
     let label = |label: &str| {
         (1..=63).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_graphic())
@@ -157,8 +157,7 @@ pub(crate) fn is_domain(name: &str) -> bool {
     name == DNS_NAME || (name.len() <= 253 && name.split('.').all(label))
 }
 
-/// The one form of a domain name: without the dot at its end. Two dots there are no name, and stay
-/// to be refused.
+/// Strips the trailing dot. Two trailing dots are kept, so that validation refuses them.
 pub(crate) fn domain(name: &str) -> String {
     match name.strip_suffix('.').filter(|rest| !rest.ends_with('.')).unwrap_or(name) {
         "" => DNS_NAME.to_owned(),

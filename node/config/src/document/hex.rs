@@ -14,7 +14,7 @@ pub(crate) fn nibbles(text: &str) -> Option<Vec<Option<u8>>> {
     Some(all)
 }
 
-/// As keepalived's `read_hex_str`: also a digit that is left alone in a word is a byte.
+/// As keepalived's `read_hex_str`: an odd digit at the end of a word is a byte too.
 pub(crate) fn loose_nibbles(text: &str) -> Option<Vec<Option<u8>>> {
     let mut all = Vec::new();
     for word in text.split_whitespace() {
@@ -37,7 +37,7 @@ fn nibble(digit: char) -> Option<Option<u8>> {
     }
 }
 
-/// The bytes, where every digit is known.
+/// The bytes, unless a digit is the wildcard `X`.
 pub(crate) fn bytes(nibbles: &[Option<u8>]) -> Option<Vec<u8>> {
     nibbles.chunks(2).map(|pair| Some((*pair.first()?)? << 4 | (*pair.get(1)?)?)).collect()
 }

@@ -38,9 +38,10 @@ pub use write::to_toml;
 /// The most seconds that every kernel takes as a timeout of IPVS: it counts them in ticks, of
 /// which a second has up to 1000, in 31 bits (`ip_vs_set_timeout`).
 pub(crate) const MAX_LVS_TIMEOUT_S: u32 = i32::MAX.unsigned_abs() / 1000;
-/// Bytes of a document: the most services and real servers, with a check each, take less.
+/// The size limit of a document in bytes. The maximum of services and real servers, with a check
+/// each, fits.
 pub(crate) const MAX_TEXT: usize = 16 << 20;
-/// Where GUE is received unless said otherwise (IANA).
+/// IANA's port for GUE.
 pub(crate) const DEFAULT_GUE_PORT: u16 = 6080;
 
 /// Reads a configuration. `file` is the name to call it by in messages.

@@ -8,7 +8,8 @@ use leasehold_model::{Network, Route, RouteKind, Rule, Scope};
 /// What is wrong at one word of the line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Problem {
-    /// keepalived knows the word. Where it says what the line is about, the line is void without.
+    /// A word of keepalived that is not supported. `void`: ignoring it would change the meaning, so
+    /// the whole line is dropped.
     Unserved {
         word: usize,
         void: bool,
@@ -20,7 +21,7 @@ pub(crate) enum Problem {
     },
 }
 
-/// Followed by a value, and of no weight for where packets go.
+/// Options that take a value and do not affect where packets go.
 const TUNING: [&str; 23] = [
     "proto",
     "protocol",
@@ -47,7 +48,7 @@ const TUNING: [&str; 23] = [
     "suppress_ifgroup",
 ];
 const FLAGS: [&str; 5] = ["add", "append", "prepend", "fastopen_no_cookie", "no_track"];
-/// Without these a route would be another.
+/// Unsupported words that can't be ignored without changing the route.
 const ROUTE_VOID: [&str; 9] =
     ["or", "nexthop", "nhid", "encap", "vrf", "tos", "dsfield", "from", "as"];
 const RULE_VOID: [&str; 15] = [
@@ -109,7 +110,7 @@ impl<'a> Line<'a> {
         self.problems.push(Problem::Unserved { word: self.next - 1, void });
     }
 
-    /// A word that a route and a rule have in common; whether it is one.
+    /// Skips an unsupported option of both routes and rules. Returns whether `word` is one.
     fn common(&mut self, word: &str) -> bool {
         if TUNING.contains(&word) {
             self.unserved(false);
@@ -122,7 +123,7 @@ impl<'a> Line<'a> {
         true
     }
 
-    /// Whether what was read is good for anything.
+    /// Whether a problem makes the line unusable.
     fn is_void(&self) -> bool {
         self.problems.iter().any(|problem| match problem {
             Problem::Unserved { void, .. } => *void,
@@ -142,7 +143,7 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 let to = line.value("a network such as 10.0.0.0/8", destination);
                 (route.to, named) = (to.flatten(), true);
             }
-            // Said where the destination is the default, and has no family to tell by.
+            // The family of a default route, which has no address to infer it from.
             "inet" => {}
             "inet6" => v6 = true,
             "via" | "gw" => {
@@ -183,7 +184,7 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 } else if let (Some(to), false) = (destination(word), named) {
                     (route.to, named) = (to, true);
                 } else if !line.common(word) {
-                    // What follows may be its value: to blame that too would only confuse.
+                    // Stop here: the next word may be this word's value, not another error.
                     line.wrong(format!("{word:?} is no word of a route"), ROUTE_WORDS);
                     break;
                 }
@@ -286,7 +287,7 @@ fn name(text: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// The kernel's three have names; others are in a file of each machine.
+/// A table's number, or one of the kernel's three names. Other names differ between machines.
 pub(crate) fn table(text: &str) -> Option<u32> {
     match text {
         "local" => Some(255),

@@ -1,22 +1,22 @@
-//! What someone meant who wrote a name with a letter wrong.
+//! Suggestions for misspelled names.
 
-/// The name that is nearest, where it is near enough to be meant.
+/// The closest known name, if it is close enough to be a typo.
 pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let (far, near) = known.iter().map(|one| (distance(one, name), *one)).min()?;
     if far <= 2 && name.len() > 3 {
         return Some(near);
     }
-    // keepalived's name, where the one here says the unit too.
+    // A key without its unit, as keepalived has it: `advert_int` for `advert_int_ms`.
     known
         .iter()
         .copied()
         .find(|one| one.strip_prefix(name).is_some_and(|rest| rest.starts_with('_')))
 }
 
-/// What is farther is never meant, however far it is.
+/// Distances above this are never typos, so they need not be exact.
 const FAR: usize = 3;
 
-/// Letters to insert, remove, replace or swap with a neighbour to get from one to the other.
+/// The edit distance, counting insertions, deletions, replacements and swaps of neighbours.
 pub(crate) fn distance(a: &str, b: &str) -> usize {
     let (a, b) = (a.as_bytes(), b.as_bytes());
     let least = a.len().abs_diff(b.len());

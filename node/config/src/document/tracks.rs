@@ -1,5 +1,4 @@
-//! The kinds of things that are tracked, and the limits of what may be said of them. As
-//! keepalived's.
+//! The kinds of tracked objects, and the limits that TOML shares with keepalived.conf.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,10 +13,10 @@ pub(crate) enum Tracked {
     File,
 }
 
-/// A day at most: what is looked at less often is not watched.
+/// Up to a day.
 pub(crate) const INTERVAL_MS: RangeInclusive<u32> = 1..=86_400_000;
 pub(crate) const DELAY_MS: RangeInclusive<u32> = 0..=86_400_000;
-/// 0 processes are enough where more would be too many.
+/// A quorum of 0 is useful with `quorum_max`, to require that a process does not run.
 pub(crate) const QUORUM: RangeInclusive<u32> = 0..=65_535;
 pub(crate) const COUNT: RangeInclusive<u32> = 1..=1_000_000;
 
@@ -34,7 +33,7 @@ impl Tracked {
         }
     }
 
-    /// What one is called in a message.
+    /// Its name in messages.
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Interface => "interface",

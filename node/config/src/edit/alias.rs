@@ -1,9 +1,9 @@
-//! keepalived's keywords for settings that the document calls otherwise, or counts otherwise.
+//! keepalived's keywords as aliases of settings, and the conversion of their values.
 
 use super::Noun;
 use super::schema::{self, Kind, Table};
 
-/// What becomes of the value.
+/// How the value of an alias becomes the value of its setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Same,
@@ -11,7 +11,7 @@ pub(super) enum Change {
     Milliseconds,
     /// The same to microseconds.
     Microseconds,
-    /// True is false.
+    /// Negates a boolean.
     Not,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn aliases(table: &Table) -> Vec<Alias> {
     all
 }
 
-/// Where a keyword belongs that is no setting of this.
+/// A hint for a keyword that belongs to another command.
 pub(super) fn elsewhere(noun: Noun, word: &str) -> Option<&'static str> {
     match (noun, word) {
         (
@@ -103,7 +103,7 @@ impl Change {
     }
 
     /// # Errors
-    /// What the value should have been.
+    /// The expected form of the value.
     pub(super) fn of(self, value: &str) -> Result<String, &'static str> {
         match self {
             Self::Same => Ok(value.to_owned()),

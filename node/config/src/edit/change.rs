@@ -1,5 +1,5 @@
-//! The change itself: the part of the configuration that is meant becomes a tree, the settings are
-//! put into it, and what comes of it is read and checked as any document.
+//! Applies an edit: the affected part of the configuration becomes a tree, the assignments go into
+//! the tree, and the result is read and checked like any document.
 
 use leasehold_model::{Config, Protocol, RealServer, Service, VirtualServer};
 
@@ -12,10 +12,10 @@ use super::{Edit, Edited, Names, Refused, Verb, name};
 use crate::document::{self, Reading};
 use crate::servers::{find, virtual_server_named};
 
-/// Which part of the configuration it is.
+/// The part of the configuration that an edit replaces.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Part<'a> {
-    /// The one at this place in the list; absent: a new one.
+    /// The index of the virtual server, or `None` for a new one.
     Server(Option<usize>),
     Instance(&'a str),
     Global,
@@ -23,11 +23,11 @@ pub(super) enum Part<'a> {
 
 pub(super) fn change(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
     match &edit.names {
-        Names::Server { server, word } => server_changed(edit, config, server, *word),
+        Names::Server { server, word } => change_server(edit, config, server, *word),
         Names::Real { server, word, real, real_word } => {
-            real_changed(edit, config, (server, *word), (real, *real_word))
+            change_real(edit, config, (server, *word), (real, *real_word))
         }
-        Names::Instance { name, word } => instance_changed(edit, config, name, *word),
+        Names::Instance { name, word } => change_instance(edit, config, name, *word),
         Names::Global => {
             let global = Config { global: config.global.clone(), ..Config::default() };
             let mut tree = part(&global, "global")?.unwrap_or_else(Node::empty);
@@ -44,15 +44,15 @@ impl Edit {
     }
 
     fn put(&self, node: &mut Node, table: &'static Table) -> Result<(), Refused> {
-        let wrong = self.settings.iter().filter_map(|setting| {
-            let put = put(node, table, &setting.path, setting);
-            put.err().map(|why| format!("{}: {why}", self.words[setting.word]))
+        let wrong = self.assignments.iter().filter_map(|assignment| {
+            let put = put(node, table, &assignment.path, assignment);
+            put.err().map(|why| format!("{}: {why}", self.words[assignment.word]))
         });
         let wrong: Vec<String> = wrong.collect();
         if wrong.is_empty() { Ok(()) } else { Err(Refused(wrong)) }
     }
 
-    /// The configuration with this part.
+    /// Reads `tree` as the new `part`, and checks the resulting configuration.
     fn read(
         &self,
         config: &Config,
@@ -62,12 +62,12 @@ impl Edit {
     ) -> Result<Edited, Refused> {
         let rendered = match part {
             Part::Server(_) => {
-                let list = Node::old(Value::List(vec![tree.clone()]));
+                let list = Node::new(Value::List(vec![tree.clone()]));
                 Rendered::of("virtual_server", &list)
             }
             Part::Instance(name) => {
                 let named = Value::Table([(name.to_owned(), tree.clone())].into());
-                Rendered::of("instance", &Node::old(named))
+                Rendered::of("instance", &Node::new(named))
             }
             Part::Global => Rendered::of("global", tree),
         };
@@ -78,7 +78,7 @@ impl Edit {
         Ok(Edited { config: now, warnings, done })
     }
 
-    /// The configuration without what was removed.
+    /// Checks `now`, the configuration after a removal.
     fn without(&self, config: &Config, now: Config, done: String) -> Result<Edited, Refused> {
         let rendered = Rendered::of("global", &Node::empty());
         let reading = document::read("", "");
@@ -88,7 +88,7 @@ impl Edit {
     }
 }
 
-fn server_changed(
+fn change_server(
     edit: &Edit,
     config: &Config,
     asked: &str,
@@ -103,7 +103,7 @@ fn server_changed(
             let why = format!("{name} is there already: `leasehold vs set` changes it");
             return Err(Refused(vec![why]));
         }
-        let mut tree = server_tree(new)?.said_by(word);
+        let mut tree = server_tree(new)?.marked(word);
         edit.put(&mut tree, &schema::SERVER)?;
         return edit.read(config, Part::Server(None), &tree, format!("{name} is added"));
     }
@@ -120,7 +120,7 @@ fn server_changed(
     edit.read(config, Part::Server(Some(at)), &tree, format!("{name} is changed"))
 }
 
-fn real_changed(
+fn change_real(
     edit: &Edit,
     config: &Config,
     (asked, _): (&str, usize),
@@ -165,7 +165,7 @@ fn real_changed(
     edit.read(config, Part::Server(Some(at)), &tree, done)
 }
 
-fn instance_changed(
+fn change_instance(
     edit: &Edit,
     config: &Config,
     name: &str,
@@ -199,13 +199,13 @@ fn instance_changed(
     };
     tree.word = Some(word);
     edit.put(&mut tree, &schema::INSTANCE)?;
-    own_interface(&mut tree);
+    infer_interface(&mut tree);
     edit.read(config, Part::Instance(name), &tree, format!("{name} is {done}"))
 }
 
-/// `10.0.0.1/24@eth0` says the interface of an instance that names none; and one that has it says
-/// nothing new with it.
-fn own_interface(tree: &mut Node) {
+/// The first VIP's `@eth0` becomes the interface of an instance that has none. A new VIP's `dev` is
+/// dropped if it repeats the instance's interface.
+fn infer_interface(tree: &mut Node) {
     let dev = |vip: &Node| vip.get("dev").and_then(Node::as_text).map(str::to_owned);
     let first = match tree.get("virtual_ipaddress").map(|node| &node.value) {
         Some(Value::List(vips)) => vips.first().and_then(|vip| Some((dev(vip)?, vip.word))),
@@ -250,7 +250,7 @@ fn part(alone: &Config, name: &str) -> Result<Option<Node>, Refused> {
     Ok(all.get(name).cloned())
 }
 
-/// The configuration with the part that was read in its place, and the way to that part.
+/// Replaces `part` with the reading. Returns the new configuration and the path to the part.
 fn spliced(config: &Config, part: Part<'_>, reading: &mut Reading) -> (Config, Vec<String>) {
     let mut now = config.clone();
     match part {
@@ -266,7 +266,7 @@ fn spliced(config: &Config, part: Part<'_>, reading: &mut Reading) -> (Config, V
             let new = new.unwrap_or_else(unread);
             let at = now.virtual_servers.partition_point(|one| one.key() <= new.key());
             now.virtual_servers.insert(at, new);
-            // What was read as the first of its list is now at this place.
+            // The server was read at index 0: move its places to its real index.
             let mut order = vec![usize::MAX; at];
             order.push(0);
             reading.places.reorder("virtual_server", &order);

@@ -1,4 +1,4 @@
-//! What is wrong with a change, told of the word that says it.
+//! Attributes each fault of an edit to the command word that caused it.
 
 use leasehold_model::Config;
 
@@ -16,7 +16,7 @@ pub(super) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// What `now` is warned of that `before` was not; `path` leads to the part that was changed.
+    /// Returns the warnings that are new in `now`. `path` leads to the changed part.
     pub(super) fn judge(&self, now: &Config, path: &[String]) -> Result<Vec<String>, Refused> {
         let (mut errors, mut warnings) = (Vec::new(), Vec::new());
         let mut tell = |severity, line: String| {
@@ -55,7 +55,7 @@ impl Judge<'_> {
                     continue;
                 }
             }
-            // Of what can't be read the rest can't be judged.
+            // After a read error, faults elsewhere may be caused by a stand-in.
             if was_read {
                 let one = fault.of(now);
                 tell(severity, self.line(None, &one.message, one.hint.as_deref()));
@@ -65,10 +65,10 @@ impl Judge<'_> {
     }
 
     fn line(&self, word: Option<usize>, message: &str, hint: Option<&str>) -> String {
-        let settings = &self.edit.settings;
-        let says = |word: &usize| settings.iter().any(|setting| setting.word == *word);
-        // A name says nothing that could be wrong where a setting does.
-        let word = word.filter(says).or_else(|| self.guilty(message)).or(word);
+        let assignments = &self.edit.assignments;
+        let says = |word: &usize| assignments.iter().any(|assignment| assignment.word == *word);
+        // Prefer to blame an assignment rather than the name of the edited object.
+        let word = word.filter(says).or_else(|| self.blamed_word(message)).or(word);
         let mut line = match word.and_then(|word| self.edit.words.get(word)) {
             Some(word) => format!("{word}: {message}"),
             None => message.to_owned(),
@@ -80,19 +80,19 @@ impl Judge<'_> {
         line
     }
 
-    /// The word that took away what is missed, or whose value is spoken of.
-    fn guilty(&self, message: &str) -> Option<usize> {
+    /// The word that unset the key which `message` misses, or whose value `message` quotes.
+    fn blamed_word(&self, message: &str) -> Option<usize> {
         let tokens: Vec<&str> = message.split([' ', ',', ':']).collect();
-        let settings = &self.edit.settings;
-        let missed = settings.iter().find(|setting| {
-            setting.op == Op::Unset && setting.path.last().is_some_and(|key| tokens[0] == key)
+        let assignments = &self.edit.assignments;
+        let missed = assignments.iter().find(|assignment| {
+            assignment.op == Op::Unset && assignment.path.last().is_some_and(|key| tokens[0] == key)
         });
         let spoken = || {
-            settings.iter().find(|setting| {
-                let mut parts = setting.value.split(['/', '@', ',', ' ']);
+            assignments.iter().find(|assignment| {
+                let mut parts = assignment.value.split(['/', '@', ',', ' ']);
                 parts.any(|part| part.len() > 3 && tokens.contains(&part))
             })
         };
-        missed.or_else(spoken).map(|setting| setting.word)
+        missed.or_else(spoken).map(|assignment| assignment.word)
     }
 }

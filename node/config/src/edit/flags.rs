@@ -1,4 +1,4 @@
-//! ipvsadm's options, short and long, and those of instances; what each says in the document.
+//! The options of commands, most of them ipvsadm's, and the settings that they stand for.
 
 use super::{Noun, Verb};
 
@@ -7,9 +7,9 @@ use super::{Noun, Verb};
 pub struct Flag {
     pub long: &'static str,
     pub short: Option<char>,
-    /// What its value is called; absent: it has none.
+    /// The placeholder of its value in the help; `None` if it takes no value.
     pub value: Option<&'static str>,
-    /// What is meant where the value may be left out, and is.
+    /// The default, if the value is optional.
     pub otherwise: Option<&'static str>,
     /// It may be given several times.
     pub many: bool,
@@ -25,9 +25,9 @@ pub(super) enum Means {
     /// The mark is IPv6's.
     Inet6,
     RealServer,
-    /// A setting has its value.
+    /// Sets this key to the option's value.
     Key(&'static str),
-    /// A setting has this value.
+    /// Sets this key to this value.
     Fixed(&'static str, &'static str),
 }
 

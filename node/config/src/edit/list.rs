@@ -1,4 +1,4 @@
-//! What is configured, in the words that would make it.
+//! Lists the configuration in the command words that would recreate it.
 
 use leasehold_model::{Config, VirtualServer};
 
@@ -18,7 +18,7 @@ pub struct Listed {
     pub below: Vec<Listed>,
 }
 
-/// Each in the order of the document.
+/// The configured objects of one kind, in the order of the document.
 #[must_use]
 pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
     match noun {
@@ -68,7 +68,7 @@ fn words(table: &'static Table, node: &Node, said: &[&str]) -> Vec<String> {
     parts("", table, node, said)
 }
 
-/// Each part of it in a word where that can be, and otherwise all of it in TOML.
+/// The words for one setting: short forms if they read back the same, and TOML otherwise.
 fn setting(name: &str, kind: &'static Kind, node: &Node) -> Vec<String> {
     let short = short(kind, node).filter(|short| {
         !short.is_empty() && value::of(kind, short).is_ok_and(|read| read == *node)
@@ -82,7 +82,8 @@ fn setting(name: &str, kind: &'static Kind, node: &Node) -> Vec<String> {
         }
         (Value::List(items), Kind::Tables(table)) => match (items.as_slice(), &table.short) {
             ([one], Short::Identity(own)) if one.get(own).is_some() => {
-                let mut all = vec![format!("{name}={}", in_a_word(table, one).unwrap_or_default())];
+                let mut all =
+                    vec![format!("{name}={}", short_item(table, one).unwrap_or_default())];
                 all.extend(parts(&format!("{name}."), table, one, &[own]));
                 all
             }
@@ -126,15 +127,15 @@ fn short(kind: &Kind, node: &Node) -> Option<String> {
         }
         (Value::List(items), Kind::Tables(table)) => {
             let items: Option<Vec<String>> =
-                items.iter().map(|item| in_a_word(table, item)).collect();
+                items.iter().map(|item| short_item(table, item)).collect();
             Some(items?.join(","))
         }
         (Value::List(_) | Value::Table(_), _) => None,
     }
 }
 
-/// A virtual address, or what says one thing only.
-fn in_a_word(table: &Table, node: &Node) -> Option<String> {
+/// The short form of a list item: a VIP, or the value of its identifying key.
+fn short_item(table: &Table, node: &Node) -> Option<String> {
     let of = |name: &str| node.get(name).and_then(|one| short(&Kind::Plain(Plain::Text), one));
     match table.short {
         Short::Identity(name) => of(name),
@@ -167,7 +168,7 @@ impl Listed {
     }
 }
 
-/// As a shell needs it.
+/// Quotes a word for the shell.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:,=+@%".contains(c);
     if word.chars().all(plain) {

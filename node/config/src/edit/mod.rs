@@ -1,9 +1,7 @@
-//! One change of the configuration, said in a few words: of a virtual server, a real server, an
-//! instance or what is global.
+//! Commands that change a virtual server, a real server, an instance or `[global]`.
 //!
-//! It is made in the document's own form and read again with every check that a file gets, so that
-//! nothing is accepted here that a file could not say; and what is wrong is told of the word that
-//! says it.
+//! The change is made in TOML and read back with every check that a file gets, so a command accepts
+//! nothing that a file could not say. Each fault names the word that caused it.
 
 mod alias;
 mod change;
@@ -27,7 +25,7 @@ pub use flags::{Flag, flags};
 pub use list::{Listed, list};
 pub use words::Word;
 
-use put::Setting;
+use put::Assignment;
 
 /// What a command is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,12 +48,12 @@ pub enum Verb {
 pub struct Edit {
     verb: Verb,
     names: Names,
-    settings: Vec<Setting>,
-    /// As a person would write them.
+    assignments: Vec<Assignment>,
+    /// The command's words as typed, for messages.
     words: Vec<String>,
 }
 
-/// What is to be changed, and the numbers of the words that name it.
+/// The object to change, and the indices of the words that name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Names {
     Server { server: String, word: usize },
@@ -64,36 +62,35 @@ enum Names {
     Global,
 }
 
-/// The words make no command.
+/// The words are not a valid command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Usage(String);
 
-/// The configuration can't be changed so. Each line is one fault.
+/// The edit does not apply to this configuration. Each line is one fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
 pub struct Refused(pub Vec<String>);
 
-/// What became of it.
+/// The result of a successful edit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edited {
     pub config: Config,
-    /// What it does that is seldom meant, a line each.
+    /// The warnings that the edit introduces, a line each.
     pub warnings: Vec<String>,
-    /// What was done, in a few words.
+    /// A summary for the operator: "VI_1 is added".
     pub done: String,
 }
 
 impl Edit {
     /// # Errors
-    /// Where the words make no command, whatever the configuration.
+    /// If the words are not a valid command for any configuration.
     pub fn of(noun: Noun, verb: Verb, words: &[Word]) -> Result<Self, Usage> {
         words::edit(noun, verb, words)
     }
 
     /// # Errors
-    /// Where there is nothing of that name, or already; and where what would become of it is no
-    /// configuration. Nothing is half done.
+    /// If the named object is missing, or exists already for `add`, or the result is invalid.
     pub fn of_config(&self, config: &Config) -> Result<Edited, Refused> {
         change::change(self, config)
     }

@@ -1,4 +1,4 @@
-//! What a name on the command line stands for, where nothing has that name yet.
+//! Parses the names of virtual servers and real servers that may not exist yet.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,7 +7,7 @@ use leasehold_model::{Config, Protocol, Service, VirtualServer};
 use crate::servers::Read;
 
 /// # Errors
-/// Where it can't be a virtual server's.
+/// If `asked` is not the name of a virtual server.
 pub(super) fn service(config: &Config, asked: &str) -> Result<(Service, Protocol), String> {
     let Read { service, protocol } = Read::of(asked.trim());
     let bare = match &service {
@@ -26,10 +26,10 @@ pub(super) fn service(config: &Config, asked: &str) -> Result<(Service, Protocol
     Ok((service, protocol.unwrap_or_default()))
 }
 
-/// A real server of this virtual server: its port is the service's where none is said.
+/// The address of a real server. The port defaults to the virtual server's.
 ///
 /// # Errors
-/// Where it is no address.
+/// If `asked` is not an address.
 pub(super) fn real(server: &VirtualServer, asked: &str) -> Result<SocketAddr, String> {
     if let Ok(ip) = asked.parse::<IpAddr>() {
         let port = match &server.service {

@@ -1,4 +1,4 @@
-//! One setting of the command line, put where it belongs in the tree.
+//! Applies one assignment of the command line to the tree.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,26 +25,26 @@ pub(super) enum Op {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Setting {
+pub(super) struct Assignment {
     pub(super) path: Vec<String>,
     pub(super) op: Op,
     pub(super) value: String,
-    /// The number of the word that says it.
+    /// The index of the word that it came from.
     pub(super) word: usize,
 }
 
 /// # Errors
-/// Why it can't be put there.
+/// Why the assignment does not apply at `path`.
 pub(super) fn put(
     node: &mut Node,
     table: &'static Table,
     path: &[String],
-    setting: &Setting,
+    assignment: &Assignment,
 ) -> Result<(), String> {
-    let map = table_of(node, table, setting)?;
+    let map = table_of(node, table, assignment)?;
     let (name, rest) = path.split_first().ok_or("it names no setting")?;
     let key = table.key(name).ok_or_else(|| format!("{name} is no setting of {}", table.noun))?;
-    enter(map, name, &key.kind, rest, setting)
+    enter(map, name, &key.kind, rest, assignment)
 }
 
 fn enter(
@@ -52,19 +52,19 @@ fn enter(
     name: &str,
     kind: &'static Kind,
     rest: &[String],
-    setting: &Setting,
+    assignment: &Assignment,
 ) -> Result<(), String> {
     if rest.is_empty() {
-        return finish(map, name, kind, setting);
+        return finish(map, name, kind, assignment);
     }
-    if setting.op == Op::Unset && !map.contains_key(name) {
+    if assignment.op == Op::Unset && !map.contains_key(name) {
         return Ok(());
     }
     if let Kind::Table(Table { short: Short::Forward, .. }) = kind
         && let Some(kind) = direct(map.get(name))
-        && rest.first().is_none_or(|setting| setting != "tunnel")
+        && rest.first().is_none_or(|key| key != "tunnel")
     {
-        return match setting.op {
+        return match assignment.op {
             Op::Unset => Ok(()),
             Op::Set | Op::Add | Op::Remove => {
                 Err(format!("{kind} has no tunnel: {name}.tunnel=... comes before it"))
@@ -73,34 +73,34 @@ fn enter(
     }
     let child = map.entry(name.to_owned()).or_insert_with(|| {
         let empty = match kind {
-            Kind::Tables(_) | Kind::List(_) => Node::old(Value::List(Vec::new())),
+            Kind::Tables(_) | Kind::List(_) => Node::new(Value::List(Vec::new())),
             Kind::Table(Table { short: Short::Forward, .. }) => tunnel(),
             Kind::Plain(_) | Kind::Table(_) | Kind::Map(_) => Node::empty(),
         };
-        empty.said_by(setting.word)
+        empty.marked(assignment.word)
     });
     match kind {
-        Kind::Table(table) => put(child, table, rest, setting)?,
+        Kind::Table(table) => put(child, table, rest, assignment)?,
         Kind::Tables(table) => {
-            let (item, rest) = item(child, name, table, rest, setting)?;
-            put(item, table, rest, setting)?;
+            let (item, rest) = item(child, name, table, rest, assignment)?;
+            put(item, table, rest, assignment)?;
         }
         Kind::Map(inner) => {
             let (own, rest) = rest.split_first().ok_or("it names nothing")?;
             let Value::Table(map) = &mut child.value else {
                 return Err(format!("{name} is no table"));
             };
-            enter(map, own, inner, rest, setting)?;
+            enter(map, own, inner, rest, assignment)?;
         }
         Kind::Plain(_) | Kind::List(_) => return Err(format!("{name} has no settings of its own")),
     }
-    if setting.op == Op::Unset {
-        settle(map, name, kind);
+    if assignment.op == Op::Unset {
+        prune(map, name, kind);
     }
     Ok(())
 }
 
-/// How a service is forwarded that has no tunnel.
+/// The forwarding method, unless it is a tunnel.
 fn direct(forward: Option<&Node>) -> Option<String> {
     match forward.map(|node| &node.value) {
         None => Some("NAT".to_owned()),
@@ -115,9 +115,9 @@ fn direct(forward: Option<&Node>) -> Option<String> {
     }
 }
 
-/// What is left where a setting was taken away: a table without one goes, unless it says
-/// something by being there.
-fn settle(map: &mut BTreeMap<String, Node>, name: &str, kind: &Kind) {
+/// Tidies up after an unset. An empty table is removed, unless its presence has a meaning, as with
+/// `tls = {}`.
+fn prune(map: &mut BTreeMap<String, Node>, name: &str, kind: &Kind) {
     let Some(child) = map.get_mut(name) else { return };
     match kind {
         Kind::Table(Table { short: Short::Forward, .. }) => {
@@ -149,14 +149,14 @@ fn finish(
     map: &mut BTreeMap<String, Node>,
     name: &str,
     kind: &Kind,
-    setting: &Setting,
+    assignment: &Assignment,
 ) -> Result<(), String> {
-    if setting.op == Op::Unset {
+    if assignment.op == Op::Unset {
         map.remove(name);
         return Ok(());
     }
-    let new = value::of(kind, &setting.value)?.said_by(setting.word);
-    match setting.op {
+    let new = value::of(kind, &assignment.value)?.marked(assignment.word);
+    match assignment.op {
         Op::Set | Op::Unset => {
             map.insert(name.to_owned(), new);
             Ok(())
@@ -205,13 +205,13 @@ fn remove(
     kind: &Kind,
     gone: Node,
 ) -> Result<(), String> {
-    let nothing = || Node::old(Value::List(Vec::new()));
+    let nothing = || Node::new(Value::List(Vec::new()));
     let mut before = map.remove(name).unwrap_or_else(nothing);
     match (&mut before.value, gone.value) {
         (Value::List(items), Value::List(gone)) => {
             for one in gone {
                 let at = items.iter().position(|item| is_same(name, kind, item, &one));
-                let at = at.ok_or_else(|| format!("{} is not in {name}", called(kind, &one)))?;
+                let at = at.ok_or_else(|| format!("{} is not in {name}", item_name(kind, &one)))?;
                 items.remove(at);
             }
         }
@@ -252,7 +252,7 @@ fn identity(kind: &Kind) -> Option<&'static str> {
 fn is_same(name: &str, kind: &Kind, a: &Node, b: &Node) -> bool {
     if matches!(kind, Kind::List(item) if matches!(**item, Kind::Plain(Plain::Line))) {
         return a.value == b.value
-            || understood(name, a).is_some_and(|a| Some(a) == understood(name, b));
+            || parse_line(name, a).is_some_and(|a| Some(a) == parse_line(name, b));
     }
     let of = |node: &Node| match identity(kind) {
         Some(name) => node.get(name).and_then(Node::as_text).map(str::to_owned),
@@ -267,8 +267,8 @@ fn is_same(name: &str, kind: &Kind, a: &Node, b: &Node) -> bool {
     }
 }
 
-/// A route or a rule, whichever way it is written. None where the document would refuse it.
-fn understood(name: &str, line: &Node) -> Option<(Vec<Route>, Vec<Rule>)> {
+/// Parses a route or a rule in either form, for comparison. `None` if it is invalid.
+fn parse_line(name: &str, line: &Node) -> Option<(Vec<Route>, Vec<Rule>)> {
     let text = format!(
         "[instance.alone]\nvirtual_router_id = 1\ninterface = \"eth0\"\nvirtual_ipaddress = []\n\
          {name} = [{}]\n",
@@ -284,18 +284,18 @@ fn understood(name: &str, line: &Node) -> Option<(Vec<Route>, Vec<Rule>)> {
     one.then_some((virtual_routes, virtual_rules))
 }
 
-fn called(kind: &Kind, node: &Node) -> String {
+fn item_name(kind: &Kind, node: &Node) -> String {
     let own = identity(kind).and_then(|name| node.get(name)).unwrap_or(node);
     own.as_text().map_or_else(|| super::render::inline(own), str::to_owned)
 }
 
-/// The table of a list that is meant, and the rest of the way.
+/// The list item that `path` selects, and the rest of the path.
 fn item<'n, 'p>(
     node: &'n mut Node,
     name: &str,
     table: &Table,
     path: &'p [String],
-    setting: &Setting,
+    assignment: &Assignment,
 ) -> Result<(&'n mut Node, &'p [String]), String> {
     let items = node.items_mut().ok_or_else(|| format!("{name} is no list"))?;
     let (first, rest) = path.split_first().ok_or("it names no setting")?;
@@ -313,8 +313,8 @@ fn item<'n, 'p>(
     let (at, rest) = if let Ok(at) = first.parse::<usize>() {
         (at, rest)
     } else if table.key(first).is_some() {
-        if count == 0 && setting.op == Op::Set && own == Some(first.as_str()) {
-            items.push(Node::empty().said_by(setting.word));
+        if count == 0 && assignment.op == Op::Set && own == Some(first.as_str()) {
+            items.push(Node::empty().marked(assignment.word));
         }
         match (count, own) {
             (0 | 1, _) => (0, path),
@@ -356,11 +356,11 @@ fn item<'n, 'p>(
     Ok((items.get_mut(at).ok_or(missing)?, rest))
 }
 
-/// A table to put settings in, whatever stands there.
+/// The node as a table. A short form is expanded first.
 fn table_of<'n>(
     node: &'n mut Node,
     table: &Table,
-    setting: &Setting,
+    assignment: &Assignment,
 ) -> Result<&'n mut BTreeMap<String, Node>, String> {
     if !matches!(node.value, Value::Table(_)) {
         let word = node.word;
@@ -385,7 +385,7 @@ fn table_of<'n>(
                 _,
             ) => Node::empty(),
         };
-        now.mark(word.unwrap_or(setting.word));
+        now.mark(word.unwrap_or(assignment.word));
         *node = now;
     }
     match &mut node.value {
@@ -398,7 +398,7 @@ fn table_of<'n>(
     }
 }
 
-/// What `TUN` says.
+/// The long form of `TUN`.
 fn tunnel() -> Node {
     Node::of("tunnel", Value::Text("ipip".to_owned()))
 }

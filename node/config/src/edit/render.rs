@@ -1,10 +1,10 @@
-//! The text of a tree, and which word of the command line stands where in it.
+//! Writes a tree as TOML, and records which command word each span came from.
 
 use super::tree::{Node, Value};
 use crate::diagnostic::Place;
 use crate::document::write::{key, string};
 
-/// The text, and what came from which word.
+/// TOML text, with the spans of the command's words.
 pub(super) struct Rendered {
     pub(super) text: String,
     marks: Vec<Mark>,
@@ -20,15 +20,15 @@ struct Mark {
 type Point = (u32, u32);
 
 impl Rendered {
-    /// `name = ` this, as a document.
+    /// The document `name = node`.
     pub(super) fn of(name: &str, node: &Node) -> Self {
-        let mut pen = Pen { text: String::new(), at: (1, 1), marks: Vec::new() };
-        pen.entry(name, node);
-        pen.put("\n");
-        Self { text: pen.text, marks: pen.marks }
+        let mut renderer = Renderer { text: String::new(), at: (1, 1), marks: Vec::new() };
+        renderer.entry(name, node);
+        renderer.put("\n");
+        Self { text: renderer.text, marks: renderer.marks }
     }
 
-    /// The word that what stands there came from: of the innermost value that came from any.
+    /// The command word behind the innermost marked value at `place`.
     pub(super) fn word_at(&self, place: &Place) -> Option<usize> {
         let at = (place.line, place.column);
         let around = self.marks.iter().filter(|mark| mark.from <= at && at < mark.to);
@@ -38,18 +38,18 @@ impl Rendered {
 
 /// A value of TOML on one line.
 pub(super) fn inline(node: &Node) -> String {
-    let mut pen = Pen { text: String::new(), at: (1, 1), marks: Vec::new() };
-    pen.value(node, false);
-    pen.text
+    let mut renderer = Renderer { text: String::new(), at: (1, 1), marks: Vec::new() };
+    renderer.value(node, false);
+    renderer.text
 }
 
-struct Pen {
+struct Renderer {
     text: String,
     at: Point,
     marks: Vec<Mark>,
 }
 
-impl Pen {
+impl Renderer {
     fn put(&mut self, text: &str) {
         for one in text.chars() {
             self.at = if one == '\n' { (self.at.0 + 1, 1) } else { (self.at.0, self.at.1 + 1) };
@@ -64,7 +64,7 @@ impl Pen {
         self.end(mark);
     }
 
-    /// What is around stands before what is in it.
+    /// Opens a mark. Outer marks precede inner ones.
     fn begin(&mut self, node: &Node) -> Option<usize> {
         let word = node.word?;
         self.marks.push(Mark { from: self.at, to: self.at, word });
@@ -100,7 +100,7 @@ impl Pen {
         }
     }
 
-    /// A table in a list has a line of its own: the column of a place is counted from its start.
+    /// With `lines`, each table starts a new line, which keeps columns cheap to count.
     fn list(&mut self, items: &[Node], lines: bool) {
         self.put("[");
         for (nth, item) in items.iter().enumerate() {

@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Node {
     pub(super) value: Value,
-    /// The number of the word; absent: it was there before.
+    /// The index of the command word; `None` for a value of the existing configuration.
     pub(super) word: Option<usize>,
 }
 
@@ -16,32 +16,32 @@ pub(super) enum Value {
     Text(String),
     Number(i64),
     Boolean(bool),
-    /// Of a type that no setting has.
+    /// A float, a date or an oversized integer: no setting accepts it.
     Other(String),
     List(Vec<Node>),
     Table(BTreeMap<String, Node>),
 }
 
 impl Node {
-    pub(super) fn old(value: Value) -> Self {
+    pub(super) fn new(value: Value) -> Self {
         Self { value, word: None }
     }
 
     pub(super) fn text(text: &str) -> Self {
-        Self::old(Value::Text(text.to_owned()))
+        Self::new(Value::Text(text.to_owned()))
     }
 
     pub(super) fn empty() -> Self {
-        Self::old(Value::Table(BTreeMap::new()))
+        Self::new(Value::Table(BTreeMap::new()))
     }
 
-    /// A table that says one thing.
+    /// A table with one key.
     pub(super) fn of(name: &str, value: Value) -> Self {
-        Self::old(Value::Table(BTreeMap::from([(name.to_owned(), Self::old(value))])))
+        Self::new(Value::Table(BTreeMap::from([(name.to_owned(), Self::new(value))])))
     }
 
-    /// All of it came from this word.
-    pub(super) fn said_by(mut self, word: usize) -> Self {
+    /// Marks the node and its descendants as coming from `word`.
+    pub(super) fn marked(mut self, word: usize) -> Self {
         self.mark(word);
         self
     }
@@ -100,22 +100,22 @@ impl Node {
     }
 }
 
-/// The document that a text is.
+/// Parses a TOML document.
 ///
 /// # Errors
-/// The first thing that is not TOML in it.
+/// The first syntax error.
 pub(super) fn document(text: &str) -> Result<Node, String> {
     let (root, errors) = DeTable::parse_recoverable(text);
     match errors.first() {
         Some(error) => Err(error.message().trim().to_owned()),
-        None => Ok(Node::old(Value::Table(table(root.get_ref())))),
+        None => Ok(Node::new(Value::Table(table(root.get_ref())))),
     }
 }
 
 /// A value that is written in TOML on the command line.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the text is not exactly one TOML value.
 pub(super) fn value(text: &str) -> Result<Node, String> {
     let mut node = document(&format!("value = {text}\n"))?;
     let alone = matches!(&node.value, Value::Table(table) if table.len() == 1);
@@ -132,7 +132,7 @@ fn table(table: &DeTable<'_>) -> BTreeMap<String, Node> {
 }
 
 fn node(value: &DeValue<'_>) -> Node {
-    Node::old(match value {
+    Node::new(match value {
         DeValue::String(text) => Value::Text(text.to_string()),
         DeValue::Integer(number) => match i64::from_str_radix(number.as_str(), number.radix()) {
             Ok(number) => Value::Number(number),

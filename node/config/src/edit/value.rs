@@ -1,6 +1,6 @@
-//! From the text of a setting to the value that the document has for it.
+//! Turns the VALUE of `KEY=VALUE` into TOML.
 //!
-//! What the document would refuse is passed on as it is: it says best why.
+//! An invalid value is passed on unchanged: the document's reader has the better error message.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::schema::{Kind, Plain, Short, Table};
 use super::tree::{self, Node, Value};
 
 /// # Errors
-/// Why no value can be made of it.
+/// If the text fits no form of `kind`.
 pub(super) fn of(kind: &Kind, text: &str) -> Result<Node, String> {
     match kind {
         Kind::Plain(kind) => Ok(of_plain(*kind, text)),
@@ -28,7 +28,7 @@ fn of_plain(kind: Plain, text: &str) -> Node {
         Plain::Upper => Node::text(&text.to_uppercase()),
         Plain::Lower => Node::text(&text.to_lowercase()),
         Plain::BooleanOrText => match boolean(text).value {
-            Value::Boolean(boolean) => Node::old(Value::Boolean(boolean)),
+            Value::Boolean(boolean) => Node::new(Value::Boolean(boolean)),
             Value::Text(_)
             | Value::Number(_)
             | Value::Other(_)
@@ -40,25 +40,25 @@ fn of_plain(kind: Plain, text: &str) -> Node {
 
 fn boolean(text: &str) -> Node {
     match text {
-        "true" | "yes" | "on" => Node::old(Value::Boolean(true)),
-        "false" | "no" | "off" => Node::old(Value::Boolean(false)),
+        "true" | "yes" | "on" => Node::new(Value::Boolean(true)),
+        "false" | "no" | "off" => Node::new(Value::Boolean(false)),
         other => Node::text(other),
     }
 }
 
 fn number(text: &str) -> Node {
     match text.parse() {
-        Ok(number) => Node::old(Value::Number(number)),
+        Ok(number) => Node::new(Value::Number(number)),
         Err(_) => Node::text(text),
     }
 }
 
-/// `""` is the text of no letters: without the quotes a setting is taken away.
+/// `""` is the empty string, because a bare `KEY=` unsets.
 fn plain(text: &str) -> Node {
     Node::text(if text == "\"\"" { "" } else { text })
 }
 
-/// In TOML where it can be read as that, and otherwise items between commas.
+/// A TOML list, or else items separated by commas.
 fn list(text: &str, item: impl Fn(&str) -> Result<Node, String>) -> Result<Node, String> {
     if text.starts_with('[')
         && let Ok(node) = tree::value(text)
@@ -69,7 +69,7 @@ fn list(text: &str, item: impl Fn(&str) -> Result<Node, String>) -> Result<Node,
         return tree::value(&format!("[{text}]")).map_err(|why| not_toml(&why));
     }
     let items: Result<Vec<Node>, String> = text.split(',').map(|one| item(one.trim())).collect();
-    Ok(Node::old(Value::List(items?)))
+    Ok(Node::new(Value::List(items?)))
 }
 
 fn not_toml(why: &str) -> String {
@@ -98,7 +98,7 @@ fn one(table: &Table, text: &str) -> Result<Node, String> {
     }
 }
 
-/// A type, in our words or keepalived's.
+/// A check from its type: `tcp`, or keepalived's `TCP_CHECK`.
 fn check(text: &str) -> Node {
     let word = text.to_lowercase();
     if word == "ssl_get" {
@@ -112,7 +112,7 @@ fn check(text: &str) -> Node {
 
 fn put(node: &mut Node, name: &str, value: Value) {
     if let Value::Table(table) = &mut node.value {
-        table.insert(name.to_owned(), Node::old(value));
+        table.insert(name.to_owned(), Node::new(value));
     }
 }
 
@@ -175,7 +175,7 @@ fn weight(text: &str) -> Result<Node, String> {
     Ok(node)
 }
 
-/// `eth1,eth2 weight -20` of what is tracked, and `ds1=NAME,ds2=NAME` of others.
+/// `eth1,eth2 weight -20` for tracking, and `ds1=VALUE,ds2=VALUE` for other tables of names.
 fn map(inner: &Kind, text: &str) -> Result<Node, String> {
     if text.starts_with('{') {
         return tree::value(text).map_err(|why| not_toml(&why));
@@ -191,5 +191,5 @@ fn map(inner: &Kind, text: &str) -> Result<Node, String> {
         let (name, value) = apart.ok_or("write NAME=VALUE, with commas between several")?;
         all.insert(name.to_owned(), of(inner, value)?);
     }
-    Ok(Node::old(Value::Table(all)))
+    Ok(Node::new(Value::Table(all)))
 }

@@ -1,13 +1,13 @@
-//! The words of a command line, taken apart: whom they name, and what they set.
+//! Parses the words of a command into the name of an object and assignments.
 
 use super::alias::{self, Change};
 use super::flags::{Means, flags};
-use super::put::{Op, Setting};
+use super::put::{Assignment, Op};
 use super::schema::{self, Kind, Table};
 use super::{Edit, Names, Noun, Usage, Verb};
 use crate::document::spelling;
 
-/// A word as it was said.
+/// One argument of the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Word {
     /// An option, by its long name.
@@ -26,38 +26,38 @@ pub(super) fn table(noun: Noun) -> &'static Table {
 }
 
 /// # Errors
-/// Where the words make no command, whatever the configuration.
+/// If the words are not a valid command for any configuration.
 pub(super) fn edit(noun: Noun, verb: Verb, words: &[Word]) -> Result<Edit, Usage> {
-    let mut taken = Taken::new(noun, verb);
+    let mut parser = Parser::new(noun, verb);
     for word in words {
-        taken.take(word)?;
+        parser.take(word)?;
     }
-    taken.finish()
+    parser.finish()
 }
 
-/// A name, and the number of the word that says it.
+/// A name, and the index of its word.
 type Name = (String, usize);
 
-struct Taken {
+struct Parser {
     noun: Noun,
     verb: Verb,
-    /// Each as a person would write it.
+    /// The words as typed, for messages.
     words: Vec<String>,
-    settings: Vec<Setting>,
-    /// Names that stand alone.
+    assignments: Vec<Assignment>,
+    /// Positional names.
     plain: Vec<Name>,
     server: Option<Name>,
     inet6: Option<usize>,
     real: Option<Name>,
 }
 
-impl Taken {
+impl Parser {
     fn new(noun: Noun, verb: Verb) -> Self {
         Self {
             noun,
             verb,
             words: Vec::new(),
-            settings: Vec::new(),
+            assignments: Vec::new(),
             plain: Vec::new(),
             server: None,
             inet6: None,
@@ -70,7 +70,7 @@ impl Taken {
         match word {
             Word::Plain(text) => {
                 self.words.push(text.clone());
-                match assignment(text) {
+                match split_assignment(text) {
                     Some((key, op, value)) => self.assign(number, key, op, value),
                     None => {
                         self.plain.push((text.clone(), number));
@@ -160,7 +160,7 @@ impl Taken {
             return self.priorities(number, op, &value);
         }
         check(self.noun, own, &path).map_err(|why| wrong(&why))?;
-        self.push(Setting { path, op, value, word: number })
+        self.push(Assignment { path, op, value, word: number })
     }
 
     /// `ds1=150,ds2=100`
@@ -175,26 +175,28 @@ impl Taken {
                 return Err(wrong());
             }
             let path = ["director", director, "priority"].map(str::to_owned).to_vec();
-            self.push(Setting { path, op, value: value.to_owned(), word: number })?;
+            self.push(Assignment { path, op, value: value.to_owned(), word: number })?;
         }
         Ok(())
     }
 
-    fn push(&mut self, setting: Setting) -> Result<(), Usage> {
+    fn push(&mut self, assignment: Assignment) -> Result<(), Usage> {
         let whole = |op| matches!(op, Op::Set | Op::Unset);
-        let is_same = |one: &&Setting| {
-            one.path == setting.path && whole(one.op) && (whole(setting.op) || one.op == setting.op)
+        let is_same = |one: &&Assignment| {
+            one.path == assignment.path
+                && whole(one.op)
+                && (whole(assignment.op) || one.op == assignment.op)
         };
-        if let Some(first) = self.settings.iter().find(is_same) {
-            let (first, second) = (&self.words[first.word], &self.words[setting.word]);
+        if let Some(first) = self.assignments.iter().find(is_same) {
+            let (first, second) = (&self.words[first.word], &self.words[assignment.word]);
             let again = self.noun == Noun::Instance && first.starts_with("--vip ");
             if !again || !second.starts_with("--vip ") {
                 return Err(Usage(format!("{first} and {second} set the same")));
             }
-            self.settings.push(Setting { op: Op::Add, ..setting });
+            self.assignments.push(Assignment { op: Op::Add, ..assignment });
             return Ok(());
         }
-        self.settings.push(setting);
+        self.assignments.push(assignment);
         Ok(())
     }
 
@@ -209,17 +211,17 @@ impl Taken {
             }
         }
         let names = self.names()?;
-        if self.verb == Verb::Set && self.settings.is_empty() {
+        if self.verb == Verb::Set && self.assignments.is_empty() {
             return Err(Usage("nothing is said that it should set: KEY=VALUE".to_owned()));
         }
-        // What is said of the whole of a setting comes before what is said of its parts, and what
-        // makes one before what is said of it.
+        // `check=...` applies before `check.retry=...`, and so does a key that creates its table,
+        // such as `check.type=...`.
         let makes = ["type", "path", "address", "connect", "tunnel", "command", "begins"];
-        self.settings.sort_by_key(|one| {
+        self.assignments.sort_by_key(|one| {
             let last = one.path.last().map(String::as_str).unwrap_or_default();
             (one.path.len(), !makes.contains(&last))
         });
-        Ok(Edit { verb: self.verb, names, settings: self.settings, words: self.words })
+        Ok(Edit { verb: self.verb, names, assignments: self.assignments, words: self.words })
     }
 
     fn names(&mut self) -> Result<Names, Usage> {
@@ -281,7 +283,7 @@ impl Taken {
 }
 
 /// `KEY=VALUE`, `KEY=`, `KEY+=VALUE` or `KEY-=VALUE`.
-fn assignment(text: &str) -> Option<(&str, Op, &str)> {
+fn split_assignment(text: &str) -> Option<(&str, Op, &str)> {
     let (key, value) = text.split_once('=')?;
     let begins = key.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
     if !begins || key.contains(char::is_whitespace) {
@@ -295,7 +297,7 @@ fn assignment(text: &str) -> Option<(&str, Op, &str)> {
     })
 }
 
-/// ipvsadm takes an address alone for every port of it.
+/// As in ipvsadm, an address without a port means every port.
 fn with_port(address: &str) -> String {
     let alone = address.parse::<std::net::IpAddr>();
     match alone {
@@ -304,7 +306,7 @@ fn with_port(address: &str) -> String {
     }
 }
 
-/// The names between dots; one with a dot in it stands in quotes.
+/// Splits a key at the dots outside quotes.
 fn split(key: &str) -> Option<Vec<String>> {
     let mut path = vec![String::new()];
     let mut quoted = false;
@@ -318,7 +320,7 @@ fn split(key: &str) -> Option<Vec<String>> {
     (!quoted).then_some(path)
 }
 
-/// Whether there is such a setting.
+/// Checks that `path` leads to a setting.
 fn check(noun: Noun, table: &'static Table, path: &[String]) -> Result<(), String> {
     let (name, rest) = path.split_first().ok_or("it names no setting")?;
     let Some(key) = table.key(name) else {
@@ -334,7 +336,7 @@ fn below(noun: Noun, name: &str, kind: &'static Kind, rest: &[String]) -> Result
     let Some((next, after)) = rest.split_first() else { return Ok(()) };
     match kind {
         Kind::Table(table) => check(noun, table, rest),
-        // One of the list, by its number or by what tells it apart.
+        // `next` selects an item, by index or by identifying value: `check.tcp.retry`.
         Kind::Tables(table) if !after.is_empty() && table.key(next).is_none() => {
             check(noun, table, after)
         }

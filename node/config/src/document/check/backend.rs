@@ -9,9 +9,8 @@ use crate::diagnostic::Diagnostic;
 
 const IPVS: &str = "dataplane = \"ipvs\" on directors whose kernel has IPVS";
 
-/// What of the configuration `dataplane` can't serve, or serves otherwise, whatever the
-/// configuration says which one to use. IPVS serves all that [`validate`](super::validate) lets
-/// through.
+/// Reports the settings that `dataplane` can't serve or serves differently, regardless of
+/// `global.dataplane`. IPVS serves everything that [`validate`](super::validate) accepts.
 #[must_use]
 pub fn check_backend(config: &Config, dataplane: Dataplane) -> Vec<Diagnostic> {
     let mut check = Check::default();

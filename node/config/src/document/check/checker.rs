@@ -65,7 +65,7 @@ impl Check {
         }
     }
 
-    /// Where its packets go and come from.
+    /// Checks the target and the source of the check's packets.
     fn way(&mut self, real: SocketAddr, one: &Checker) {
         if matches!(&one.kind, CheckKind::Smtp(smtp) if !smtp.hosts.is_empty()) {
             return;
@@ -119,7 +119,7 @@ impl Check {
         }
     }
 
-    /// `host` is what pages have that name none.
+    /// `host` is the virtual host that URLs inherit.
     fn http(&mut self, http: &HttpCheck, host: Option<&str>) {
         let HttpCheck { urls, version: _, tls } = http;
         self.at("url", |check| {

@@ -1,4 +1,4 @@
-//! What the settings of no single instance must fulfil.
+//! The rules for `[global]`.
 
 use leasehold_model::{Config, LvsTimeouts, SyncDaemon};
 

@@ -151,7 +151,7 @@ impl Check {
         });
     }
 
-    /// Of either family, and as many as there are.
+    /// Excluded VIPs are not in adverts, so neither their family nor their number is restricted.
     fn excluded(&mut self, instance: &Instance) {
         self.at("virtual_ipaddress_excluded", |check| {
             for (index, vip) in instance.virtual_ipaddress_excluded.iter().enumerate() {
@@ -223,8 +223,8 @@ impl Check {
         }
     }
 
-    /// An address in two leases would have two holders. Each link may have its own `fe80::1`: there
-    /// it counts how each director calls the interface.
+    /// An address in two leases would have two holders. Each link may have its own `fe80::1`, so
+    /// link-local addresses are compared by each director's interface names.
     pub(super) fn addresses_once(&mut self, config: &Config) {
         let directors = config.instances.values().flat_map(|one| one.directors.keys());
         let directors: BTreeSet<&str> = directors.map(String::as_str).chain([""]).collect();
@@ -232,7 +232,7 @@ impl Check {
         for (name, instance) in &config.instances {
             for (list, index, vip) in listed(instance) {
                 let places = directors.iter().map(|one| (*one, instance.zoned_at(vip, one)));
-                // All directors share an address that is no link's.
+                // An address that is not link-local is the same for all directors: check it once.
                 let places = places.take_while(|(of, one)| of.is_empty() || one.zone != 0);
                 let taken = places.filter_map(|place| Some((place.0, seen.insert(place, name)?)));
                 let Some((director, first)) = taken.reduce(|first, _| first) else { continue };

@@ -28,17 +28,17 @@ pub use service::{MAX_DESTINATIONS, MAX_RANGE, MAX_SERVICES};
 pub const MAX_INSTANCES: usize = 4096;
 /// Entries of the fence's address map.
 pub const MAX_VIPS: usize = 16384;
-/// Scripts and processes, of each kind, that instances can be made to depend on. Files are as many as
-/// real servers: each may have its own.
+/// The limit on tracked scripts, and on processes. Files have the limit of real servers, since each
+/// real server may have its own.
 pub(super) const MAX_TRACKED: usize = 4096;
-/// Directors of an instance that tell each other by unicast.
+/// The limit on unicast peers of one instance.
 pub(super) const MAX_PEERS: usize = 255;
-/// Of instances and of whatever else has a name that lines of output repeat, in bytes.
+/// The longest name of an instance, group or tracked object, in bytes.
 pub(super) const MAX_NAME: usize = 255;
 /// `IFNAMSIZ`, less the byte that ends the name.
 const MAX_INTERFACE_NAME: usize = 15;
 
-/// A diagnostic that knows the value it is about, not where that was written.
+/// A diagnostic with the path of its value, but no place in a file yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) severity: Severity,
@@ -48,8 +48,8 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
-    /// Of a configuration that came from no file: a virtual server is called by its service, not
-    /// by its number in the list.
+    /// The diagnostic for a configuration without a file. It names a virtual server by its service,
+    /// not by its index.
     pub(crate) fn of(mut self, config: &Config) -> Diagnostic {
         if let [list, index, rest @ ..] = self.path.as_slice()
             && list == "virtual_server"
@@ -117,7 +117,7 @@ fn listed(names: &BTreeSet<String>) -> String {
 pub(crate) fn faults(config: &Config) -> Vec<Fault> {
     let mut check = Check::default();
     if !check.limits(config) {
-        // What is far too much is not looked at one by one.
+        // An oversized configuration is not checked in detail.
         return check.faults;
     }
     check.at("global", |check| check.global(config));
@@ -183,7 +183,7 @@ impl Check {
         self.report(Severity::Warning, message.into(), hint);
     }
 
-    /// Whether all keep to them. Each error stands where the first of what it counts does.
+    /// Whether all counts are within their limits. An error is placed at the first counted item.
     fn limits(&mut self, config: &Config) -> bool {
         let first = |names: Option<&String>| names.cloned().unwrap_or_default();
         let vips: usize = config.instances.values().map(|one| one.vips().count()).sum();

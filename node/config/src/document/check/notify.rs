@@ -76,7 +76,7 @@ impl Check {
             if let Some(path) = path {
                 self.at(name, |check| {
                     check.absolute(name, path);
-                    // Those of two kinds may be one; what has all changes is not told twice.
+                    // The VRRP and LVS pipes may share a path; `notify_fifo` would get lines twice.
                     if name != "notify_fifo" && Some(path) == alerts.notify_fifo.as_ref() {
                         let message = format!("{path} is notify_fifo already");
                         check.error(message, "notify_fifo has all changes: remove this one");
@@ -136,7 +136,7 @@ impl Check {
         }
     }
 
-    /// A program that PATH would find may be another on each director.
+    /// A program without a full path may resolve differently on each director.
     pub(super) fn command(&mut self, command: &str) {
         let words = match words::split(command) {
             Ok(words) => words,

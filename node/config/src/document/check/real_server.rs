@@ -65,7 +65,7 @@ impl Check {
         });
     }
 
-    /// Where packets are sent to.
+    /// Checks the address that packets are forwarded to.
     fn target(
         &mut self,
         config: &Config,
@@ -126,7 +126,7 @@ impl Check {
             Forward::Dr => "DR",
             Forward::Tun(_) => "TUN",
         };
-        // 0 is the port of each packet: the only one that suits a group with several.
+        // Port 0 keeps each packet's own port, as a group with several ports needs.
         let marks = !entrances.is_empty() && !has_address(entrances);
         if address.port() == 0 && (marks || matches!(server.service, Service::Group(_))) {
             return;

@@ -1,5 +1,5 @@
-//! What tells the packets of virtual servers apart: addresses, marks and groups, each once, and
-//! the instance whose holder serves them.
+//! The rules for services: addresses, marks and groups are unique, and each has an instance whose
+//! holder serves it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,12 +19,12 @@ pub const MAX_DESTINATIONS: usize = 65536;
 /// Addresses of one range.
 pub const MAX_RANGE: u128 = 1024;
 
-/// What no two services of the kernel share; a mark has no protocol.
+/// The kernel's identity of a service. A mark has no protocol.
 type Key = (Entrance, Option<Protocol>);
 
 impl Check {
     pub(super) fn virtual_servers(&mut self, config: &Config) {
-        // Said first: what is wrong with each may be more than is told.
+        // Count first, so that the limit on diagnostics can't hide this error.
         let mut fit = true;
         self.at("virtual_server", |check| fit = check.count(config));
         self.at("virtual_server_group", |check| {
@@ -94,7 +94,7 @@ impl Check {
         self.error("fwmark 0 is every packet without a mark", "1 or more");
     }
 
-    /// Whether so many can be looked at one by one.
+    /// Whether the numbers of services and real servers are within their limits.
     fn count(&mut self, config: &Config) -> bool {
         let (mut services, mut destinations) = (0u128, 0u128);
         for server in &config.virtual_servers {
@@ -190,7 +190,7 @@ impl Check {
         }
     }
 
-    /// Who serves it. Without an instance nobody would.
+    /// Checks that the virtual server belongs to an instance; otherwise no director serves it.
     fn home(
         &mut self,
         config: &Config,
@@ -266,7 +266,7 @@ impl Check {
     }
 }
 
-/// Several links may have an address of the same name each.
+/// Whether several instances have the address, as they may if it is link-local.
 fn is_shared(config: &Config, address: IpAddr) -> bool {
     let has = |one: &&Instance| one.vips().any(|vip| vip.address == address);
     Zoned::new(address, "").zone != 0 && config.instances.values().filter(has).count() > 1
@@ -279,7 +279,7 @@ fn are(first: IpAddr, count: usize) -> String {
     }
 }
 
-/// The name of what the virtual server is known by.
+/// The key that identifies the virtual server.
 pub(super) fn field(server: &VirtualServer) -> &'static str {
     match server.service {
         Service::Address(_) => "address",
@@ -288,8 +288,8 @@ pub(super) fn field(server: &VirtualServer) -> &'static str {
     }
 }
 
-/// What the kernel tells it by; nothing of a group that has a fault, as it may be too large to
-/// write out.
+/// The addresses and marks of a virtual server. A faulty group yields none, since it may be too
+/// large to expand.
 pub(crate) fn entrances(config: &Config, server: &VirtualServer) -> Vec<Entrance> {
     let sound = |group: &VirtualServerGroup| {
         group.entries.iter().all(|entry| match entry {
@@ -335,7 +335,7 @@ fn size(first: IpAddr, last: IpAddr) -> Size {
     gap.map_or(Size::Backwards, |gap| Size::Of(gap.saturating_add(1)))
 }
 
-/// Why nothing can be served at an address, or by one.
+/// Why an address can't be that of a virtual or real server.
 pub(super) fn unusable(address: IpAddr) -> Option<(IpAddr, &'static str)> {
     let why = match address {
         IpAddr::V4(v4) if v4.is_broadcast() => "is the broadcast address",

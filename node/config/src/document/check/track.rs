@@ -161,7 +161,7 @@ impl Check {
     }
 }
 
-/// Whether there is one of that name; interfaces need no definition.
+/// Whether the tracked name is defined. `None` for interfaces, which need no definition.
 fn is_defined(config: &Config, kind: Tracked, name: &str) -> Option<bool> {
     match kind {
         Tracked::Interface => None,

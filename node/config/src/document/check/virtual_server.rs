@@ -1,4 +1,4 @@
-//! What a virtual server must fulfil beyond being the only one at its place.
+//! The rules for the settings of a single virtual server.
 
 use leasehold_model::{
     Config, Damping, Entrance, Family, Protocol, Scheduler, Script, VirtualServer,
@@ -144,7 +144,7 @@ impl Check {
         });
     }
 
-    /// What goes into a Host header must not end it.
+    /// A virtual host must not be able to break out of the Host header.
     pub(super) fn host(&mut self, host: &str) {
         if host.is_empty() || host.contains(|c: char| c.is_control() || c.is_whitespace()) {
             self.error(format!("{host:?} is no host name"), "for example www.example.org");

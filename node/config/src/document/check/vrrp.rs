@@ -193,7 +193,7 @@ impl Check {
         }
     }
 
-    /// An address that a director has, whoever holds the VIPs.
+    /// Checks a director's own address, which it must have whoever holds the VIPs.
     fn own_address(&mut self, instance: &Instance, address: IpAddr, what: &str) {
         if address.is_multicast() || address.is_unspecified() || address.is_loopback() {
             self.error(format!("{address} can't be {what}"), "an address of one director");
@@ -263,7 +263,7 @@ impl Check {
     }
 }
 
-/// What adverts are told apart by.
+/// The identity of a virtual router on the wire.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Router<'a> {
     wire: &'a str,
@@ -272,7 +272,8 @@ struct Router<'a> {
     to: Vec<IpAddr>,
 }
 
-/// Where adverts go. With a virtual MAC address that is all the same: the address is the number's.
+/// The destinations of adverts. They don't separate routers with a virtual MAC address, which
+/// depends on the VRID alone.
 fn destinations(instance: &Instance, global: &Global) -> Vec<IpAddr> {
     let adverts = &instance.adverts;
     if instance.use_vmac.is_some() {
