@@ -13,7 +13,7 @@ pub(crate) use super::settings::compared::*;
 pub fn to_toml(config: &Config) -> String {
     let mut out = String::new();
     if let Some(document) = (DOCUMENT.write)(config) {
-        section(&mut out, "", "", document);
+        section(&mut out, "", &document);
     }
     out.trim_start().to_owned()
 }
@@ -55,65 +55,83 @@ impl Toml {
     }
 
     /// The text to the right of `=`.
-    pub(super) fn text(self, layout: Layout) -> String {
-        let inline = |item: Self| item.text(Layout::Inline);
+    pub(super) fn text(&self, layout: Layout) -> String {
+        let mut out = String::new();
+        self.write(&mut out, layout);
+        out
+    }
+
+    fn write(&self, out: &mut String, layout: Layout) {
         match self {
-            Self::Scalar(text) => text,
+            Self::Scalar(text) => out.push_str(text),
             Self::List(items) if layout == Layout::Lines => {
-                let lines = items.into_iter().map(|item| format!("    {},\n", inline(item)));
-                format!("[\n{}]", lines.collect::<String>())
+                out.push_str("[\n");
+                for item in items {
+                    out.push_str("    ");
+                    item.write(out, Layout::Inline);
+                    out.push_str(",\n");
+                }
+                out.push(']');
             }
             Self::List(items) => {
-                format!("[{}]", items.into_iter().map(inline).collect::<Vec<_>>().join(", "))
+                out.push('[');
+                for (index, item) in items.iter().enumerate() {
+                    out.push_str(if index == 0 { "" } else { ", " });
+                    item.write(out, Layout::Inline);
+                }
+                out.push(']');
             }
             Self::Table(_) | Self::Named(_) => {
-                let pair = |(key, value, _)| format!("{key} = {}", inline(value));
-                let pairs: Vec<String> = self.entries().into_iter().map(pair).collect();
-                if pairs.is_empty() {
-                    "{}".to_owned()
-                } else {
-                    format!("{{ {} }}", pairs.join(", "))
-                }
+                let mut empty = true;
+                self.for_each_entry(|key, value, _| {
+                    out.extend([if empty { "{ " } else { ", " }, key, " = "]);
+                    value.write(out, Layout::Inline);
+                    empty = false;
+                });
+                out.push_str(if empty { "{}" } else { " }" });
             }
         }
     }
 
-    /// The contents of a table, with keys quoted where TOML requires it.
-    fn entries(self) -> Vec<(String, Self, Layout)> {
+    /// Visits the contents of a table, with keys quoted where TOML requires it.
+    fn for_each_entry(&self, mut visit: impl FnMut(&str, &Self, Layout)) {
         match self {
-            Self::Table(all) => {
-                all.into_iter().map(|one| (key(one.key), one.value, one.layout)).collect()
-            }
+            Self::Table(all) => all.iter().for_each(|one| visit(one.key, &one.value, one.layout)),
             Self::Named(all) => {
-                all.into_iter().map(|(name, value)| (key(&name), value, Layout::Inline)).collect()
+                all.iter().for_each(|(name, value)| visit(&key(name), value, Layout::Inline))
             }
-            Self::Scalar(_) | Self::List(_) => Vec::new(),
+            Self::Scalar(_) | Self::List(_) => {}
         }
     }
 }
 
-/// The header, the table's plain keys, and then the sections inside it.
-fn section(out: &mut String, header: &str, path: &str, table: Toml) {
-    out.extend(["\n", header, "\n"]);
-    let mut inner = Vec::new();
-    for (key, value, layout) in table.entries() {
-        match layout {
-            Layout::Inline | Layout::Lines => out.extend([&key, " = ", &value.text(layout), "\n"]),
-            Layout::Section | Layout::Sections => inner.push((key, value, layout)),
+/// A table's plain keys, and then its inner sections. `prefix` is empty or ends in a dot.
+fn section(out: &mut String, prefix: &str, table: &Toml) {
+    table.for_each_entry(|key, value, layout| {
+        if matches!(layout, Layout::Inline | Layout::Lines) {
+            out.extend([key, " = "]);
+            value.write(out, layout);
+            out.push('\n');
         }
-    }
-    for (key, value, layout) in inner {
-        let path = if path.is_empty() { key } else { format!("{path}.{key}") };
-        if layout == Layout::Section {
-            section(out, &format!("[{path}]"), &path, value);
-        } else if let Toml::List(items) = value {
-            items.into_iter().for_each(|item| section(out, &format!("[[{path}]]"), &path, item));
-        } else {
-            for (name, item, _) in value.entries() {
-                section(out, &format!("[{path}.{name}]"), &format!("{path}.{name}"), item);
+    });
+    table.for_each_entry(|key, value, layout| match (layout, value) {
+        (Layout::Inline | Layout::Lines, _) => {}
+        (Layout::Section, _) => {
+            out.extend(["\n[", prefix, key, "]\n"]);
+            section(out, &format!("{prefix}{key}."), value);
+        }
+        (Layout::Sections, Toml::List(items)) => {
+            let inner = format!("{prefix}{key}.");
+            for item in items {
+                out.extend(["\n[[", prefix, key, "]]\n"]);
+                section(out, &inner, item);
             }
         }
-    }
+        (Layout::Sections, _) => value.for_each_entry(|name, item, _| {
+            out.extend(["\n[", prefix, key, ".", name, "]\n"]);
+            section(out, &format!("{prefix}{key}.{name}."), item);
+        }),
+    });
 }
 
 pub(crate) fn key(name: &str) -> String {
@@ -123,7 +141,8 @@ pub(crate) fn key(name: &str) -> String {
 
 /// A basic string: every control character escaped.
 pub(crate) fn string(text: &str) -> String {
-    let mut out = String::from("\"");
+    let mut out = String::with_capacity(text.len() + 2);
+    out.push('"');
     for c in text.chars() {
         match c {
             '"' => out.push_str("\\\""),

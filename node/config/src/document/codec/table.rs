@@ -138,11 +138,16 @@ impl<T: Value> Settings<T> {
         }));
     }
 
-    /// Adds one key. Its codec may depend on the fields that are read before it.
-    fn add<V: Value>(&mut self, field: Field<T, V>, codec: impl Fn(&T) -> Arc<Codec<V>> + Shared) {
+    /// Adds one key. `dependent` replaces `codec` for reading and writing.
+    fn add<V: Value>(
+        &mut self,
+        field: Field<T, V>,
+        codec: Codec<V>,
+        dependent: Option<Dependent<T, V>>,
+    ) {
         let Field { key, help, get, get_mut } = field;
         let default = get(&self.defaults).clone();
-        let Codec { shape, usage, write, .. } = &*codec(&self.defaults);
+        let Codec { shape, usage, write, .. } = &codec;
         let (presence, layout) = (usage.presence, usage.layout);
         let is_fixed = presence == Presence::Optional && usage.default_means.is_none();
         self.keys.push(Key {
@@ -154,8 +159,10 @@ impl<T: Value> Settings<T> {
         });
 
         let (reader, writer) = twice(codec);
+        let make = dependent.map(|Dependent(make)| make);
         self.readers.push(Box::new(move |table, at| {
-            let codec = reader(table);
+            let made = make.map(|make| make(table));
+            let codec = made.as_ref().unwrap_or(&reader);
             let given = at.get(key).and_then(|at| (codec.read)(&at));
             let Some(value) = given.or_else(|| codec.default.clone()) else {
                 return presence != Presence::Essential;
@@ -164,7 +171,8 @@ impl<T: Value> Settings<T> {
             true
         }));
         self.writers.push(Box::new(move |table, entries| {
-            let (codec, value) = (writer(table), get(table));
+            let made = make.map(|make| make(table));
+            let (codec, value) = (made.as_ref().unwrap_or(&writer), get(table));
             let default = codec.default.as_ref().unwrap_or(&default);
             if presence != Presence::Optional || value != default {
                 entries.extend((codec.write)(value).map(|value| Entry { key, value, layout }));
@@ -189,8 +197,7 @@ pub(crate) trait Definition<T, V> {
 /// The usual row: one key.
 impl<T: Value, V: Value> Definition<T, V> for Codec<V> {
     fn add_to(self, settings: &mut Settings<T>, field: Field<T, V>) {
-        let codec = Arc::new(self);
-        settings.add(field, move |_| Arc::clone(&codec));
+        settings.add(field, self, None);
     }
 }
 
@@ -199,7 +206,7 @@ pub(crate) struct Dependent<T, V>(pub(crate) fn(&T) -> Codec<V>);
 
 impl<T: Value, V: Value> Definition<T, V> for Dependent<T, V> {
     fn add_to(self, settings: &mut Settings<T>, field: Field<T, V>) {
-        settings.add(field, move |table| Arc::new(self.0(table)));
+        settings.add(field, self.0(&settings.defaults), Some(self));
     }
 }
 
