@@ -124,3 +124,28 @@ fn the_cause_of_a_release_does_not_outlive_its_epoch() {
         commands.any(|one| matches!(one, MemberCommand::Release { cause: Cause::Stopped, .. }))
     );
 }
+
+#[test]
+fn a_restarted_member_opens_no_lease_of_its_earlier_start() {
+    let mut bench = Bench::holding(Fencing::Program);
+    let settings = Settings { incarnation: 2, ..bench.member.settings.clone() };
+    bench.member = Member::new(settings, Fenced::new(), bench.now);
+    bench.member.handle_applied(Arc::new(bench.state.clone()), bench.now);
+    assert_eq!(bench.member.holder.leases().count(), 0);
+    bench.member.handle_answer(bench.now, Some(vec![(GROUP, Epoch(4))]), bench.now);
+    assert!(!bench.commands().contains("open"));
+}
+
+#[test]
+fn without_a_fence_a_renewal_reports_only_what_the_kernel_has_carried_out() {
+    let renew = |bench: &mut Bench| {
+        bench.now = bench.now.after(Duration::from_millis(1));
+        bench.member.handle_news(bench.now);
+        bench.commands()
+    };
+    let mut bench = Bench::holding(Fencing::Lifetime);
+    bench.configure("192.0.2.2");
+    assert_eq!(renew(&mut bench), "renew@4");
+    bench.programmed();
+    assert_eq!(renew(&mut bench), "renew@5");
+}
