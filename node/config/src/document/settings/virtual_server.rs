@@ -106,7 +106,7 @@ pub(super) fn real_server() -> Settings<RealServer> {
 struct ServiceKeys {
     address: Option<SocketAddr>,
     fwmark: Option<u32>,
-    family: Family,
+    family: Option<Family>,
     group: Option<String>,
 }
 
@@ -117,14 +117,16 @@ fn service() -> Settings<Service> {
         /// The firewall mark of the packets that are served.
         fwmark: number(1..=u32::MAX).optional(),
         /// The address family of `fwmark`.
-        family: choice([("inet", Family::Inet), ("inet6", Family::Inet6)]).alias("ip_family"),
+        family: choice([("inet", Family::Inet), ("inet6", Family::Inet6)])
+            .or("`\"inet\"`")
+            .alias("ip_family"),
         /// The `virtual_server_group` that is served.
         group: text().optional(),
     }
     .guard(|at, _| names_one_service(at))
     .finish(|keys, at| {
         if let Some(key) = ["address", "group"].into_iter().find(|key| at.has(key))
-            && at.in_place_of("family").was_read()
+            && keys.family.is_some()
         {
             at.warn_of("family", &format!("has no effect: the {key} says it"), "it is for fwmark");
         }
@@ -144,13 +146,17 @@ impl ServiceKeys {
         let none = Self::default();
         match service.clone() {
             Service::Address(address) => Self { address: Some(address), ..none },
-            Service::Fwmark(Fwmark { mark, family }) => Self { fwmark: Some(mark), family, ..none },
+            Service::Fwmark(Fwmark { mark, family }) => {
+                let family = (family != Family::default()).then_some(family);
+                Self { fwmark: Some(mark), family, ..none }
+            }
             Service::Group(name) => Self { group: Some(name), ..none },
         }
     }
 
     fn service(&self) -> Option<Service> {
-        let fwmark = self.fwmark.map(|mark| Service::Fwmark(Fwmark { mark, family: self.family }));
+        let family = self.family.unwrap_or_default();
+        let fwmark = self.fwmark.map(|mark| Service::Fwmark(Fwmark { mark, family }));
         self.address.map(Service::Address).or(fwmark).or(self.group.clone().map(Service::Group))
     }
 }
