@@ -35,6 +35,12 @@ fn a_seed_replays_byte_for_byte_and_another_differs() {
 }
 
 #[test]
+fn half_an_hour_of_faults_breaks_no_promise() {
+    let run = simulate(&["--seed", "1", "--seeds", "10", "--hours", "0.05"]);
+    assert!(run.status.success(), "{}", text(&run));
+}
+
+#[test]
 fn five_directors_of_the_fast_profile_keep_their_promises() {
     let asked = ["--seed", "7", "--hours", "0.01", "--directors", "5", "--profile", "fast"];
     let run = simulate(&asked);

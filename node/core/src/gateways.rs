@@ -1,8 +1,7 @@
 //! Whether the gateways that instances track answer this director.
 //!
-//! Each is asked once a round. One director can't tell a gateway that died from a way to it that
-//! did, so a silent one is a [`Lack`], which the leader compares: it moves a VIP only to a director
-//! that the gateway answers.
+//! Each gateway is probed once a round. A director can't tell a dead gateway from a dead link, so it
+//! only reports a [`Lack`]. The leader moves the VIP if the gateway answers another director.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,12 +11,12 @@ use leasehold_model::{Config, Instance, Lack};
 use crate::greetings::Steady;
 use crate::placement::networks;
 
-/// Whether each answers, by interface and address.
+/// Whether each gateway answers, by interface and address.
 #[derive(Clone, Debug, Default)]
 pub struct Gateways(BTreeMap<(String, IpAddr), Steady>);
 
 impl Gateways {
-    /// Those that `director` has to ask. What is known of one that stays is kept.
+    /// Takes the gateways of `director` from `config`. Gateways that stay keep their results.
     pub fn follow(&mut self, config: &Config, director: &str) {
         let tracked = config.instances.values().flat_map(|one| tracked(one, director));
         let before = std::mem::take(&mut self.0);
@@ -25,12 +24,12 @@ impl Gateways {
         self.0 = tracked.map(|one| (one.clone(), known(&one))).collect();
     }
 
-    /// Whom to ask, and by which interface.
+    /// The gateways to probe, each with its interface.
     pub fn all(&self) -> impl Iterator<Item = (&str, IpAddr)> {
         self.0.keys().map(|(interface, address)| (interface.as_str(), *address))
     }
 
-    /// Ends a round. Absent: it was not asked.
+    /// Ends a round. The callback returns `None` for a gateway that was not probed.
     pub fn handle_round(&mut self, answered: impl Fn(&str, IpAddr) -> Option<bool>) {
         for ((interface, address), one) in &mut self.0 {
             if let Some(answered) = answered(interface, *address) {

@@ -1,8 +1,7 @@
 //! Whom a director hears on a link, from greetings that come or fail to come.
 //!
 //! Every director greets once a round. Silence is counted in rounds of the listener, not in time:
-//! one that stood still itself finds all that was said meanwhile in one round, and has missed
-//! nobody.
+//! a listener that was stalled reads the queued greetings in one round, and so loses nobody.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +10,9 @@ use leasehold_model::{Hearing, NodeId};
 /// Rounds in a row that make a director lost, or heard again.
 pub const ROUNDS: u32 = 5;
 
-/// Rounds in a row without a greeting after which a director is in doubt, and nothing is said of it:
+/// Rounds in a row without a greeting after which a director is in doubt, and is not reported:
 /// when a switch dies, all are in doubt of each other before the first is sure that it lost another.
-/// One may be missed, since two rounds of a busy machine can be a little further apart.
+/// A single greeting may be missed, since two rounds of a busy machine can be a little further apart.
 const DOUBTED: u32 = 2;
 
 /// The listener of one link.
@@ -33,11 +32,11 @@ struct Voice {
     heard: Steady,
 }
 
-/// What changes only when [`ROUNDS`] in a row say otherwise.
+/// A flag that flips only after [`ROUNDS`] contrary results in a row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Steady {
     pub(crate) is: bool,
-    /// Rounds in a row that say otherwise.
+    /// Contrary results in a row.
     contrary: u32,
 }
 
@@ -55,7 +54,7 @@ impl Steady {
 }
 
 impl Ear {
-    /// `from` greets, in the `start`th run of its daemon. One that has just started counts at once.
+    /// `from` greets, in the `start`th run of its daemon. After a restart it counts as heard at once.
     pub fn handle_greeting(&mut self, from: NodeId, start: u32) {
         let fresh = Voice { start, spoke: true, heard: Steady::new(true) };
         let voice = self.voices.entry(from).or_insert(fresh);
@@ -72,7 +71,7 @@ impl Ear {
         self.has_heard
     }
 
-    /// Ends a round. Only `members` count. Absent: it listens for too short a time to tell.
+    /// Ends a round. Only `members` count. `None` until enough rounds have passed.
     pub fn handle_round(&mut self, members: impl Fn(NodeId) -> bool) -> Option<Hearing> {
         self.voices.retain(|node, _| members(*node));
         let mut hearing = Hearing { never: !self.has_heard(), ..Hearing::default() };

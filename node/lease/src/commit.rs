@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::Group;
 
-/// Up to so many changes are logged one by one; of more, their number.
+/// Up to so many changes are logged one by one; of a larger batch, only the size.
 const LOGGED_EACH: usize = 8;
 
 /// Between attempts to settle what became of a proposal, while there is no quorum.
@@ -18,7 +18,7 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 /// Between the first attempts of a leader that waits for its first acknowledgement, as a rule for
 /// some milliseconds.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
-/// Between the later ones: there may be no quorum, and other groups wait as this one does.
+/// Between later attempts: there may be no quorum, and many proposals may be waiting.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 pub(crate) async fn commit(
@@ -36,7 +36,7 @@ pub(crate) async fn commit(
     let mut definite = result.as_ref().err().is_none_or(ProposeError::is_definite);
     // A later term starts with no group blocked.
     while !definite && leads(&group, term) {
-        // An entry behind it in this leader's log settles it, whatever it was.
+        // Once a later entry of this leader is applied, the proposal can't take effect any more.
         definite = group.propose_in(term, Command::Retired { items: vec![] }).await.is_ok();
         if !definite {
             tokio::time::sleep(SETTLE_PAUSE).await;
@@ -68,7 +68,7 @@ async fn propose_in(
         if !refused || !leads || Instant::now() >= until {
             return result;
         }
-        // Sooner where it loses the office for good.
+        // The pause ends early if this node loses the leadership.
         let _ = tokio::time::timeout(pause, leadership.changed()).await;
         pause = longer(pause);
     }

@@ -106,7 +106,7 @@ impl Lease for LeaseService {
         let leases = request.released.iter().map(pair).collect();
         let settled = leadership.wait_for(died);
         let settled = tokio::time::timeout(LEADER_WAIT, settled).await;
-        // Every peer was told: the one that leads does what is to be done.
+        // The guard calls every peer. Only the leader acts on the report.
         let leads = settled.is_ok_and(|now| now.is_ok_and(|now| now.is_leader));
         if leads {
             self.governor.died(from, leases).await;

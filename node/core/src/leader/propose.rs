@@ -175,16 +175,13 @@ fn expired((group, epoch): (GroupId, Epoch)) -> Change {
     Change { subject: Subject::Ends(group), command }
 }
 
-/// Whether the lease of a silent holder has expired, and another director failed to serve it before.
+/// Whether the lease has expired, and a director is barred because it failed to serve it before.
 /// That director backs off for as long as the log names a holder, so the log must stop naming one.
 /// An instance that yields keeps its holder: without one, its VIPs would leave the fence.
 fn is_orphaned(slot: &Slot<'_>, directors: &[Director<'_>]) -> bool {
-    let heard = || directors.iter().filter_map(|one| Some((one.node, one.report?)));
+    let heard = || directors.iter().filter_map(|one| one.report);
     slot.over
-        && slot.holder.is_some_and(|holder| heard().all(|(node, _)| node != holder))
+        && slot.holder.is_some()
         && slot.members.iter().all(|(_, instance)| !yields(instance))
-        && slot
-            .members
-            .iter()
-            .any(|(name, _)| heard().any(|(_, one)| one.unable.contains_key(*name)))
+        && slot.members.iter().any(|(name, _)| heard().any(|one| one.unable.contains_key(*name)))
 }
