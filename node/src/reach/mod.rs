@@ -87,6 +87,11 @@ pub(crate) async fn run(inputs: Inputs) {
             _ = rounds.tick() => reach.round().await,
             changed = reach.inputs.state.changed() => {
                 if changed.is_err() { return }
+                // Other changes wait for the next round, so a burst of them costs no netlink calls.
+                let config = reach.inputs.state.borrow().config.clone();
+                let same = Arc::ptr_eq(&config, &reach.config)
+                    || config.instances == reach.config.instances;
+                if same && reach.caught_up.is_some() { continue }
                 reach.follow().await
             }
         };
@@ -120,10 +125,7 @@ struct Reach {
 
 impl Reach {
     async fn round(&mut self) -> Result<(), DataplaneError> {
-        if self.caught_up.is_none() {
-            // Retry, in case `follow` failed when the configuration arrived.
-            self.follow().await?;
-        }
+        self.follow().await?;
         let links = links::list(self.addresses.handle()).await?;
         // Once a round, or a burst of writes would be a burst of reports.
         self.ways.revision = self.revision;

@@ -65,6 +65,7 @@ pub(crate) async fn run(inputs: Inputs) {
     let mut reported = eligibility.subscribe();
     let mut tracker = Tracker { name, ..Tracker::default() };
     tracker.follow(&state.borrow_and_update().clone(), &tell);
+    let mut only_leases_moved = false;
     loop {
         {
             let now = reported.borrow_and_update();
@@ -72,10 +73,13 @@ pub(crate) async fn run(inputs: Inputs) {
                 // Returning kills the running scripts; a stopping node's fitness does not matter.
                 return;
             }
+            only_leases_moved &= !now.has_changed();
             tracker.facts.interfaces_up.clone_from(&now.interfaces_up);
         }
-        tracker.report(&eligibility);
-        tracker.tell(&numbers);
+        if !std::mem::take(&mut only_leases_moved) {
+            tracker.report(&eligibility);
+            tracker.tell(&numbers);
+        }
         if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
             // A copy: Raft can't publish a state while this one is borrowed.
             let state = state.borrow().clone();
@@ -86,7 +90,9 @@ pub(crate) async fn run(inputs: Inputs) {
         tokio::select! {
             changed = state.changed() => {
                 if changed.is_err() { return }
-                tracker.follow(&state.borrow_and_update().clone(), &tell);
+                let state = state.borrow_and_update().clone();
+                only_leases_moved = Arc::ptr_eq(&state.config, &tracker.config);
+                tracker.follow(&state, &tell);
             }
             changed = reported.changed() => {
                 if changed.is_err() { return }
@@ -102,6 +108,9 @@ struct Tracker {
     name: String,
     config: Arc<Config>,
     revision: Revision,
+    groups: Arc<BTreeMap<String, GroupId>>,
+    /// A group is new, so its first grant may be waiting for this director's results.
+    is_awaited: bool,
     followed: Tracking,
     scripts: Scripts,
     files: Source<BTreeMap<String, TrackFile>>,
@@ -148,6 +157,8 @@ impl Tracker {
             return;
         }
         self.config = config.clone();
+        self.is_awaited |= self.groups != state.groups;
+        self.groups = state.groups.clone();
         let followed = followed(config);
         self.scripts.follow(config, &followed, tell);
         self.facts.scripts = self.scripts.conditions();
@@ -333,17 +344,17 @@ impl Tracker {
         let complete = self.facts.are_complete(&self.followed).then_some(self.revision);
         eligibility.send_if_modified(|one| {
             let tracked = complete.or(one.tracked).or(Some(Revision::default()));
-            let differs = one.priority_delta != deltas
+            // A wake-up costs a renewal. A new revision alone can go with the next regular one.
+            let is_urgent = one.priority_delta != deltas
                 || one.faults != faults
                 || one.remarks != remarks
-                || one.tracked != tracked;
-            if differs {
-                one.priority_delta = deltas;
-                one.faults = faults;
-                one.remarks = remarks;
-                one.tracked = tracked;
-            }
-            differs
+                || (self.is_awaited && one.tracked != tracked);
+            one.priority_delta = deltas;
+            one.faults = faults;
+            one.remarks = remarks;
+            one.tracked = tracked;
+            is_urgent
         });
+        self.is_awaited &= complete.is_none();
     }
 }

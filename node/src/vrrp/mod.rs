@@ -14,7 +14,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::vrrp::wire::{Command, Reason, Standing};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
-use leasehold_model::{BootNanos, Config, Eligibility, Foreigner, GroupId, NodeId};
+use leasehold_model::{BootNanos, Config, Eligibility, Epoch, Foreigner, GroupId, NodeId};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::group::Leadership;
@@ -76,6 +76,7 @@ pub(crate) async fn run(inputs: Inputs) {
         routers: Routers::default(),
         joined: BTreeSet::new(),
         followed: None,
+        epochs: Vec::new(),
         unknown: BTreeMap::new(),
         foreigners: BTreeMap::new(),
         untold: false,
@@ -99,6 +100,8 @@ struct VrrpThread {
     /// The multicast groups that were joined, each with its interface.
     joined: BTreeSet<(String, IpAddr)>,
     followed: Option<Followed>,
+    /// The open leases that the routers know of.
+    epochs: Vec<(GroupId, Epoch)>,
     unknown: BTreeMap<Reason, u64>,
     /// Foreign masters by instance; `untold` is set while a change has not been reported.
     foreigners: BTreeMap<String, Foreigner>,
@@ -140,7 +143,10 @@ impl VrrpThread {
                         self.handle_leases();
                         return;
                     }
-                    self.handle_leases();
+                    // Most renewals move only deadlines.
+                    if epochs(&self.inputs.open.borrow()) != self.epochs {
+                        self.handle_leases();
+                    }
                 }
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
@@ -277,6 +283,7 @@ impl VrrpThread {
     /// Leases came or went.
     fn handle_leases(&mut self) {
         let open = self.inputs.open.borrow_and_update().clone();
+        self.epochs = epochs(&open);
         let state = self.inputs.state.borrow().clone();
         let led = self.inputs.leadership.borrow_and_update().leader.is_some();
         let claims = self.inputs.claims.borrow_and_update().clone();
@@ -446,4 +453,8 @@ impl VrrpThread {
 /// Ignores sequence numbers: they rise with every advert, and the guard works out its own.
 fn same(one: &[Farewell], other: &[Farewell]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|(one, other)| one.is_like(other))
+}
+
+fn epochs(open: &OpenLeases) -> Vec<(GroupId, Epoch)> {
+    open.iter().map(|(group, lease)| (*group, lease.epoch)).collect()
 }
