@@ -12,7 +12,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use leasehold_raft::identity::Caller;
@@ -22,6 +22,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
+
+use super::turns::{Turn, Turns};
 
 /// Connections of one stranger's address, and of one certificate. Automation may start
 /// hundreds of commands at once.
@@ -41,6 +43,7 @@ pub(crate) type Ends = (SocketAddr, SocketAddr);
 pub(crate) struct Door {
     inside: Arc<Mutex<Inside>>,
     strangers_stay: Duration,
+    turns: Turns,
 }
 
 #[derive(Debug, Default)]
@@ -71,6 +74,7 @@ pub(crate) struct Guest {
     /// Until when it may stay without having been recognised.
     patience: Option<Pin<Box<Sleep>>>,
     shown_out: bool,
+    turn: Turn,
 }
 
 struct Pass {
@@ -114,7 +118,7 @@ async fn accept(listener: TcpListener, door: Door, sender: mpsc::Sender<io::Resu
         let patience = Some(Box::pin(tokio::time::sleep(door.strangers_stay)));
         // What it delays is heartbeats; where it fails, the connection is going anyway.
         let _ = stream.set_nodelay(true);
-        let guest = Guest { stream, pass, patience, shown_out: false };
+        let guest = Guest { stream, pass, patience, shown_out: false, turn: Turn::default() };
         if sender.send(Ok(guest)).await.is_err() {
             return;
         }
@@ -123,7 +127,7 @@ async fn accept(listener: TcpListener, door: Door, sender: mpsc::Sender<io::Resu
 
 impl Default for Door {
     fn default() -> Self {
-        Self { inside: Arc::default(), strangers_stay: STRANGERS_STAY }
+        Self { inside: Arc::default(), strangers_stay: STRANGERS_STAY, turns: Turns::default() }
     }
 }
 
@@ -256,6 +260,11 @@ impl AsyncRead for Guest {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.may_stay(cx)?;
+        if self.patience.is_some() && self.pass.is_strangers() {
+            let Self { stream, turn, pass, .. } = &mut *self;
+            ready!(stream.poll_read_ready(cx))?;
+            ready!(turn.poll(&pass.door.turns, cx));
+        }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }

@@ -19,6 +19,7 @@ mod revisions;
 pub(crate) mod serve;
 pub(crate) mod standard;
 pub(crate) mod status;
+mod turns;
 mod virtual_servers;
 pub(crate) mod watch;
 mod written;
