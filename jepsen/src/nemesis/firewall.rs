@@ -78,7 +78,8 @@ fn wait_until_whole(world: &World) -> Result<(), Skipped> {
     let order = world.orders.as_ref().and_then(|all| all.place(Change::Wander { to: Some(0) }));
     let order = order.ok_or_else(|| Skipped::because("the configuration can't be changed"))?;
     let whole = until("every VIP to be configured and every member to be up", STEP_WITHIN, || {
-        let status = world.status()?;
+        // Only the leader knows which members are up.
+        let status = world.cluster.status(world.cluster.leader()?)?;
         let nodes = status["nodes"].as_array()?.iter();
         let up = nodes.filter(|node| node["voter"] == true && node["state"] == "up");
         (order.is_done() && up.count() == world.site.members).then_some(())
