@@ -24,17 +24,6 @@ fn vips() -> BTreeSet<Zoned> {
     [vip(VIP), vip(VIP6)].into()
 }
 
-async fn open(bed_pin_dir: std::path::PathBuf) -> Kernel {
-    let mut kernel = Kernel::open(Some(&bed_pin_dir)).unwrap();
-    kernel
-        .fence
-        .as_mut()
-        .unwrap()
-        .set_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into())
-        .unwrap();
-    kernel
-}
-
 async fn ours(kernel: &Kernel) -> BTreeSet<Zoned> {
     let all = kernel.addresses.read().await.unwrap();
     all.iter().map(Bound::vip).filter(|vip| vips().contains(vip)).collect()
@@ -46,7 +35,7 @@ fn a_group_is_taken_opened_announced_and_released() {
     let client = bed.client();
     let pin_dir = bed.pin_dir.clone();
     bed::block_in_ns(&bed.director, || async move {
-        let mut kernel = open(pin_dir).await;
+        let mut kernel = bed::fenced_kernel(&pin_dir);
         kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         assert_eq!(ours(&kernel).await, vips());
         for Zoned { address: vip, .. } in vips() {
@@ -80,7 +69,7 @@ fn nothing_is_bound_that_is_not_behind_the_fence() {
     let bed = Bed::new();
     let pin_dir = bed.pin_dir.clone();
     bed::block_in_ns(&bed.director, || async move {
-        let mut kernel = open(pin_dir).await;
+        let mut kernel = bed::fenced_kernel(&pin_dir);
         let stranger = binding("10.77.0.200".parse().unwrap());
         let other_group = Binding { group: GroupId(99), ..binding(VIP.into()) };
         for bare in [stranger, other_group] {
@@ -97,7 +86,7 @@ fn what_others_did_is_put_right_and_what_is_theirs_stays() {
     let bed = Bed::new();
     let (director, pin_dir) = (bed.director.clone(), bed.pin_dir.clone());
     bed::block_in_ns(&bed.director, || async move {
-        let mut kernel = open(pin_dir).await;
+        let mut kernel = bed::fenced_kernel(&pin_dir);
         kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         let clean = kernel.reconcile(&bindings(), &vips(), LIFETIME).await.unwrap();
         assert_eq!(clean, Report::default());
@@ -123,7 +112,7 @@ fn an_address_is_bound_as_it_was_asked_for() {
     let pin_dir = bed.pin_dir.clone();
     let director = bed.director.clone();
     bed::block_in_ns(&bed.director, || async move {
-        let mut kernel = open(pin_dir).await;
+        let mut kernel = bed::fenced_kernel(&pin_dir);
         let wanted = Binding {
             prefix: 28,
             label: Some("eth0:web".to_owned()),
@@ -153,7 +142,7 @@ fn a_lifetime_that_is_not_renewed_unbinds() {
     let bed = Bed::new();
     let pin_dir = bed.pin_dir.clone();
     bed::block_in_ns(&bed.director, || async move {
-        let mut kernel = open(pin_dir).await;
+        let mut kernel = bed::fenced_kernel(&pin_dir);
         let mut watch = Watch::open().unwrap();
         kernel.reconcile(&bindings(), &BTreeSet::new(), Duration::from_secs(1)).await.unwrap();
         kernel.refresh(&[binding(VIP6.into())], LIFETIME).await.unwrap();
@@ -210,7 +199,7 @@ fn strip_closes_and_unbinds_what_a_dead_daemon_left() {
     let client = bed.client();
     let pin_dir = bed.pin_dir.clone();
     bed::block_in_ns(&bed.director, || async move {
-        let mut kernel = open(pin_dir.clone()).await;
+        let mut kernel = bed::fenced_kernel(&pin_dir);
         kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
         gate.open_until(GROUP, ahead(LONG)).unwrap();

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bed::{Bed, GROUP, LIFETIME, VIP, VIP6, ahead, binding, ip, run, vip};
+use bed::{Bed, GROUP, LIFETIME, VIP, VIP6, ahead, binding, ip, run};
 use leasehold_dataplane::frame::Mac;
 use leasehold_dataplane::macvlan::Macvlans;
 use leasehold_dataplane::plan::{Binding, Macvlan};
@@ -36,13 +36,7 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
     let bed = Bed::new();
     let (client, pin_dir) = (bed.client(), bed.pin_dir.clone());
     bed::block_in_ns(&bed.director, || async move {
-        let mut kernel = Kernel::open(Some(&pin_dir)).unwrap();
-        kernel
-            .fence
-            .as_mut()
-            .unwrap()
-            .set_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into())
-            .unwrap();
+        let mut kernel = bed::fenced_kernel(&pin_dir);
         let wanted = [macvlan("vrrp.51", 1), macvlan("vrrp6.51", 2)];
         let macvlans = Macvlans::new(kernel.addresses.handle().clone());
         let failed = macvlans.reconcile(&wanted).await.unwrap();

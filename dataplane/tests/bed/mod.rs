@@ -14,6 +14,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use leasehold_dataplane::Kernel;
 use leasehold_dataplane::fence::{Fence, boot_now};
 use leasehold_dataplane::frame::{Arp, ArpOperation, Mac, Nd, Solicitation};
 use leasehold_dataplane::plan::Binding;
@@ -316,4 +317,12 @@ fn link_addr(interface: &str) -> LinkAddr {
         .filter(|entry| entry.interface_name == interface)
         .find_map(|entry| entry.address?.as_link_addr().copied())
         .unwrap()
+}
+
+/// The data plane, with both VIPs behind the closed fence.
+pub(crate) fn fenced_kernel(pin_dir: &Path) -> Kernel {
+    let mut kernel = Kernel::open(Some(pin_dir)).unwrap();
+    let vips = [(vip(VIP), GROUP), (vip(VIP6), GROUP)].into();
+    kernel.fence.as_mut().unwrap().set_vips(&vips).unwrap();
+    kernel
 }
