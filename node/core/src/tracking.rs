@@ -20,7 +20,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, Instance, OWNER, Tracking, Weight};
+use leasehold_model::{Config, Eligibility, Instance, OWNER, Tracking, Weight};
 
 pub use counting::{Quorum, Streak};
 pub use reading::{ProcessName, number, oddity};
@@ -88,11 +88,40 @@ pub fn judge(
     facts: &Facts,
     before: &BTreeMap<String, Verdict>,
 ) -> BTreeMap<String, Verdict> {
+    judge_part(config, director, facts, before, |all| all)
+}
+
+/// The report that `director` would send after a change of configuration, as far as its tracked
+/// interfaces decide it. Nobody knows yet what a new script would find.
+#[must_use]
+pub fn foresee(before: &Config, after: &Config, director: &str, now: &Eligibility) -> Eligibility {
+    let facts = Facts { interfaces_up: now.interfaces_up.clone(), ..Facts::default() };
+    let part = |all: Tracking| Tracking { interfaces: all.interfaces, ..Tracking::default() };
+    let [mut old, new] =
+        [before, after].map(|config| judge_part(config, director, &facts, &BTreeMap::new(), part));
+    let mut report = now.clone();
+    for (name, new) in new {
+        let old = old.remove(&name).unwrap_or_default();
+        let delta = report.priority_delta.entry(name.clone()).or_default();
+        *delta = delta.saturating_sub(old.priority_delta).saturating_add(new.priority_delta);
+        let other = report.faults.remove(&name).filter(|fault| Some(fault) != old.fault.as_ref());
+        report.faults.extend(new.fault.or(other).map(|fault| (name, fault)));
+    }
+    report
+}
+
+fn judge_part(
+    config: &Config,
+    director: &str,
+    facts: &Facts,
+    before: &BTreeMap<String, Verdict>,
+    part: fn(Tracking) -> Tracking,
+) -> BTreeMap<String, Verdict> {
     let mut verdicts = BTreeMap::new();
     for unit in config.units() {
         let group = unit.sync_group.map(|group| &group.tracking);
         for (name, instance) in unit.members {
-            let tracking = combined(config, &instance.tracking, group);
+            let tracking = part(combined(config, &instance.tracking, group));
             let owner = instance.priority_of(director) == OWNER;
             let was_fit = before.get(name).is_some_and(|one| one.fault.is_none());
             let judge = Judge { config, facts, instance, director, owner, was_fit };

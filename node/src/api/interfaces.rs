@@ -1,9 +1,7 @@
-//! Instances that no director could hold, as when an interface's name is mistyped.
+//! Compares the interfaces of a configuration with those that the directors report.
 
-use std::collections::BTreeMap;
-
-use leasehold_model::{Config, Eligibility, Instance, NodeId, Role};
-use leasehold_node_core::placement::interfaces;
+use leasehold_model::{Config, Eligibility, NodeId, Role};
+use leasehold_node_core::plan::missing_interfaces;
 use leasehold_raft::state::State;
 
 /// One warning for each interface that is missing. It is no refusal: the interface may be made next.
@@ -16,18 +14,5 @@ pub(super) fn warn<'a>(
     let heard: Vec<_> = directors
         .filter_map(|(node, member)| Some((member.name.as_str(), &report(*node)?.interfaces_up)))
         .collect();
-    let missing = |instance: &'a Instance| {
-        let each = heard.iter().map(|(name, up)| {
-            interfaces(instance, name).into_iter().find(|one| !up.contains(*one))
-        });
-        each.reduce(Option::and).flatten()
-    };
-    let all = config.instances.iter().rev().filter_map(|(name, one)| Some((missing(one)?, name)));
-    let warning = |(interface, name)| {
-        format!(
-            "warning: no running director could hold {name}: the interface {interface} is down or \
-             missing; check its name"
-        )
-    };
-    all.collect::<BTreeMap<_, _>>().into_iter().map(warning).collect()
+    missing_interfaces(config, &heard)
 }

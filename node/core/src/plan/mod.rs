@@ -2,9 +2,10 @@
 //!
 //! [`changes`] compares the two configurations in their TOML form, so that no setting can be
 //! overlooked. [`moves()`] runs [`placement`](crate::placement) on the new configuration, assuming
-//! that the directors' reports stay as they are.
+//! that the directors' links and scripts stay as they are.
 
 mod compare;
+mod interfaces;
 mod moves;
 mod text;
 
@@ -15,6 +16,7 @@ use leasehold_model::Config;
 use serde::{Deserialize, Serialize};
 
 pub use compare::changes;
+pub use interfaces::missing_interfaces;
 pub use moves::{Outlook, moves};
 
 /// The result of a dry run. [`std::fmt::Display`] formats it for the terminal.

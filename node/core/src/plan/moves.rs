@@ -1,5 +1,5 @@
 //! Predicts which director would hold each instance after a configuration change, assuming that the
-//! directors' reports stay as they are.
+//! directors' links and scripts stay as they are.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,6 +8,7 @@ use leasehold_model::{BootNanos, Cause, Config, GroupId, NodeId};
 
 use super::{Move, Subject};
 use crate::placement::{Decision, Director, Placer, Slot, standing};
+use crate::tracking::foresee;
 
 /// The most placement rounds to simulate. One or two are usual, but balancing moves one instance
 /// per round and can reach this limit.
@@ -37,6 +38,12 @@ struct Rest {
 /// because placement did not settle within the round limit.
 #[must_use]
 pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Move>, bool) {
+    let report = |one: &Director<'_>| Some(foresee(before, after, one.name, one.report?));
+    let reports: Vec<_> = outlook.directors.iter().map(report).collect();
+    let directors: Vec<_> = std::iter::zip(outlook.directors, &reports)
+        .map(|(one, report)| Director { report: report.as_ref(), ..*one })
+        .collect();
+    let outlook = &Outlook { directors: &directors, ..*outlook };
     let (rests, more) = settle(outlook);
     let homes: BTreeMap<&str, (&Slot<'_>, Rest)> = outlook
         .slots

@@ -272,3 +272,37 @@ fn what_is_not_foreseen_to_its_end_says_so() {
     assert!(many.to_string().ends_with(end), "{many}");
     assert!(serde_json::to_string(&many).unwrap().ends_with(r#"],"more_moves":true}"#));
 }
+
+fn web_with(line: &str) -> Config {
+    read(&WEB.replace("priority = 100", &format!("priority = 100\n{line}")))
+}
+
+#[test]
+fn a_mistyped_tracked_interface_takes_the_instance_away_and_its_removal_brings_it_back() {
+    let (mut site, good, bad) = (Site::new(), read(WEB), web_with("track_interface.eth9 = {}"));
+    let fault = "tracked interface eth9 is down or missing";
+    let away = site.moves(&good, &bad, &[("web", 1)], &[("web", 1)]).concat();
+    assert!(away.starts_with("web: ds1 -> nobody") && away.contains(fault), "{away}");
+    site.up.faults.insert("web".to_owned(), fault.to_owned());
+    let back = site.moves(&bad, &good, &[], &[("web", 1)]).concat();
+    assert!(back.starts_with("web: nobody -> ds"), "{back}");
+    site.up.faults.insert("web".to_owned(), format!("{fault}; script a failed"));
+    assert!(site.moves(&bad, &good, &[], &[("web", 1)]).is_empty());
+}
+
+#[test]
+fn an_interface_that_no_director_has_gets_one_warning() {
+    let one = ["eth0".to_owned()].into();
+    let two = ["eth0".to_owned(), "eth1".to_owned()].into();
+    let told = |line| missing_interfaces(&web_with(line), &[("ds1", &one), ("ds2", &two)]);
+    assert!(told("track_interface.eth1 = {}").is_empty());
+    for (line, effect) in [
+        ("track_interface.eth9 = {}", "could hold web"),
+        ("track_interface.eth9 = { weight = -5 }", "web's track_interface"),
+        ("director.ds2.interface = 'eth9'", "web's interface for ds2"),
+        ("virtual_routes = ['10.8.0.0/16 dev eth9']", "web's route"),
+    ] {
+        let (told, wanted) = (told(line), format!("{effect}: the interface eth9"));
+        assert!(told.len() == 1 && told[0].contains(&wanted), "{told:?}");
+    }
+}

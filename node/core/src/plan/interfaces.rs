@@ -1,0 +1,76 @@
+//! Interfaces that a configuration names and the directors lack, as when a name is mistyped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{Config, Instance, Weight};
+
+use crate::placement::interfaces;
+
+/// One warning for each such interface. `directors` has the name of each running director and its
+/// interfaces that are up.
+#[must_use]
+pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>)]) -> Vec<String> {
+    let is_nowhere =
+        |name: &str| !directors.is_empty() && directors.iter().all(|(_, up)| !up.contains(name));
+    let (mut fatal, mut others) = (BTreeMap::new(), BTreeMap::new());
+    let mut named = |interface: &str, by: &str| {
+        if is_nowhere(interface) {
+            let effect = || format!("no running director can use {by}");
+            others.entry(interface.to_owned()).or_insert_with(effect);
+        }
+    };
+    for unit in config.units() {
+        for (name, instance) in unit.members {
+            let of_group = unit.sync_group.iter().flat_map(|group| &group.tracking.interfaces);
+            let tracked = instance.tracking.interfaces.iter().chain(of_group);
+            let tracked: Vec<_> = tracked.filter(|(one, _)| **one != instance.interface).collect();
+            let each = directors.iter().map(|(director, up)| {
+                needed(instance, director, &tracked).find(|one| !up.contains(*one))
+            });
+            if let Some(interface) = each.reduce(Option::and).flatten() {
+                let effect = format!("no running director could hold {name}");
+                fatal.entry(interface.to_owned()).or_insert(effect);
+            }
+            for (director, _) in directors {
+                named(
+                    instance.interface_at(director),
+                    &format!("{name}'s interface for {director}"),
+                );
+            }
+            let tracked = tracked.iter().map(|(one, _)| (Some(*one), "track_interface"));
+            let vips = instance.vips().map(|one| (one.dev.as_ref(), "address"));
+            let routes = instance.virtual_routes.iter().map(|one| (one.dev.as_ref(), "route"));
+            for (interface, what) in tracked.chain(vips).chain(routes) {
+                interface.into_iter().for_each(|one| named(one, &format!("{name}'s {what}")));
+            }
+        }
+    }
+    if let Some(sync) = &config.global.lvs_sync_daemon {
+        named(&sync.interface, "lvs_sync_daemon");
+    }
+    let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
+    for interface in reals.flat_map(|real| &real.checks).flat_map(|check| &check.source.bind_if) {
+        named(interface, "a check's bind_if");
+    }
+    // Directors make these themselves.
+    for instance in config.instances.values() {
+        if let Some(vmac) = &instance.use_vmac {
+            others.remove(&vmac.name.clone().unwrap_or_else(|| instance.default_vmac_name()));
+        }
+    }
+    others.extend(fatal);
+    let warning = |(interface, effect)| {
+        format!("warning: {effect}: the interface {interface} is down or missing; check its name")
+    };
+    others.into_iter().map(warning).collect()
+}
+
+/// The interfaces without which `director` can't hold the instance.
+fn needed<'a>(
+    instance: &'a Instance,
+    director: &'a str,
+    tracked: &'a [(&String, &Weight)],
+) -> impl Iterator<Item = &'a str> {
+    let vital = tracked.iter().filter(|(_, one)| one.weight.unwrap_or(0) == 0 && !one.reverse);
+    interfaces(instance, director).into_iter().chain(vital.map(|(name, _)| name.as_str()))
+}
