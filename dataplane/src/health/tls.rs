@@ -3,12 +3,16 @@
 //! Where any certificate will do, sessions are resumed: a handshake is then cheap. Where it is
 //! verified, each handshake is a whole one, as a new client's would be: a resumed session shows
 //! no certificate, and one that has run out would go unnoticed as long as the ticket is good.
+//!
+//! rustls speaks only modern TLS. If it fails and any certificate will do, [`legacy`] tries.
 
 mod any;
+mod legacy;
 mod sessions;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use leasehold_model::{HttpVersion, Sni, TlsCheck, Trust};
@@ -18,11 +22,11 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
-use super::{CheckError, Target, is_local};
+use super::{CheckError, Target, is_local, tcp};
 
 /// Why there was no TLS, or none that can be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +43,15 @@ pub enum TlsFault {
     NoHttp2,
     #[error("the connection broke: {0}")]
     Broken(io::Error),
+    #[error("the handshake failed: {0}")]
+    Handshake(&'static str),
     #[error(transparent)]
     Other(rustls::Error),
 }
+
+/// A connection of either TLS library.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// How to begin TLS for one check.
 #[derive(Debug)]
@@ -49,6 +59,8 @@ pub(super) struct Tls {
     key: Key,
     sni: Sni,
     settings: OnceLock<Settings>,
+    /// The last handshake succeeded with OpenSSL, so the next one starts there.
+    is_legacy: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -74,28 +86,47 @@ impl Tls {
             HttpVersion::Http10 | HttpVersion::Http10Close | HttpVersion::Http11 => false,
         };
         let key = Key { trust: check.trust.clone(), http2, sends_name: check.sni != Sni::Off };
-        Self { key, sni: check.sni.clone(), settings: OnceLock::new() }
+        Self { key, sni: check.sni.clone(), settings: OnceLock::new(), is_legacy: false.into() }
     }
 
-    /// In time, as a step of its own.
-    pub(super) async fn handshake(
+    /// Connecting and the handshake each have the check's timeout.
+    pub(super) async fn connect(
+        &self,
+        target: &Target,
+        virtualhost: Option<&str>,
+    ) -> Result<Box<dyn Stream>, CheckError> {
+        let name = self.name(target.address, virtualhost);
+        if !self.is_legacy.swap(false, Ordering::Relaxed) {
+            match self.handshake(target, tcp::connect(target).await?, &name).await {
+                Err(CheckError::Tls(_, TlsFault::Other(_) | TlsFault::Broken(_)))
+                    if self.key.trust == Trust::Any => {}
+                done => return done,
+            }
+        }
+        let stream = tcp::connect(target).await?;
+        let step = legacy::handshake(target.address, stream, &name, self.key.http2);
+        let stream = target.within(step).await?;
+        self.is_legacy.store(true, Ordering::Relaxed);
+        Ok(stream)
+    }
+
+    async fn handshake(
         &self,
         target: &Target,
         stream: TcpStream,
-        virtualhost: Option<&str>,
-    ) -> Result<TlsStream<TcpStream>, CheckError> {
+        name: &ServerName<'static>,
+    ) -> Result<Box<dyn Stream>, CheckError> {
         let config = self.config().map_err(|error| CheckError::Unknown(target.address, error))?;
-        let name = self.name(target.address, virtualhost);
         let connector = TlsConnector::from(config.clone());
         let step = async {
             let stream = connector.connect(name.clone(), stream).await;
-            stream.map_err(|error| failed(target.address, &name, error))
+            stream.map_err(|error| failed(target.address, name, error))
         };
         let stream = target.within(step).await?;
         if self.key.http2 && stream.get_ref().1.alpn_protocol() != Some(HTTP2) {
             return Err(CheckError::Tls(target.address, TlsFault::NoHttp2));
         }
-        Ok(stream)
+        Ok(Box::new(stream))
     }
 
     /// The name that the certificate must be for: that of the handshake, else the virtual host,

@@ -169,3 +169,15 @@ fn what_cannot_be_asked_is_no_verdict() {
     }
     assert!(told.try_recv().is_err());
 }
+
+#[test]
+fn the_md5_of_a_chunked_body_may_include_the_chunk_sizes_as_that_of_genhash_does() {
+    use md5::{Digest as _, Md5};
+    let chunks = "6\r\nhello \r\n5\r\nworld\r\n0\r\n\r\n";
+    let server = says(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}"));
+    for (summed, passes) in [(chunks, true), ("hello world", true), ("hello", false)] {
+        let digest = Some(Digest::Md5(Md5::digest(summed).into()));
+        let asked = ask(pages(vec![Url { digest, ..url("/") }]), server);
+        assert_eq!(asked.is_ok(), passes, "{summed:?}: {asked:?}");
+    }
+}

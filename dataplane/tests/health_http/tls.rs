@@ -1,6 +1,7 @@
 //! `SSL_GET`: certificates that are good, have run out, are another's, or anybody's.
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use super::nginx::saying;
@@ -180,4 +181,38 @@ fn a_file_that_is_missing_is_no_verdict_and_may_come() {
     assert!(!asked.is_verdict(), "{asked}");
     fs::copy(nginx.dir().join("authority.pem"), &late).expect("a file");
     block_on(prober.ask()).expect("it has come");
+}
+
+#[test]
+fn old_keys_and_ciphers_pass_unless_the_certificate_is_verified() {
+    own_network();
+    let kinds = [
+        (8440, "1024", "TLSv1.3", "ALL"),
+        (8441, "1024", "TLSv1.2", "ALL"),
+        (8442, "2048", "TLSv1.2", "AES128-SHA"),
+        (8443, "2048", "TLSv1.2", "ECDHE-RSA-AES128-SHA"),
+    ];
+    let servers = kinds.map(|(port, bits, version, ciphers)| {
+        server(&format!("{port} ssl; ssl_ciphers {ciphers}:@SECLEVEL=0"), bits, version)
+    });
+    let mut nginx = Nginx::start(&servers.concat(), |dir| {
+        for bits in [1024, 2048] {
+            let words = format!(
+                "req -x509 -nodes -newkey rsa:{bits} -subj /CN=a -keyout {bits}.key -out {bits}.pem"
+            );
+            let made = Command::new("openssl").args(words.split(' ')).current_dir(dir).output();
+            assert!(made.expect("apt-get install openssl").status.success());
+        }
+    });
+    for (port, bits, version, _) in kinds {
+        for (sni, name) in [(Sni::Off, ""), (Sni::Virtualhost, HOST)] {
+            let check = tls_says(sni, Trust::Any, &format!("HTTP/1.0|{version}|{name}|{FRESH}"));
+            let prober = super::prober(check, nginx.at(port), PATIENT);
+            for _ in 0..2 {
+                block_on(prober.ask()).unwrap_or_else(|why| panic!("{why}"));
+            }
+        }
+        let file = nginx.dir().join(format!("{bits}.pem")).display().to_string();
+        tls_fault(ask(tls(Sni::Off, Trust::File(file)), nginx.at(port)));
+    }
 }

@@ -41,7 +41,7 @@ impl Wanted {
             Digest::Md5(wanted) => Sum::Md5(Md5::new(), wanted),
             Digest::Sha256(wanted) => Sum::Sha256(Sha256::new(), wanted),
         });
-        Judge { sum, pattern: self.pattern.as_ref(), held: Vec::new() }
+        Judge { sum, framed: None, pattern: self.pattern.as_ref(), held: Vec::new() }
     }
 }
 
@@ -73,6 +73,8 @@ enum Sum {
 /// One body on its way.
 pub(super) struct Judge<'a> {
     sum: Option<Sum>,
+    /// Of a chunked body with its chunk sizes, which is what keepalived and `genhash` sum up.
+    framed: Option<Md5>,
     pattern: Option<&'a Compiled>,
     held: Vec<u8>,
 }
@@ -93,9 +95,18 @@ impl Judge<'_> {
         Ok(())
     }
 
+    /// Takes a chunked body as it was sent, beside the pieces that it holds.
+    pub(super) fn take_framed(&mut self, bytes: &[u8]) {
+        if matches!(self.sum, Some(Sum::Md5(..))) {
+            self.framed.get_or_insert_default().update(bytes);
+        }
+    }
+
     /// Once all of it has come.
     pub(super) fn end(self) -> Result<(), HttpFault> {
+        let framed: Option<[u8; 16]> = self.framed.map(|sum| sum.finalize().into());
         match self.sum {
+            Some(Sum::Md5(_, wanted)) if framed == Some(wanted) => {}
             Some(Sum::Md5(sum, wanted)) => compare(&sum.finalize(), &wanted)?,
             Some(Sum::Sha256(sum, wanted)) => compare(&sum.finalize(), &wanted)?,
             None => {}

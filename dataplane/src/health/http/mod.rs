@@ -106,14 +106,13 @@ impl Pages {
                 let reason = io::Error::new(io::ErrorKind::InvalidInput, reason.clone());
                 CheckError::Unknown(target.address, reason)
             })?;
-            let stream = tcp::connect(target).await?;
-            match &self.tls {
-                None => target.within(page.ask(target, request, stream)).await?,
-                Some(tls) => {
-                    let stream = tls.handshake(target, stream, page.virtualhost.as_deref()).await?;
-                    target.within(page.ask(target, request, stream)).await?;
-                }
-            }
+            let Some(tls) = &self.tls else {
+                let stream = tcp::connect(target).await?;
+                target.within(page.ask(target, request, stream)).await?;
+                continue;
+            };
+            let stream = tls.connect(target, page.virtualhost.as_deref()).await?;
+            target.within(page.ask(target, request, stream)).await?;
         }
         Ok(())
     }

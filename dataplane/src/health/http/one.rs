@@ -37,6 +37,9 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     buffer.drain(..head.length);
     buffer.reserve(BODY_AT_ONCE);
     loop {
+        if matches!(framing, Framing::Chunked(_)) {
+            judge.take_framed(&buffer);
+        }
         let end = framing.take(&buffer, |piece| judge.take(piece))?;
         if end {
             return judge.end();
