@@ -1,10 +1,13 @@
 //! What is wrong with a configuration, where, and what to do about it.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod places;
+
+use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
+
+pub(crate) use places::{Path, PathId, Places};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -52,8 +55,37 @@ impl Diagnostic {
     /// The displayed form, with the marked line of `text` between the message and the hint.
     #[must_use]
     pub fn marked(&self, text: &str) -> String {
+        self.marked_in(self.row().and_then(|row| text.split('\n').nth(row)))
+    }
+
+    /// [`marked`](Self::marked) for many, sorted by place. Each file is asked for and searched
+    /// once.
+    pub fn all_marked<T: AsRef<str>>(all: &[&Self], text_of: impl Fn(&str) -> T) -> Vec<String> {
+        let mut marked = Vec::new();
+        for of_file in all.chunk_by(|a, b| a.file() == b.file() && a.row() <= b.row()) {
+            let text = of_file[0].file().map(&text_of);
+            let mut lines = text.as_ref().map_or("", T::as_ref).split('\n').enumerate().peekable();
+            for one in of_file {
+                while lines.next_if(|(row, _)| Some(*row) < one.row()).is_some() {}
+                marked.push(one.marked_in(one.row().and(lines.peek()).map(|(_, line)| *line)));
+            }
+        }
+        marked
+    }
+
+    fn file(&self) -> Option<&str> {
+        Some(&self.place.as_ref()?.file)
+    }
+
+    /// The index of the line.
+    fn row(&self) -> Option<usize> {
+        usize::try_from(self.place.as_ref()?.line).ok()?.checked_sub(1)
+    }
+
+    fn marked_in(&self, line: Option<&str>) -> String {
+        let line = line.filter(|line| line.len() <= MAX_MARKED_LINE);
         let plain = self.to_string();
-        let excerpt = self.place.as_ref().and_then(|place| place.excerpt(text));
+        let excerpt = self.place.as_ref().and_then(|place| place.excerpt(line?));
         let Some(excerpt) = excerpt else { return plain };
         match plain.split_once("\n  hint: ") {
             Some((what, hint)) => format!("{what}\n{excerpt}\n  hint: {hint}"),
@@ -69,13 +101,13 @@ impl Diagnostic {
 
 /// Longer lines are cut to this many characters around the place.
 const EXCERPT: usize = 96;
+/// A line of more bytes gets no excerpt: it would be searched again for each of its faults.
+const MAX_MARKED_LINE: usize = 16 << 10;
 
 impl Place {
-    /// The place's line of `text`, with the word at the place underlined.
-    fn excerpt(&self, text: &str) -> Option<String> {
-        let index = usize::try_from(self.line).ok()?.checked_sub(1)?;
-        let line = text.split('\n').nth(index)?.trim_end_matches('\r');
-        let line: Vec<char> = line.chars().collect();
+    /// The place's line, with the word at the place underlined.
+    fn excerpt(&self, line: &str) -> Option<String> {
+        let line: Vec<char> = line.trim_end_matches('\r').chars().collect();
         let column = usize::try_from(self.column).ok()?.checked_sub(1)?;
         // The place may be just past the last character, where something is missing.
         if line.is_empty() || column > line.len() {
@@ -188,6 +220,10 @@ impl Found {
         self.errors.count >= MAX_DIAGNOSTICS
     }
 
+    pub(crate) fn has_dropped_errors(&self) -> bool {
+        self.errors.more.is_some()
+    }
+
     /// Errors and warnings in the order of the text; those without a place first.
     pub(crate) fn sorted(self) -> Vec<Diagnostic> {
         let mut all = self.kept;
@@ -229,63 +265,6 @@ pub(crate) fn some_of<T: fmt::Display>(names: impl ExactSizeIterator<Item = T>) 
     }
 }
 
-/// The keys and indices that lead to a value: `["instance", "VI_1", "priority"]`.
-pub(crate) type Path = Vec<String>;
-
-/// Where each value of a configuration was written, and which could not be read.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Places {
-    places: BTreeMap<Path, Place>,
-    unread: BTreeSet<Path>,
-}
-
-impl Places {
-    pub(crate) fn put(&mut self, path: &[&str], place: Place) {
-        self.places.insert(owned(path), place);
-    }
-
-    /// Records that the value at `path` was reported as unreadable, which suppresses further faults
-    /// about its stand-in.
-    pub(crate) fn put_unread(&mut self, path: &[&str]) {
-        self.unread.insert(owned(path));
-    }
-
-    /// The list at the root called `list` was sorted: what was at `order[0]` is now the first.
-    pub(crate) fn reorder(&mut self, list: &str, order: &[usize]) {
-        let moved = order.iter().enumerate();
-        let now: BTreeMap<String, String> =
-            moved.map(|(now, before)| (before.to_string(), now.to_string())).collect();
-        let step = |mut path: Path| {
-            if path.first().is_some_and(|first| first == list)
-                && let Some(index) = path.get_mut(1)
-                && let Some(now) = now.get(index)
-            {
-                index.clone_from(now);
-            }
-            path
-        };
-        let places = std::mem::take(&mut self.places);
-        self.places = places.into_iter().map(|(path, place)| (step(path), place)).collect();
-        self.unread = std::mem::take(&mut self.unread).into_iter().map(step).collect();
-    }
-
-    /// The place of the value, or of its nearest ancestor that has one.
-    pub(crate) fn of(&self, path: &[String]) -> Option<Place> {
-        (0..=path.len()).rev().find_map(|length| self.places.get(&path[..length]).cloned())
-    }
-
-    /// Whether the value at `path` is free of stand-ins.
-    pub(crate) fn was_read(&self, path: &[String]) -> bool {
-        let inside = self.unread.range::<[String], _>((Bound::Included(path), Bound::Unbounded));
-        let around = (0..path.len()).any(|length| self.unread.contains(&path[..length]));
-        !around && !inside.take(1).any(|one| one.starts_with(path))
-    }
-}
-
-fn owned(path: &[&str]) -> Path {
-    path.iter().map(|step| (*step).to_owned()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -304,6 +283,17 @@ mod tests {
         assert!(marked("key=[1,2]", 1, 6).contains("\n  | key=[1,2]\n  |      ^\n"));
         assert!(marked("key =\r\n", 1, 6).contains("\n  | key =\n  |      ^\n"));
         assert!(marked("{", 1, 1).contains("\n  | {\n  | ^\n"));
+    }
+
+    #[test]
+    fn many_are_marked_as_each_alone() {
+        let text_of = |file: &str| format!("{file}1\n{file}2\n{file}3");
+        let all =
+            [("a", 1), ("a", 3), ("a", 3), ("a", 2), ("b", 2), ("b", 9)].map(|(file, line)| {
+                Diagnostic::error(Some(Place { file: file.to_owned(), line, column: 1 }), "no")
+            });
+        let each = all.each_ref().map(|one| one.marked(&text_of(one.file().unwrap())));
+        assert_eq!(Diagnostic::all_marked(&all.each_ref(), text_of), each);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod document;
 pub mod edit;
 pub mod keepalived;
 pub mod servers;
+pub mod text;
 pub mod words;
 
 pub use diagnostic::{Diagnostic, Place, Severity};

@@ -33,12 +33,10 @@ pub enum NotThere {
 pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealName, NotThere> {
     let server = virtual_server_named(config, virtual_server.trim())?;
     let asked = real.trim();
-    if let Ok(address) = asked.parse::<SocketAddr>()
-        && server.real_servers.iter().any(|one| one.address == address)
-    {
+    if let Some(address) = real_server_named(server, asked) {
         return Ok(RealName::new(server, address));
     }
-    // The port is forgotten more often than the address is wrong.
+    // The port is wrong more often than the address.
     let ip = asked.parse::<IpAddr>().or_else(|_| asked.parse().map(|at: SocketAddr| at.ip()));
     let other_port = |one: &SocketAddr| !ip.as_ref().is_ok_and(|ip| *ip == one.ip());
     let all = server.real_servers.iter().map(|one| one.address);
@@ -49,6 +47,25 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
         }
         None => NotThere::NoRealServers { virtual_server: server.name() },
     })
+}
+
+/// An address without a port names the only real server there, or else the one with the virtual
+/// server's port.
+fn real_server_named(server: &VirtualServer, asked: &str) -> Option<SocketAddr> {
+    let mut all = server.real_servers.iter().map(|one| one.address);
+    let Ok(ip) = asked.parse::<IpAddr>() else {
+        return asked.parse().ok().filter(|address| all.any(|one| one == *address));
+    };
+    let there: Vec<_> = all.filter(|one| one.ip() == ip).collect();
+    there.iter().copied().find(|one| there.len() == 1 || one.port() == default_port(server))
+}
+
+/// The port of a real server that is named without one.
+pub(crate) fn default_port(server: &VirtualServer) -> u16 {
+    match &server.service {
+        Service::Address(address) => address.port(),
+        Service::Fwmark(_) | Service::Group(_) => 0,
+    }
 }
 
 /// # Errors

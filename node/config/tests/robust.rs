@@ -263,8 +263,8 @@ fn parentheses_in_any_order_are_an_error() {
 
 #[test]
 fn deep_nesting_is_an_error() {
-    let (good, _) = import(&"a {\n".repeat(100_000));
-    assert!(!good);
+    let (good, told) = import(&"a {\n".repeat(100_000));
+    assert!(!good && told.len() == 1, "{told:?}");
     let (good, _) = import(&"{".repeat(100_000));
     assert!(!good);
 }
@@ -308,6 +308,25 @@ fn many_virtual_servers_are_read_in_reasonable_time() {
     }
     let (good, told) = import(&text);
     assert!(good, "{:?}", told.first());
+}
+
+#[test]
+fn fifty_thousand_virtual_servers_are_within_the_limits() {
+    let server = |port| {
+        format!(
+            "[[virtual_server]]\naddress = '10.0.0.1:{port}'\n\
+             real_server = [{{ address = '10.1.0.1:80' }}, {{ address = '10.1.0.2:80' }}]\n"
+        )
+    };
+    let (config, told) =
+        document::parse_toml("a.toml", &String::from_iter((1..=50_000).map(server)));
+    assert!(config.is_some(), "{:?}", told.iter().find(|one| one.is_error()));
+}
+
+#[test]
+fn a_document_of_too_many_tables_is_refused_before_it_is_parsed() {
+    let (_, told) = document::parse_toml("a.toml", &"[[a]]\nb.c.d.e.f.g.h.i = 1\n".repeat(100_000));
+    assert!(told.len() == 1 && told[0].message.contains("too many tables"), "{:?}", told[0]);
 }
 
 #[test]

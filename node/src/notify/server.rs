@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use leasehold_dataplane::checker::{Event, Subject};
 use leasehold_model::{Alerts, Epoch};
+use leasehold_node_config::document::{MAX_DESTINATIONS, MAX_SERVICES};
 use leasehold_raft::clock::unix_ms;
 use serde::Serialize;
 
@@ -13,7 +14,7 @@ use super::queue::Queue;
 /// Changes that may wait to be told, some 300 bytes each: two of every real server and every
 /// virtual server that there may be, so that a site that goes down as a whole, and comes back, is
 /// told.
-pub(super) const WAITING: usize = 2 * (65_536 + 16_384);
+pub(super) const WAITING: usize = 2 * (MAX_DESTINATIONS + MAX_SERVICES);
 
 /// Whatever is known of it where it was seen.
 #[derive(Clone, Debug)]

@@ -15,7 +15,9 @@ pub(crate) mod routing;
 mod schema;
 mod settings;
 pub(crate) mod spelling;
+mod syntax;
 pub(crate) mod tracks;
+pub(crate) mod vip;
 pub(crate) mod write;
 
 #[cfg(test)]
@@ -25,7 +27,7 @@ use leasehold_model::Config;
 
 use crate::diagnostic::{Diagnostic, Place, Places};
 
-pub(crate) use check::{Fault, entrances, faults};
+pub(crate) use check::{Fault, entrances, faults, located_nftables_errors};
 pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
     check_directors, validate,
@@ -33,13 +35,13 @@ pub use check::{
 pub use manual::manual_tables;
 pub(crate) use read::{Reading, read};
 pub use schema::json_schema;
+pub use syntax::undecoded;
 pub use write::to_toml;
 
 /// The most seconds that every kernel takes as a timeout of IPVS: it counts them in ticks, of
 /// which a second has up to 1000, in 31 bits (`ip_vs_set_timeout`).
 pub(crate) const MAX_LVS_TIMEOUT_S: u32 = i32::MAX.unsigned_abs() / 1000;
-/// The size limit of a document in bytes. The maximum of services and real servers, with a check
-/// each, fits.
+/// The size limit of a document in bytes. The maximum of services and real servers fits.
 pub(crate) const MAX_TEXT: usize = 16 << 20;
 /// IANA's port for GUE.
 pub(crate) const DEFAULT_GUE_PORT: u16 = 6080;
@@ -59,6 +61,13 @@ pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
     let diagnostics = diagnostics.sorted();
     let failed = diagnostics.iter().any(Diagnostic::is_error);
     ((!failed).then_some(config), diagnostics)
+}
+
+/// The settings of a valid document that nftables can't serve, each with its place.
+#[must_use]
+pub fn nftables_errors(file: &str, text: &str) -> Vec<Diagnostic> {
+    let Reading { config, places, .. } = read(file, text);
+    located_nftables_errors(&config, &places)
 }
 
 /// The description of every setting.

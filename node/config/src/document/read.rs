@@ -1,6 +1,6 @@
 //! TOML to configuration: the cursor that codecs read from and report faults to.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ops::Range;
 
 use leasehold_model::Config;
@@ -9,7 +9,8 @@ use toml::de::{DeArray, DeTable, DeValue};
 
 use super::settings::DOCUMENT;
 use super::spelling;
-use crate::diagnostic::{Diagnostic, Found, Place, Places, Severity};
+use super::syntax::{self, Lines};
+use crate::diagnostic::{Diagnostic, Found, PathId, Places, Severity};
 
 pub(crate) struct Reading {
     /// Has stand-ins for faulty values; `places` marks those as unread.
@@ -20,18 +21,16 @@ pub(crate) struct Reading {
 
 pub(crate) fn read(file: &str, text: &str) -> Reading {
     let lines = Lines::new(file, text);
-    let reader = Reader { lines, places: RefCell::default(), diagnostics: RefCell::default() };
-    let (root, errors) = DeTable::parse_recoverable(text);
-    for error in &errors {
-        reader.report(Severity::Error, &error.span().unwrap_or(0..0), error.message().trim(), "");
-    }
-    let root = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
-    let at = At { reader: &reader, parent: None, name: "the document", value: &root };
-    let config = if errors.is_empty() {
+    let mut diagnostics = Found::default();
+    let root = syntax::parse(text, &lines, &mut diagnostics);
+    let reader = Reader { lines, places: RefCell::default(), diagnostics: diagnostics.into() };
+    let id = PathId::default();
+    let config = if let Some(value) = &root {
+        let at = At { reader: &reader, parent: None, id, name: "the document", value };
         (DOCUMENT.read)(&at).unwrap_or_default()
     } else {
         // The meaning of a broken line is unknown: further checks would blame correct lines.
-        at.mark_unread();
+        reader.places.borrow_mut().set_unread(id);
         Config::default()
     };
     Reading { config, places: reader.places.take(), diagnostics: reader.diagnostics.take() }
@@ -41,6 +40,7 @@ pub(crate) fn read(file: &str, text: &str) -> Reading {
 pub(crate) struct At<'a> {
     reader: &'a Reader<'a>,
     parent: Option<&'a At<'a>>,
+    id: PathId,
     /// Its key, or its index in a list.
     pub(super) name: &'a str,
     value: &'a Spanned<DeValue<'a>>,
@@ -74,14 +74,27 @@ impl<'a> At<'a> {
 
     /// Steps to a value inside this one, and records its place for the checks of meaning.
     pub(super) fn child(&'a self, name: &'a str, value: &'a Spanned<DeValue<'a>>) -> Self {
-        let child = Self { reader: self.reader, parent: Some(self), name, value };
-        self.reader.places.borrow_mut().put(&child.path(), self.reader.lines.place(&value.span()));
+        let child = Self { value, ..self.in_place_of(name) };
+        let Reader { lines, places, .. } = self.reader;
+        places.borrow_mut().set(child.id, lines.file, lines.position(value.span().start));
         child
+    }
+
+    /// Reads this value as if it were a table of these strings.
+    pub(super) fn as_table<V>(&self, pairs: &[(&str, &str)], read: impl Fn(&At<'_>) -> V) -> V {
+        let span = || self.value.span();
+        let mut table = DeTable::new();
+        for (key, text) in pairs {
+            let text = DeValue::String((*text).into());
+            table.insert(Spanned::new(span(), (*key).into()), Spanned::new(span(), text));
+        }
+        read(&At { value: &Spanned::new(span(), DeValue::Table(table)), ..*self })
     }
 
     /// The path of `key` with the place of this table, to report on a key that may be absent.
     pub(super) fn in_place_of(&'a self, key: &'a str) -> Self {
-        Self { parent: Some(self), name: key, ..*self }
+        let id = self.reader.places.borrow_mut().step(self.id, key);
+        Self { parent: Some(self), id, name: key, ..*self }
     }
 
     /// See [`Places::reorder`].
@@ -147,14 +160,18 @@ impl At<'_> {
         }
     }
 
-    /// See [`Places::put_unread`].
+    /// False once further errors would not be shown.
+    pub(super) fn goes_on(&self) -> bool {
+        !self.reader.diagnostics.borrow().has_dropped_errors()
+    }
+
+    /// See [`Places::set_unread`].
     pub(super) fn mark_unread(&self) {
-        self.reader.places.borrow_mut().put_unread(&self.path());
+        self.reader.places.borrow_mut().set_unread(self.id);
     }
 
     pub(super) fn was_read(&self) -> bool {
-        let path: Vec<String> = self.path().into_iter().map(str::to_owned).collect();
-        self.reader.places.borrow().was_read(&path)
+        self.reader.places.borrow().was_read(&self.path())
     }
 }
 
@@ -168,45 +185,9 @@ impl Reader<'_> {
     fn report(&self, severity: Severity, span: &Range<usize>, message: &str, hint: &str) {
         self.diagnostics.borrow_mut().push(Diagnostic {
             severity,
-            place: Some(self.lines.place(span)),
+            place: Some(self.lines.place(span.start)),
             message: message.to_owned(),
             hint: (!hint.is_empty()).then(|| hint.to_owned()),
         });
-    }
-}
-
-/// Turns byte offsets into lines and columns.
-struct Lines<'a> {
-    file: &'a str,
-    text: &'a str,
-    starts: Vec<usize>,
-    /// Line, offset and column of the last answer. Counting goes on from there, so that a long
-    /// line is not counted from its start for each value in it.
-    last: Cell<(usize, usize, usize)>,
-}
-
-impl<'a> Lines<'a> {
-    fn new(file: &'a str, text: &'a str) -> Self {
-        let after_newlines = text.match_indices('\n').map(|(index, _)| index + 1);
-        let starts = std::iter::once(0).chain(after_newlines).collect();
-        Self { file, text, starts, last: Cell::default() }
-    }
-
-    fn place(&self, span: &Range<usize>) -> Place {
-        let offset = span.start;
-        let line = self.starts.partition_point(|start| *start <= offset).max(1);
-        let (from, column) = match self.last.get() {
-            (last_line, from, column) if last_line == line => (from, column),
-            _ => (self.starts[line - 1], 1),
-        };
-        let between = self.text.get(from.min(offset)..from.max(offset)).unwrap_or_default();
-        let count = between.chars().count();
-        let column = if from <= offset { column + count } else { column.saturating_sub(count) };
-        self.last.set((line, offset, column));
-        Place {
-            file: self.file.to_owned(),
-            line: u32::try_from(line).unwrap_or(u32::MAX),
-            column: u32::try_from(column).unwrap_or(u32::MAX),
-        }
     }
 }

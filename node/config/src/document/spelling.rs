@@ -1,7 +1,18 @@
 //! Suggestions for misspelled names.
 
-/// The closest known name, if it is close enough to be a typo.
+/// Names that people use for the same thing.
+const SYNONYMS: [&[&str]; 3] = [
+    &["dev", "interface", "bind_if", "device", "iface"],
+    &["virtual_router_id", "vrid"],
+    &["virtual_ipaddress", "vip", "vips"],
+];
+
+/// The known name that means the same, or that is close enough for a typo.
 pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+    let synonyms = SYNONYMS.into_iter().find(|all| all.contains(&name)).unwrap_or_default();
+    if let Some(same) = synonyms.iter().find(|one| known.contains(one)) {
+        return Some(same);
+    }
     let (far, near) = known.iter().map(|one| (distance(one, name), *one)).min()?;
     if far <= 2 && name.len() > 3 {
         return Some(near);

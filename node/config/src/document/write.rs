@@ -1,6 +1,6 @@
-//! Configuration to canonical TOML: the values that codecs write, and their layout as text.
+//! Configuration to canonical TOML: the text that codecs append to, and its layout.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use leasehold_model::Config;
 
@@ -11,25 +11,12 @@ pub(crate) use super::settings::compared::*;
 /// configuration.
 #[must_use]
 pub fn to_toml(config: &Config) -> String {
-    let mut out = String::new();
-    if let Some(document) = (DOCUMENT.write)(config) {
-        section(&mut out, "", &document);
+    let mut out = Out::default();
+    (DOCUMENT.write)(config, &mut out, Layout::Section);
+    if out.text.starts_with('\n') {
+        out.text.remove(0);
     }
-    out.trim_start().to_owned()
-}
-
-pub(crate) enum Toml {
-    /// A string, number or boolean, as it stands in the text.
-    Scalar(String),
-    List(Vec<Toml>),
-    Table(Vec<Entry>),
-    Named(Vec<(String, Toml)>),
-}
-
-pub(crate) struct Entry {
-    pub(super) key: &'static str,
-    pub(super) value: Toml,
-    pub(super) layout: Layout,
+    out.text
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,103 +32,186 @@ pub(crate) enum Layout {
     Sections,
 }
 
-impl Toml {
-    pub(super) fn string(text: &str) -> Self {
-        Self::Scalar(string(text))
+/// The text so far. A function that writes a value returns false, and leaves the text as it was,
+/// if it has nothing to write.
+#[derive(Default)]
+pub(crate) struct Out {
+    text: String,
+    /// The dotted keys of the current section.
+    header: String,
+}
+
+impl Out {
+    /// The text of one value.
+    pub(super) fn text_of(write: impl FnOnce(&mut Self) -> bool) -> Option<String> {
+        let mut out = Self::default();
+        write(&mut out).then_some(out.text)
     }
 
-    pub(super) fn into_scalar(self) -> Option<String> {
-        if let Self::Scalar(text) = self { Some(text) } else { None }
+    /// A number or a boolean.
+    pub(super) fn bare(&mut self, value: impl Display) -> bool {
+        write!(self.text, "{value}").is_ok()
     }
 
-    /// The text to the right of `=`.
-    pub(super) fn text(&self, layout: Layout) -> String {
-        let mut out = String::new();
-        self.write(&mut out, layout);
-        out
+    pub(super) fn string(&mut self, text: &str) -> bool {
+        push_string(&mut self.text, text);
+        true
     }
 
-    fn write(&self, out: &mut String, layout: Layout) {
-        match self {
-            Self::Scalar(text) => out.push_str(text),
-            Self::List(items) if layout == Layout::Lines => {
-                out.push_str("[\n");
+    pub(super) fn list<V>(
+        &mut self,
+        layout: Layout,
+        items: &[V],
+        write: impl Fn(&V, &mut Self, Layout) -> bool,
+    ) -> bool {
+        let (open, mut before, between, after, close) = match layout {
+            Layout::Inline | Layout::Section => ("[", "", ", ", "", "]"),
+            Layout::Lines => ("[\n", "    ", "    ", ",\n", "]"),
+            Layout::Sections => {
                 for item in items {
-                    out.push_str("    ");
-                    item.write(out, Layout::Inline);
-                    out.push_str(",\n");
+                    self.section("\n[[", "]]\n", |out| write(item, out, Layout::Section));
                 }
-                out.push(']');
+                return true;
             }
-            Self::List(items) => {
-                out.push('[');
-                for (index, item) in items.iter().enumerate() {
-                    out.push_str(if index == 0 { "" } else { ", " });
-                    item.write(out, Layout::Inline);
-                }
-                out.push(']');
-            }
-            Self::Table(_) | Self::Named(_) => {
-                let mut empty = true;
-                self.for_each_entry(|key, value, _| {
-                    out.extend([if empty { "{ " } else { ", " }, key, " = "]);
-                    value.write(out, Layout::Inline);
-                    empty = false;
-                });
-                out.push_str(if empty { "{}" } else { " }" });
+        };
+        self.text.push_str(open);
+        for item in items {
+            let written = self.attempt(|out| {
+                out.text.push_str(before);
+                write(item, out, Layout::Inline)
+            });
+            if written {
+                self.text.push_str(after);
+                before = between;
             }
         }
+        self.text.push_str(close);
+        true
     }
 
-    /// Visits the contents of a table, with keys quoted where TOML requires it.
-    fn for_each_entry(&self, mut visit: impl FnMut(&str, &Self, Layout)) {
+    pub(super) fn table<'k>(
+        &mut self,
+        layout: Layout,
+        fill: impl FnOnce(&mut Entries<'_, 'k>),
+    ) -> bool {
+        let start = self.text.len();
+        match layout {
+            Layout::Inline | Layout::Lines => {
+                fill(&mut Entries::Inline { out: self, start });
+                self.text.push_str(if self.text.len() == start { "{}" } else { " }" });
+            }
+            Layout::Section | Layout::Sections => {
+                fill(&mut Entries::Section { out: self, keys_end: start });
+            }
+        }
+        true
+    }
+
+    fn section(&mut self, open: &str, close: &str, write: impl FnOnce(&mut Self) -> bool) -> bool {
+        self.attempt(|out| {
+            out.text.extend([open, &out.header, close]);
+            write(out)
+        })
+    }
+
+    fn pair(&mut self, before: &str, key: &str, write: impl FnOnce(&mut Self) -> bool) -> bool {
+        self.attempt(|out| {
+            out.text.push_str(before);
+            push_key(&mut out.text, key);
+            out.text.push_str(" = ");
+            write(out)
+        })
+    }
+
+    fn attempt(&mut self, write: impl FnOnce(&mut Self) -> bool) -> bool {
+        let start = self.text.len();
+        let written = write(self);
+        if !written {
+            self.text.truncate(start);
+        }
+        written
+    }
+}
+
+/// Receives the keys of one table.
+pub(crate) enum Entries<'a, 'k> {
+    Inline {
+        out: &'a mut Out,
+        start: usize,
+    },
+    /// The table's own keys end at `keys_end`, and its inner sections follow.
+    Section {
+        out: &'a mut Out,
+        keys_end: usize,
+    },
+    /// Each key with the text of its value, without inner sections.
+    Apart(&'a mut Vec<(&'k str, String)>),
+}
+
+impl<'k> Entries<'_, 'k> {
+    pub(super) fn put(
+        &mut self,
+        key: &'k str,
+        layout: Layout,
+        write: &dyn Fn(&mut Out, Layout) -> bool,
+    ) {
+        let is_key = matches!(layout, Layout::Inline | Layout::Lines);
         match self {
-            Self::Table(all) => all.iter().for_each(|one| visit(one.key, &one.value, one.layout)),
-            Self::Named(all) => {
-                all.iter().for_each(|(name, value)| visit(&key(name), value, Layout::Inline))
+            Self::Inline { out, start } => {
+                let before = if out.text.len() == *start { "{ " } else { ", " };
+                out.pair(before, key, |out| write(out, Layout::Inline));
             }
-            Self::Scalar(_) | Self::List(_) => {}
+            Self::Section { out, keys_end } if is_key => {
+                let sections = out.text.split_off(*keys_end);
+                if out.pair("", key, |out| write(out, layout)) {
+                    out.text.push('\n');
+                }
+                *keys_end = out.text.len();
+                out.text.push_str(&sections);
+            }
+            Self::Section { out, .. } => {
+                let outer = out.header.len();
+                out.header.push_str(if outer == 0 { "" } else { "." });
+                push_key(&mut out.header, key);
+                if layout == Layout::Section {
+                    out.section("\n[", "]\n", |out| write(out, layout));
+                } else {
+                    write(out, layout);
+                }
+                out.header.truncate(outer);
+            }
+            Self::Apart(all) => {
+                let text = Out::text_of(|out| is_key && write(out, layout));
+                all.extend(text.map(|text| (key, text)));
+            }
         }
     }
 }
 
-/// A table's plain keys, and then its inner sections. `prefix` is empty or ends in a dot.
-fn section(out: &mut String, prefix: &str, table: &Toml) {
-    table.for_each_entry(|key, value, layout| {
-        if matches!(layout, Layout::Inline | Layout::Lines) {
-            out.extend([key, " = "]);
-            value.write(out, layout);
-            out.push('\n');
-        }
-    });
-    table.for_each_entry(|key, value, layout| match (layout, value) {
-        (Layout::Inline | Layout::Lines, _) => {}
-        (Layout::Section, _) => {
-            out.extend(["\n[", prefix, key, "]\n"]);
-            section(out, &format!("{prefix}{key}."), value);
-        }
-        (Layout::Sections, Toml::List(items)) => {
-            let inner = format!("{prefix}{key}.");
-            for item in items {
-                out.extend(["\n[[", prefix, key, "]]\n"]);
-                section(out, &inner, item);
-            }
-        }
-        (Layout::Sections, _) => value.for_each_entry(|name, item, _| {
-            out.extend(["\n[", prefix, key, ".", name, "]\n"]);
-            section(out, &format!("{prefix}{key}.{name}."), item);
-        }),
-    });
-}
-
+/// A key, quoted if TOML requires it.
 pub(crate) fn key(name: &str) -> String {
-    let bare = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    if !name.is_empty() && name.chars().all(bare) { name.to_owned() } else { string(name) }
+    let mut out = String::new();
+    push_key(&mut out, name);
+    out
 }
 
 /// A basic string: every control character escaped.
 pub(crate) fn string(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
+    let mut out = String::new();
+    push_string(&mut out, text);
+    out
+}
+
+fn push_key(out: &mut String, name: &str) {
+    let bare = |c: u8| c.is_ascii_alphanumeric() || c == b'_' || c == b'-';
+    if !name.is_empty() && name.bytes().all(bare) {
+        out.push_str(name);
+    } else {
+        push_string(out, name);
+    }
+}
+
+fn push_string(out: &mut String, text: &str) {
     out.push('"');
     for c in text.chars() {
         match c {
@@ -154,5 +224,4 @@ pub(crate) fn string(text: &str) -> String {
         }
     }
     out.push('"');
-    out
 }

@@ -45,6 +45,7 @@ impl Judge<'_> {
             if severity == Severity::Warning && known.contains(&named(fault.clone(), now)) {
                 continue;
             }
+            let fault = seen_from(path, fault);
             if fault.path.starts_with(path) {
                 if !places.was_read(&fault.path) {
                     continue;
@@ -95,4 +96,17 @@ impl Judge<'_> {
         };
         missed.or_else(spoken).map(|assignment| assignment.word)
     }
+}
+
+/// Of two instances that clash, the checks blame the later name: "FIRST has ... already". If the
+/// first is the one at `edited`, the two change roles.
+fn seen_from(edited: &[String], mut fault: Fault) -> Fault {
+    if let ([section, name], [same, other, _]) = (edited, fault.path.as_mut_slice())
+        && section == same
+        && let Some(what) = fault.message.strip_prefix(&format!("{name} has "))
+    {
+        fault.message = format!("{other} has {what}");
+        other.clone_from(name);
+    }
+    fault
 }

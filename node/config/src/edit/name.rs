@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{Config, Protocol, Service, VirtualServer};
 
-use crate::servers::Read;
+use crate::servers::{Read, default_port};
 
 /// # Errors
 /// If `asked` is not the name of a virtual server.
@@ -32,11 +32,7 @@ pub(super) fn service(config: &Config, asked: &str) -> Result<(Service, Protocol
 /// If `asked` is not an address.
 pub(super) fn real(server: &VirtualServer, asked: &str) -> Result<SocketAddr, String> {
     if let Ok(ip) = asked.parse::<IpAddr>() {
-        let port = match &server.service {
-            Service::Address(address) => address.port(),
-            Service::Fwmark(_) | Service::Group(_) => 0,
-        };
-        return Ok(SocketAddr::new(ip, port));
+        return Ok(SocketAddr::new(ip, default_port(server)));
     }
     let address: Option<SocketAddr> = asked.parse().ok();
     let plain = address.filter(|one| match one {

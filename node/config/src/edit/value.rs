@@ -116,38 +116,16 @@ fn put(node: &mut Node, name: &str, value: Value) {
     }
 }
 
-/// `10.0.0.1/24@eth0`, or keepalived's `10.0.0.1/24 dev eth0 label eth0:1`.
 fn vip(text: &str) -> Result<Node, String> {
-    let mut words = text.split_whitespace();
-    let first = words.next().unwrap_or_default();
-    let (address, dev) = match first.split_once('@') {
-        Some((address, dev)) => (address, Some(dev)),
-        None => (first, None),
-    };
-    let (address, prefix) = match address.split_once('/') {
-        Some((address, prefix)) => (address, Some(prefix)),
-        None => (address, None),
-    };
-    let mut node = Node::of("address", Value::Text(address.to_owned()));
-    if let Some(prefix) = prefix {
-        put(&mut node, "prefix", number(prefix).value);
-    }
-    if let Some(dev) = dev {
-        put(&mut node, "dev", Value::Text(dev.to_owned()));
-    }
-    while let Some(word) = words.next() {
-        let name = match word {
-            "dev" | "label" | "scope" | "broadcast" => word,
-            "brd" => "broadcast",
-            other => {
-                return Err(format!(
-                    "`{other}` is no word of a virtual address: ADDRESS[/PREFIX][@INTERFACE], and \
-                     behind it dev, label, brd or scope"
-                ));
-            }
-        };
-        let value = words.next().ok_or_else(|| format!("`{word}` takes a value"))?;
-        put(&mut node, name, Value::Text(value.to_owned()));
+    let mut node = Node::empty();
+    for (key, mut value) in crate::document::vip::settings(text)? {
+        if key == "address"
+            && let Some((address, prefix)) = value.split_once('/')
+        {
+            put(&mut node, "prefix", number(prefix).value);
+            value = address;
+        }
+        put(&mut node, key, Value::Text(value.to_owned()));
     }
     Ok(node)
 }

@@ -19,7 +19,7 @@ mod write;
 
 use leasehold_model::Config;
 
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, Found, Place, Places};
 use crate::document;
 use report::Report;
 
@@ -51,13 +51,28 @@ pub fn to_config(
     sources: &[Source<'_>],
     includes: &dyn Includes,
 ) -> (Option<Config>, Vec<Diagnostic>) {
+    let (config, places, mut diagnostics) = read(sources, includes);
+    diagnostics.extend(document::located_faults(&config, &places));
+    let diagnostics = diagnostics.sorted();
+    let failed = diagnostics.iter().any(Diagnostic::is_error);
+    ((!failed).then_some(config), diagnostics)
+}
+
+/// The settings of valid files that nftables can't serve, each with its place.
+#[must_use]
+pub fn nftables_errors(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diagnostic> {
+    let (config, places, _) = read(sources, includes);
+    document::located_nftables_errors(&config, &places)
+}
+
+fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Found) {
     let mut report = Report::default();
     refuse_ambiguous(sources, &mut report);
     let nodes = sources.iter().filter_map(|source| source.node).collect();
     let mut files = Vec::new();
     for source in sources {
         let Source { node, file, text } = *source;
-        if text.contains("{{") || text.contains("{%") {
+        if syntax::is_template(text) {
             let place = Place { file: file.to_owned(), line: 1, column: 1 };
             let error = Diagnostic::error(Some(place), "this is a template, not a configuration");
             report.diagnostics.push(error.hint("render it first"));
@@ -67,11 +82,7 @@ pub fn to_config(
         files.push((node, lower::lower(&statements, &mut report)));
     }
     let (config, places) = merge::merge(&files, &mut report);
-    let mut diagnostics = report.diagnostics;
-    diagnostics.extend(document::located_faults(&config, &places));
-    let diagnostics = diagnostics.sorted();
-    let failed = diagnostics.iter().any(Diagnostic::is_error);
-    ((!failed).then_some(config), diagnostics)
+    (config, places, report.diagnostics)
 }
 
 fn refuse_ambiguous(sources: &[Source<'_>], report: &mut Report) {

@@ -95,7 +95,6 @@ fn what_is_not_there_is_told_with_the_nearest() {
         format!("{no_server} fwmark 8; the nearest is fwmark 7")
     );
     let no_real = "is no real server of 192.168.1.100:80; the nearest is";
-    assert_eq!(far("192.168.1.100:80", "10.0.0.9"), format!("! 10.0.0.9 {no_real} 10.0.0.9:80"));
     assert_eq!(
         far("192.168.1.100:80", "10.0.0.10:80"),
         format!("! 10.0.0.10:80 {no_real} 10.0.0.10:8080")
@@ -103,4 +102,11 @@ fn what_is_not_there_is_told_with_the_nearest() {
     assert_eq!(far("192.168.1.100:80", "x"), format!("! x {no_real} 10.0.0.9:80"));
     assert_eq!(far("192.168.1.101:80", "x"), "! 192.168.1.101:80 has no real servers");
     assert_eq!(find(&Config::default(), "x", "y"), Err(NotThere::Nothing));
+}
+
+#[test]
+fn the_port_of_a_real_server_may_be_left_out() {
+    assert_eq!(found("192.168.1.100:80", "10.0.0.9"), "10.0.0.9:80 of 192.168.1.100:80");
+    assert_eq!(found("192.168.1.100:80", "10.0.0.10"), "10.0.0.10:8080 of 192.168.1.100:80");
+    assert_eq!(found("fwmark 8 inet6", "fd00::9"), "[fd00::9]:0 of fwmark 8 inet6");
 }

@@ -5,7 +5,7 @@ use leasehold_model::{Config, Dataplane, Forward, GroupEntry, Scheduler, Service
 
 use super::Check;
 use super::service::field;
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, Found, Places};
 
 const IPVS: &str = "dataplane = \"ipvs\" on directors whose kernel has IPVS";
 
@@ -19,6 +19,14 @@ pub fn check_backend(config: &Config, dataplane: Dataplane) -> Vec<Diagnostic> {
         Dataplane::Nftables => check.nftables(config),
     }
     check.faults.into_iter().map(|fault| fault.of(config)).collect()
+}
+
+pub(crate) fn located_nftables_errors(config: &Config, places: &Places) -> Vec<Diagnostic> {
+    let (mut check, mut found) = (Check::default(), Found::default());
+    check.nftables(config);
+    let located = check.faults.into_iter().map(|fault| fault.locate(places));
+    found.extend(located.filter(Diagnostic::is_error));
+    found.sorted()
 }
 
 impl Check {

@@ -178,7 +178,10 @@ impl Check {
         let Some(Pattern { regex, no_match: _, min_offset, max_offset }) = &url.regex else {
             return;
         };
-        if let Err(error) = pattern::check(regex) {
+        if self.valid_patterns.insert(regex.clone())
+            && let Err(error) = pattern::check(regex)
+        {
+            self.valid_patterns.remove(regex);
             self.at("regex", |check| check.error(error.to_string(), error.hint));
         }
         if *max_offset != 0 && min_offset >= max_offset {

@@ -21,6 +21,7 @@ use crate::diagnostic::{
 };
 
 pub use backend::check_backend;
+pub(crate) use backend::located_nftables_errors;
 pub(crate) use service::entrances;
 pub use service::{MAX_DESTINATIONS, MAX_RANGE, MAX_SERVICES};
 
@@ -143,6 +144,8 @@ struct Check {
     faults: Vec<Fault>,
     errors: usize,
     warnings: usize,
+    /// Compiling is slow, and many checks have the same pattern.
+    valid_patterns: BTreeSet<String>,
     path: Path,
 }
 

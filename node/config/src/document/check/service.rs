@@ -13,9 +13,9 @@ use super::Check;
 use crate::diagnostic::some_of;
 
 /// Services of the kernel, with every address of every group.
-pub const MAX_SERVICES: usize = 16384;
+pub const MAX_SERVICES: usize = 65_536;
 /// Real servers of the kernel, each counted once per service.
-pub const MAX_DESTINATIONS: usize = 65536;
+pub const MAX_DESTINATIONS: usize = 131_072;
 /// Addresses of one range.
 pub const MAX_RANGE: u128 = 1024;
 
@@ -97,10 +97,12 @@ impl Check {
     /// Whether the numbers of services and real servers are within their limits.
     fn count(&mut self, config: &Config) -> bool {
         let (mut services, mut destinations) = (0u128, 0u128);
+        let sizes: BTreeMap<_, _> =
+            config.groups.iter().map(|(name, group)| (name, addresses_of(group))).collect();
         for server in &config.virtual_servers {
             let own = match &server.service {
                 Service::Address(_) | Service::Fwmark(_) => 1,
-                Service::Group(name) => config.groups.get(name).map_or(0, addresses_of),
+                Service::Group(name) => sizes.get(name).copied().unwrap_or(0),
             };
             let sorry = usize::from(server.sorry_server.is_some());
             services = services.saturating_add(own);

@@ -9,7 +9,7 @@ mod table;
 mod value;
 
 use super::read::At;
-use super::write::{Layout, Toml};
+use super::write::{Layout, Out};
 
 pub(crate) use shape::{Key, Presence, Shape, Short, Table, Usage};
 pub(super) use table::{Dependent, Settings, Variant, settings, variants};
@@ -28,8 +28,8 @@ impl<T: Clone + PartialEq + Shared> Value for T {}
 
 /// Returns `None` after reporting why the value can't be read.
 type Read<V> = Box<dyn Fn(&At<'_>) -> Option<V> + Send + Sync>;
-/// Returns `None` for a value that is absent, or that this form can't express.
-type Write<V> = Box<dyn Fn(&V) -> Option<Toml> + Send + Sync>;
+/// Returns false for a value that is absent, or that this form can't express.
+type Write<V> = Box<dyn Fn(&V, &mut Out, Layout) -> bool + Send + Sync>;
 
 /// How a `V` is written in TOML.
 pub(crate) struct Codec<V> {
@@ -46,7 +46,7 @@ impl<V: Value> Codec<V> {
     fn new(
         shape: Shape,
         read: impl Fn(&At<'_>) -> Option<V> + Shared,
-        write: impl Fn(&V) -> Option<Toml> + Shared,
+        write: impl Fn(&V, &mut Out, Layout) -> bool + Shared,
     ) -> Self {
         let (read, write) = (Box::new(read), Box::new(write));
         Self { shape, read, write, usage: Usage::default(), default: None }
@@ -59,7 +59,11 @@ impl<V: Value> Codec<V> {
         back: impl Fn(&W) -> Option<V> + Shared,
     ) -> Codec<W> {
         let Self { shape, read, write, .. } = self;
-        Codec::new(shape, move |at| read(at).map(&into), move |value| write(&back(value)?))
+        Codec::new(
+            shape,
+            move |at| read(at).map(&into),
+            move |value, out, layout| back(value).is_some_and(|value| write(&value, out, layout)),
+        )
     }
 
     /// The short form of a `W`, for [`either`]. It is written only if it loses nothing.
@@ -68,7 +72,12 @@ impl<V: Value> Codec<V> {
     }
 
     pub(super) fn optional(self) -> Codec<Option<V>> {
-        self.map(Some, Option::clone)
+        let Self { shape, read, write, .. } = self;
+        Codec::new(
+            shape,
+            move |at| read(at).map(Some),
+            move |value, out, layout| value.as_ref().is_some_and(|value| write(value, out, layout)),
+        )
     }
 
     /// Optional, and `meaning` tells the manual what applies in its absence.

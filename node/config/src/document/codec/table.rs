@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{At, Codec, Key, Presence, Shape, Shared, Short, Table, Toml, Value, choice};
-use crate::document::write::Entry;
+use super::{At, Codec, Key, Presence, Shape, Shared, Short, Table, Value, choice};
+use crate::document::write::{Entries, Layout, Out};
 
 /// Defines [`Settings`]: first the struct with its defaults, then one row for each field, in the
 /// order in which they are written.
@@ -27,7 +27,7 @@ pub(crate) use settings;
 
 /// Returns false if the table has to be dropped.
 type ReadStep<T> = Box<dyn Fn(&mut T, &At<'_>) -> bool + Send + Sync>;
-type WriteStep<T> = Box<dyn Fn(&T, &mut Vec<Entry>) + Send + Sync>;
+type WriteStep<T> = Box<dyn Fn(&T, &mut Entries<'_, 'static>) + Send + Sync>;
 
 /// The keys that make up a `T`: a table of their own, or a part of another table.
 pub(crate) struct Settings<T> {
@@ -76,7 +76,11 @@ impl<T: Value> Settings<T> {
         mapped.include(
             self,
             move |outer, inner| inner.map(|inner| *outer = into(inner)).is_some(),
-            back,
+            move |outer, inner, entries| {
+                if let Some(value) = back(outer) {
+                    inner.write(&value, entries);
+                }
+            },
         );
         mapped
     }
@@ -98,17 +102,17 @@ impl<T: Value> Settings<T> {
             }
             reader.read(at)
         };
-        Codec::new(shape, read, move |value| Some(Toml::Table(writer.write(value))))
+        Codec::new(shape, read, move |value, out, layout| {
+            out.table(layout, |entries| writer.write(value, entries))
+        })
     }
 
     pub(crate) fn names(&self) -> Vec<&'static str> {
         self.keys.iter().map(|key| key.name).collect()
     }
 
-    pub(crate) fn write(&self, value: &T) -> Vec<Entry> {
-        let mut entries = Vec::new();
-        self.writers.iter().for_each(|write| write(value, &mut entries));
-        entries
+    pub(crate) fn write(&self, value: &T, entries: &mut Entries<'_, 'static>) {
+        self.writers.iter().for_each(|write| write(value, entries));
     }
 
     /// Goes on after a fault, so that one run reports them all.
@@ -128,14 +132,12 @@ impl<T: Value> Settings<T> {
         &mut self,
         inner: Settings<V>,
         store: impl Fn(&mut T, Option<V>) -> bool + Shared,
-        load: impl Fn(&T) -> Option<V> + Shared,
+        write: impl Fn(&T, &Settings<V>, &mut Entries<'_, 'static>) + Shared,
     ) {
         self.keys.extend(inner.keys.clone());
         let (reader, writer) = twice(inner);
         self.readers.push(Box::new(move |table, at| store(table, reader.read(at))));
-        self.writers.push(Box::new(move |table, entries| {
-            entries.extend(load(table).iter().flat_map(|value| writer.write(value)));
-        }));
+        self.writers.push(Box::new(move |table, entries| write(table, &writer, entries)));
     }
 
     /// Adds one key. `dependent` replaces `codec` for reading and writing.
@@ -154,7 +156,8 @@ impl<T: Value> Settings<T> {
             name: key,
             help,
             shape: shape.clone(),
-            default: write(&default).and_then(Toml::into_scalar).filter(|_| is_fixed),
+            default: Out::text_of(|out| is_fixed && write(&default, out, Layout::Inline))
+                .filter(|text| !text.starts_with(['[', '{'])),
             usage: usage.clone(),
         });
 
@@ -175,7 +178,7 @@ impl<T: Value> Settings<T> {
             let (codec, value) = (made.as_ref().unwrap_or(&writer), get(table));
             let default = codec.default.as_ref().unwrap_or(&default);
             if presence != Presence::Optional || value != default {
-                entries.extend((codec.write)(value).map(|value| Entry { key, value, layout }));
+                entries.put(key, layout, &|out, layout| (codec.write)(value, out, layout));
             }
         }));
     }
@@ -219,7 +222,8 @@ impl<T: Value, V: Value> Definition<T, V> for Settings<V> {
             }
             true
         };
-        settings.include(self, store, move |table| Some(get(table).clone()));
+        settings
+            .include(self, store, move |table, inner, entries| inner.write(get(table), entries));
     }
 }
 
@@ -251,10 +255,11 @@ pub(crate) fn variants<T: Value>(
     let (mut each, mut codecs) = (Vec::new(), Vec::new());
     for Variant { word, noun, help, mut settings } in variants {
         let Codec { shape, usage, .. } = choice([(word, ())]).required();
-        let layout = usage.layout;
-        let entry = move || Entry { key: tag, value: Toml::string(word), layout };
+        let write_tag = move |out: &mut Out, _| out.string(word);
         settings.keys.insert(0, Key { name: tag, help, shape, default: None, usage });
-        settings.writers.insert(0, Box::new(move |_, entries| entries.push(entry())));
+        settings
+            .writers
+            .insert(0, Box::new(move |_, entries| entries.put(tag, Layout::Inline, &write_tag)));
         let table = Table { noun, keys: settings.keys.clone(), short: Short::Never };
         merged.merge(&table);
         each.push((word, table));
@@ -268,9 +273,9 @@ pub(crate) fn variants<T: Value>(
         let (_, codec) = &readers[(index.read)(&at.get(tag)?)?];
         (codec.read)(at)
     };
-    let write = move |value: &T| {
-        let (_, codec) = writers.iter().find(|(word, _)| *word == word_of(value))?;
-        (codec.write)(value)
+    let write = move |value: &T, out: &mut Out, layout| {
+        let variant = writers.iter().find(|(word, _)| *word == word_of(value));
+        variant.is_some_and(|(_, codec)| (codec.write)(value, out, layout))
     };
     Codec::new(Shape::Variants { merged, each }, read, write)
 }

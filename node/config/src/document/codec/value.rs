@@ -5,11 +5,11 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use super::{At, Codec, Shape, Shared, Toml, Value};
+use super::{At, Codec, Layout, Out, Shape, Shared, Value};
 
 pub(crate) fn boolean() -> Codec<bool> {
     let read = |at: &At<'_>| at.value().as_bool().or_else(|| at.mistyped("true or false"));
-    Codec::new(Shape::Boolean, read, |value| Some(Toml::Scalar(value.to_string())))
+    Codec::new(Shape::Boolean, read, |value, out, _| out.bare(value))
 }
 
 pub(crate) trait Number: Value + Copy + Display + Into<i64> + TryFrom<i64> {}
@@ -26,7 +26,7 @@ pub(crate) fn number<N: Number>(range: RangeInclusive<N>) -> Codec<N> {
             .and_then(|number| N::try_from(number).ok())
             .or_else(|| at.refuse(format!("{} {digits} is out of range", at.name), &wanted()))
     };
-    Codec::new(Shape::Integer(min..=max), read, |value| Some(Toml::Scalar(value.to_string())))
+    Codec::new(Shape::Integer(min..=max), read, |value, out, _| out.bare(value))
 }
 
 /// A number up to `max`, where 0 means the same as no setting.
@@ -46,7 +46,7 @@ pub(crate) fn custom_text<V: Value>(
 ) -> Codec<V> {
     let read =
         move |at: &At<'_>| parse(at.value().as_str().or_else(|| at.mistyped("a string"))?, at);
-    Codec::new(shape, read, move |value| Some(Toml::string(&show(value)?)))
+    Codec::new(shape, read, move |value, out, _| show(value).is_some_and(|text| out.string(&text)))
 }
 
 /// A string whose error is `"x" is not WHAT`.
@@ -102,14 +102,18 @@ pub(crate) fn either<V: Value>(short: Codec<V>, long: Codec<V>) -> Codec<V> {
     Codec::new(
         Shape::Either(Box::new(short.shape), Box::new(long.shape)),
         move |at| if at.is(long_type) { (long.read)(at) } else { (short.read)(at) },
-        move |value| (short.write)(value).or_else(|| (long.write)(value)),
+        move |value, out, layout| {
+            (short.write)(value, out, layout) || (long.write)(value, out, layout)
+        },
     )
 }
 
 pub(crate) fn list<V: Value>(item: Codec<V>) -> Codec<Vec<V>> {
     sequence(item, |at, read| {
-        let mut items = Vec::new();
-        for (index, value) in at.array()?.iter().enumerate() {
+        let values = at.array()?;
+        // Most lists are short, and a growing vector starts with room for four large items.
+        let mut items = Vec::with_capacity(values.len().min(4));
+        for (index, value) in values.iter().enumerate().take_while(|_| at.goes_on()) {
             match read(&at.child(&index.to_string(), value)) {
                 Some(item) => items.push(item),
                 // Later items move up, so their faults would be reported at the wrong places.
@@ -124,7 +128,7 @@ pub(crate) fn list<V: Value>(item: Codec<V>) -> Codec<Vec<V>> {
 pub(crate) fn set<V: Value + Ord>(item: Codec<V>) -> Codec<Vec<V>> {
     sequence(item, |at, read| {
         let mut items = Vec::new();
-        for value in at.array()? {
+        for value in at.array()?.iter().take_while(|_| at.goes_on()) {
             items.extend(read(&at.child(value.get_ref().as_str().unwrap_or("0"), value)));
         }
         items.sort();
@@ -140,19 +144,24 @@ fn sequence<V: Value>(
     Codec::new(
         Shape::List(Box::new(item.shape)),
         move |at| read_items(at, &item.read),
-        move |items| Some(Toml::List(items.iter().filter_map(&item.write).collect())),
+        move |items, out, layout| out.list(layout, items, &item.write),
     )
 }
 
 /// A table of values under names that the user chooses.
 pub(crate) fn named<V: Value>(item: Codec<V>) -> Codec<BTreeMap<String, V>> {
     let read = move |at: &At<'_>| {
-        let items = at.table()?.iter().map(|(name, value)| at.child(name.get_ref(), value));
+        let items = at.table()?.iter().take_while(|_| at.goes_on());
+        let items = items.map(|(name, value)| at.child(name.get_ref(), value));
         Some(items.filter_map(|at| Some((at.name.to_owned(), (item.read)(&at)?))).collect())
     };
-    let write = move |items: &BTreeMap<String, V>| {
-        let entry = |(name, value): (&String, &V)| Some((name.clone(), (item.write)(value)?));
-        Some(Toml::Named(items.iter().filter_map(entry).collect()))
+    let write = move |items: &BTreeMap<String, V>, out: &mut Out, layout| {
+        let each = if layout == Layout::Sections { Layout::Section } else { Layout::Inline };
+        out.table(layout, |entries| {
+            for (name, value) in items {
+                entries.put(name, each, &|out, layout| (item.write)(value, out, layout));
+            }
+        })
     };
     Codec::new(Shape::Named(Box::new(item.shape)), read, write)
 }

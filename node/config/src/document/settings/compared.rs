@@ -9,7 +9,7 @@ use leasehold_model::{
 
 use super::{global, instance, notify, track, virtual_server};
 use crate::document::codec::{Settings, Value};
-use crate::document::write::Layout;
+use crate::document::write::Entries;
 
 /// A key and the TOML of its value.
 pub(crate) type Setting = (&'static str, String);
@@ -45,10 +45,8 @@ compared! {
 }
 
 fn written<T: Value>(settings: &Settings<T>, except: &[&str], value: &T) -> Vec<Setting> {
-    let entries = settings.write(value).into_iter();
-    entries
-        .filter(|entry| matches!(entry.layout, Layout::Inline | Layout::Lines))
-        .filter(|entry| !except.contains(&entry.key))
-        .map(|entry| (entry.key, entry.value.text(entry.layout)))
-        .collect()
+    let mut all = Vec::new();
+    settings.write(value, &mut Entries::Apart(&mut all));
+    all.retain(|(key, _)| !except.contains(key));
+    all
 }

@@ -11,9 +11,10 @@ use super::notify::notify;
 use super::route::{route, rule, scope};
 use super::track::tracking;
 use super::{UNREAD, ip, switch};
-use crate::document::canonical;
 use crate::document::codec::*;
+use crate::document::read::At;
 use crate::document::write::Layout::{Lines, Sections};
+use crate::document::{self, canonical};
 
 pub(super) fn instance() -> Settings<Instance> {
     settings! { Instance::new(1, "unread");
@@ -32,8 +33,8 @@ pub(super) fn instance() -> Settings<Instance> {
         preempt: boolean().alias("nopreempt"),
         /// How long a director must have been eligible before it preempts.
         preempt_delay_ms: number(0..=1_000_000).alias("preempt_delay"),
-        /// The VIPs, such as `"10.0.0.1/24"`. An address occurs once in the document; one of
-        /// `fe80::/64` once for each link.
+        /// The VIPs, such as `"10.0.0.1/24"` or `"10.0.0.1/24 dev eth1"`. An address occurs once in
+        /// the document; one of `fe80::/64` once for each link.
         virtual_ipaddress: list(vip()).required().layout(Lines),
         /// Further VIPs, of either family, that adverts do not list.
         virtual_ipaddress_excluded: list(vip()).layout(Lines),
@@ -148,9 +149,24 @@ fn vmac() -> Settings<Vmac> {
 }
 
 fn vip() -> Codec<Vip> {
+    let table = vip_table();
+    let line = move |text: &str, at: &At<'_>| match document::vip::settings(text) {
+        Ok(settings) if settings.len() > 1 => at.as_table(&settings, &table.read),
+        Ok(_) => parse_vip(text).or_else(|| {
+            let hint = "for example \"10.0.0.1/24\" or \"fd00::1/64\"";
+            at.refuse(format!("{text:?} is no address"), hint)
+        }),
+        Err(why) => at.refuse(why, ""),
+    };
+    let short = custom_text(Shape::Text("address"), line, |_| None)
+        .expecting("a table or a string such as \"10.0.0.1/24\"");
+    either(short, vip_table())
+}
+
+fn vip_table() -> Codec<Vip> {
     let what = "an address such as 10.0.0.1 or fd00::1";
     let address = parsed(what, |text| Some(parse_vip(text)?.address), IpAddr::to_string);
-    let long = settings! { plain_vip(UNREAD.ip(), 0);
+    settings! { plain_vip(UNREAD.ip(), 0);
         /// The address, with or without `/PREFIX`.
         address: address.essential(),
         /// The prefix length.
@@ -169,11 +185,8 @@ fn vip() -> Codec<Vip> {
             let written = at.get("address").and_then(|at| parse_vip(at.value().as_str()?));
             vip.prefix = written.map_or(0, |written| written.prefix);
         }
-    });
-    let hint = "for example \"10.0.0.1/24\" or \"fd00::1/64\"";
-    let short = formatted("address", hint, parse_vip, |_| None)
-        .expecting("a table or a string such as \"10.0.0.1/24\"");
-    either(short, long.short_table("a virtual address", Short::Vip))
+    })
+    .short_table("a virtual address", Short::Vip)
 }
 
 /// `10.0.0.1/24`, or a bare address with the longest prefix.

@@ -255,7 +255,11 @@ fn persistence() -> Settings<Option<Persistence>> {
         engine as "persistence_engine": text().optional(),
     }
     .finish(|persistence, at| {
-        if persistence.timeout_s == 0 && at.in_place_of("persistence_timeout").was_read() {
+        let is_tuned = at.has("persistence_granularity") || at.has("persistence_engine");
+        if is_tuned
+            && persistence.timeout_s == 0
+            && at.in_place_of("persistence_timeout").was_read()
+        {
             let complaint = "has no effect without persistence_timeout";
             for key in ["persistence_granularity", "persistence_engine"] {
                 at.warn_of(key, complaint, "persistence_timeout = 360");

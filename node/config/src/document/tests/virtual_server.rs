@@ -251,5 +251,5 @@ fn what_would_be_too_much_is_refused_before_it_is_written_out() {
         .push(VirtualServer::new(Service::Group("all".to_owned()), Protocol::Tcp));
     let told = super::validate(&config);
     assert_eq!(told.iter().filter(|one| one.message.contains("1024 is the limit")).count(), 900);
-    assert_eq!(told.iter().filter(|one| one.message.contains("16384 is the limit")).count(), 1);
+    assert_eq!(told.iter().filter(|one| one.message.contains("65536 is the limit")).count(), 1);
 }

@@ -183,3 +183,12 @@ fn words_that_make_no_command() {
 fn changes_that_make_no_configuration() {
     assert_eq!(otherwise(NO_CONFIGURATION, ""), []);
 }
+
+#[test]
+fn a_vrid_in_use_is_blamed_whichever_name_sorts_first() {
+    for name in ["A", "Z"] {
+        let line = format!("instance add {name} --vip 192.168.1.7/24@eth0 --vrid 51");
+        let why = refused(&config(BASE), &line);
+        assert!(why.starts_with("--vrid 51: VI_1 has virtual_router_id 51 on eth0"), "{why}");
+    }
+}

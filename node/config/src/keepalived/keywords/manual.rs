@@ -63,8 +63,11 @@ keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to e
   a warning: keepalived 2.2 drops the backslash, and then the rest as a comment. Escapes as in
   C are read in scripts, processes and patterns; elsewhere a backslash is one. A backslash at the
   end of a line goes on in the next line in a definition only, as in keepalived 2.
-- A byte order mark is passed over, and Windows' line ends are. What is no UTF-8 is an error outside
-  a comment, and so is a NUL. A line may have any length; keepalived cuts it.
+- Single quotes are quotes only in commands and in `regex`. Elsewhere, as in `auth_pass`, they are
+  part of the word, as in keepalived.
+- [Encodings and line ends](configuration.md#files) are those of a document. A typographic quote in
+  place of a plain one is an error, and so is a NUL. A non-breaking space counts as a space, with a
+  warning. A line may have any length; keepalived cuts it.
 - A file that expands to more than 6 Mi characters, or to 1.5 Mi words, braces and lines, is refused, and so
   are blocks, includes and definitions more than 32 deep. The manual's 65024 instances by `~SEQ` are
   refused too: a cluster has 4096.

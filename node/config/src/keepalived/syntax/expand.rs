@@ -12,7 +12,7 @@ use crate::keepalived::report::{Pos, Report};
 /// The nesting limit for includes, definitions and generators.
 const MAX_DEPTH: usize = 32;
 /// The limit on expanded characters, so that a generator can't exhaust memory.
-const MAX_CHARS: usize = 6 << 20;
+pub(super) const MAX_CHARS: usize = 6 << 20;
 const MAX_SUBSTITUTIONS: usize = 1000;
 /// The limit on characters processed. It bounds the time spent on input that multiplies without
 /// producing output, such as nested generators of empty lines.
@@ -43,6 +43,7 @@ pub(super) fn expand(
         open: None,
         out: Vec::new(),
         defined: 0,
+        pending: 0,
         work: 0,
         full: false,
         at: Pos::default(),
@@ -64,6 +65,8 @@ struct Expander<'a> {
     out: Vec<Char>,
     /// The total length of all definitions, in characters.
     defined: usize,
+    /// The total length of the lines whose expansion has begun and not ended.
+    pending: usize,
     work: usize,
     /// A limit was exceeded and reported; the remaining input is skipped.
     full: bool,
@@ -81,7 +84,10 @@ impl Expander<'_> {
         let directory = name.rsplit_once('/').map_or(".", |(directory, _)| directory);
         let at = Pos { file, line: 1, column: 1 };
         let outer = self.definitions.insert("_PWD".to_owned(), chars(directory, at));
-        for line in lex::lines(file, text, self.report) {
+        let mut lines = lex::Lines::new(file, text, self.report);
+        while !self.full
+            && let Some(line) = lines.next(self.report)
+        {
             // A comment line inside a multi-line definition is skipped and does not end it.
             if self.open.is_some() && trimmed(&line.chars).is_empty() && !line.blank {
                 continue;
@@ -99,10 +105,13 @@ impl Expander<'_> {
         if !self.work(at, line.len() + LINE_WORK) {
             return;
         }
+        if line.len() > MAX_CHARS {
+            return self.too_long(at);
+        }
         if let Some((name, mut value)) = self.open.take() {
             let (more, body) = continued(&line);
             value.extend_from_slice(body);
-            if more {
+            if more && value.len() <= MAX_CHARS {
                 value.extend(body.last().or(line.last()).map(|last| Char { c: '\n', ..*last }));
                 self.open = Some((name, value));
             } else {
@@ -116,7 +125,18 @@ impl Expander<'_> {
             let hint = "a file includes itself, or a definition contains itself";
             return self.report.error(first.at, "this is nested too deep", hint);
         }
-        self.statement(line.to_vec(), depth);
+        self.holding(at, line.len(), |this| this.statement(line.to_vec(), depth));
+    }
+
+    /// Runs `expand`, which keeps so many characters in memory meanwhile.
+    fn holding(&mut self, at: Pos, characters: usize, expand: impl FnOnce(&mut Self)) {
+        self.pending += characters;
+        if self.pending > MAX_CHARS {
+            self.too_long(at)
+        } else {
+            expand(self)
+        }
+        self.pending -= characters;
     }
 
     /// Expands one line. A substitution can put a condition, definition or generator at the start
@@ -141,10 +161,11 @@ impl Expander<'_> {
                 let (before, after) = (&text[..start], &text[end..]);
                 let joined = [before, &value, after].concat();
                 if value.iter().any(|one| one.c == '\n') {
-                    for one in joined.split(|one| one.c == '\n') {
-                        self.line(one.to_vec(), depth + 1);
-                    }
-                    return;
+                    return self.holding(first.at, joined.len(), |this| {
+                        for one in joined.split(|one| one.c == '\n') {
+                            this.line(one.to_vec(), depth + 1);
+                        }
+                    });
                 }
                 line = joined;
             } else if let Some(named) = include::parse(text) {
@@ -168,9 +189,12 @@ impl Expander<'_> {
         let at = line.last().map_or(self.at, |last| last.at);
         self.out.push(Char { c: '\n', at });
         if self.out.len() > MAX_CHARS {
-            let message = format!("the configuration expands to more than {MAX_CHARS} characters");
-            self.stop(at, &message);
+            self.too_long(at);
         }
+    }
+
+    fn too_long(&mut self, at: Pos) {
+        self.stop(at, &format!("the configuration expands to more than {MAX_CHARS} characters"));
     }
 
     /// Counts `characters` toward `MAX_WORK` and returns whether expansion may continue.

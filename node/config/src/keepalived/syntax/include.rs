@@ -180,7 +180,7 @@ mod tests {
     fn told(line: &str) -> (usize, Vec<String>) {
         let mut report = Report::default();
         let file = report.open("a.conf");
-        let chars = lex::lines(file, line, &mut report).remove(0).chars;
+        let chars = lex::Lines::new(file, line, &mut report).next(&mut report).unwrap().chars;
         let files = files(&chars, &parse(&chars).unwrap(), &Folder, &mut report);
         (files.len(), report.diagnostics.sorted().iter().map(ToString::to_string).collect())
     }

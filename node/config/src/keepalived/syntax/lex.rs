@@ -1,6 +1,10 @@
 //! Strips comments and splits text into words and braces. Each character keeps its original
 //! position, even after a `$NAME` substitution or an include has moved it.
 
+use std::collections::BTreeSet;
+
+use super::expand::MAX_CHARS;
+use super::pasted;
 use crate::keepalived::report::{Pos, Report};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,27 +49,34 @@ pub(super) struct Line {
     pub(super) blank: bool,
 }
 
-pub(super) fn lines(file: u32, text: &str, report: &mut Report) -> Vec<Line> {
-    let number = |index: usize| u32::try_from(index + 1).unwrap_or(u32::MAX);
-    let text = match text.strip_prefix('\u{feff}') {
-        Some(text) => {
-            let at = Pos { file, line: 1, column: 1 };
+/// The lines of a file, one at a time: a [`Char`] is 16 times the size of its text.
+pub(super) struct Lines<'a> {
+    rest: std::str::Split<'a, char>,
+    at: Pos,
+    warned: BTreeSet<char>,
+}
+
+impl<'a> Lines<'a> {
+    pub(super) fn new(file: u32, text: &'a str, report: &mut Report) -> Self {
+        let at = Pos { file, line: 1, column: 1 };
+        let unmarked = text.strip_prefix('\u{feff}');
+        if unmarked.is_some() {
             let hint = "save it without: keepalived takes it for a part of the first keyword";
             report.warn(at, "a byte order mark begins the file", hint);
-            text
         }
-        None => text,
-    };
-    let mut line = |(row, line): (usize, &str)| {
-        let line = line.trim_end_matches('\r');
-        let located = line.chars().enumerate().map(|(index, c)| Char {
-            c,
-            at: Pos { file, line: number(row), column: number(index) },
-        });
-        let at = Pos { file, line: number(row), column: 1 };
-        Line { at, chars: uncommented(located, report), blank: line.is_empty() }
-    };
-    text.split('\n').enumerate().map(&mut line).collect()
+        Self { rest: unmarked.unwrap_or(text).split('\n'), at, warned: BTreeSet::new() }
+    }
+
+    pub(super) fn next(&mut self, report: &mut Report) -> Option<Line> {
+        let (line, at) = (self.rest.next()?.trim_end_matches('\r'), self.at);
+        self.at.line = at.line.saturating_add(1);
+        let located = line.chars().zip(1..).map(|(c, column)| Char { c, at: Pos { column, ..at } });
+        let mut chars = uncommented(located, report);
+        if chars.len() <= MAX_CHARS {
+            chars = pasted::mended(chars, &mut self.warned, report);
+        }
+        Some(Line { at, chars, blank: line.is_empty() })
+    }
 }
 
 /// Strips the comment like keepalived's `decomment`: `#` or `!` starts one unless it is escaped
@@ -88,6 +99,10 @@ fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Cha
         }
         escaped = one.c == '\\' && !escaped;
         kept.push(one);
+        if kept.len() > MAX_CHARS {
+            // The line will be refused.
+            break;
+        }
     }
     kept
 }
@@ -100,6 +115,7 @@ const MAX_TOKENS: usize = 3 << 19;
 pub(super) fn tokens(chars: &[Char], report: &mut Report) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut rest = chars;
+    let mut is_command = false;
     while let Some((first, after)) = rest.split_first() {
         if tokens.len() >= MAX_TOKENS {
             let message = format!("there are more than {MAX_TOKENS} words and braces up to here");
@@ -115,7 +131,11 @@ pub(super) fn tokens(chars: &[Char], report: &mut Report) -> Vec<Token> {
             '\0' => report_non_text(*first, report),
             c if c.is_whitespace() => {}
             _ => {
-                let (word, length) = word(rest, report);
+                let is_argument = matches!(tokens.last(), Some(Token::Word(_)));
+                let (word, length) = word(rest, is_argument && is_command, report);
+                if !is_argument {
+                    is_command = takes_single_quotes(&word.text);
+                }
                 tokens.push(Token::Word(word));
                 rest = &rest[length..];
                 continue;
@@ -127,9 +147,18 @@ pub(super) fn tokens(chars: &[Char], report: &mut Report) -> Vec<Token> {
     tokens
 }
 
+/// keepalived knows single quotes only in commands and patterns. Elsewhere, as in a password, an
+/// apostrophe is a character like any other.
+pub(super) fn takes_single_quotes(keyword: &str) -> bool {
+    ["script", "misc_path", "quorum_up", "quorum_down", "regex"].contains(&keyword)
+        || (keyword.starts_with("notify") && keyword != "notify_fifo")
+        || ["startup_script", "shutdown_script"].contains(&keyword)
+        || keyword.ends_with("_fifo_script")
+}
+
 /// The first word of `chars` and its length in the source. Quotes may open and close inside a word.
 /// The braces of an undefined `${NAME}` belong to the word.
-fn word(chars: &[Char], report: &mut Report) -> (Word, usize) {
+fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usize) {
     let at = chars[0].at;
     let mut text = String::new();
     let mut quote: Option<char> = None;
@@ -155,7 +184,9 @@ fn word(chars: &[Char], report: &mut Report) -> (Word, usize) {
                 index += 1;
             }
             (Some(_), c) => text.push(c),
-            (None, '\'') if index > 0 && !is_closed(&chars[index + 1..]) => text.push('\''),
+            (None, '\'') if !single_quotes || (index > 0 && !is_closed(&chars[index + 1..])) => {
+                text.push('\'')
+            }
             (None, '"' | '\'') => quote = Some(one.c),
             (None, '{') if text.ends_with('$') => {
                 parameter = true;
@@ -177,7 +208,11 @@ fn word(chars: &[Char], report: &mut Report) -> (Word, usize) {
     let written = &chars[..index];
     let escaped = written.iter().any(|one| one.c == '\\');
     let escaped = escaped.then(|| written.iter().map(|one| one.c).collect());
-    let quoted = matches!(chars[0].c, '"' | '\'');
+    let quoted = chars[0].c == '"' || (single_quotes && chars[0].c == '\'');
+    if !quoted && chars[0].c == '\'' {
+        let message = "this ' is a part of the word, as in keepalived";
+        report.warn(at, message, "if it is meant as a quote, write \"");
+    }
     (Word { text, at, escaped, quoted }, index)
 }
 
@@ -193,8 +228,7 @@ mod tests {
     fn words(line: &str) -> (Vec<String>, Vec<String>) {
         let mut report = Report::default();
         let file = report.open("a.conf");
-        let lines = lines(file, line, &mut report);
-        let chars: Vec<Char> = lines.into_iter().flat_map(|line| line.chars).collect();
+        let chars = Lines::new(file, line, &mut report).next(&mut report).unwrap().chars;
         let words = tokens(&chars, &mut report).into_iter().filter_map(|token| match token {
             Token::Word(word) => Some(word.text),
             Token::Open(_) => Some("{".to_owned()),
@@ -227,7 +261,7 @@ mod tests {
         let cases: [(&str, &[&str]); 4] = [
             (r#"abcd" efg h jkl "mnop"#, &["abcd efg h jkl mnop"]),
             (r#"abcd "efg h jkl" mnop"#, &["abcd", "efg h jkl", "mnop"]),
-            (r#"'a "b"' "c 'd'" """#, &[r#"a "b""#, "c 'd'", ""]),
+            (r#"script 'a "b"' "c 'd'" """#, &["script", r#"a "b""#, "c 'd'", ""]),
             (r#""a\nb" c\d"#, &[r"a\nb", r"c\d"]),
         ];
         for (line, expected) in cases {
@@ -245,6 +279,6 @@ mod tests {
         assert_eq!(words("gr\u{fffd}\u{fffd}n").1, ["this is no UTF-8 text"]);
         assert_eq!(words("# gr\u{fffd}n").1, Vec::<String>::new());
         assert_eq!(words("a \"b").1, ["the quote is not closed"]);
-        assert_eq!(words("a 'b # c'").1, ["the quote is not closed"]);
+        assert_eq!(words("script 'b # c'").1, ["the quote is not closed"]);
     }
 }

@@ -6,6 +6,7 @@ mod generator;
 mod include;
 mod lex;
 mod parse;
+mod pasted;
 
 use std::collections::BTreeSet;
 
@@ -29,4 +30,21 @@ pub(super) fn statements(
     // Lowers the peak memory use for a large file.
     drop(chars);
     parse::parse(tokens, report)
+}
+
+/// Whether the text has placeholders of Jinja or Go. Those in comments do no harm, and a command
+/// may have its own, as `docker inspect -f '{{.State.Running}}'` does.
+pub(super) fn is_template(text: &str) -> bool {
+    text.lines().any(|line| {
+        let Some(start) = line.find("{{").or_else(|| line.find("{%")) else { return false };
+        let before = &line[..start];
+        let is_comment = before.split('"').step_by(2).any(|bare| bare.contains(['#', '!']));
+        let is_format = before.split_whitespace().any(lex::takes_single_quotes)
+            && [" -f", "--format", "template"].iter().any(|option| before.contains(option))
+            && line[start..]
+                .split("}}")
+                .next()
+                .is_some_and(|inner| inner.contains("{.") || inner.contains(" ."));
+        !is_comment && !is_format
+    })
 }

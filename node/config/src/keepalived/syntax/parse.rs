@@ -27,19 +27,21 @@ impl Statement {
 const MAX_DEPTH: usize = 32;
 
 pub(super) fn parse(tokens: Vec<Token>, report: &mut Report) -> Vec<Statement> {
-    let mut parser = Parser { tokens, next: 0, report };
+    let mut parser = Parser { tokens, next: 0, too_deep: false, report };
     let mut root = parser.statements(None, 0);
     // `statements` reports a stray `}` and returns; parse what follows it.
     while parser.next < parser.tokens.len() {
         root.extend(parser.statements(None, 0));
     }
-    root
+    // A part of the file would cause misleading errors.
+    if parser.too_deep { Vec::new() } else { root }
 }
 
 struct Parser<'a> {
     /// The tokens before `next` have been moved out.
     tokens: Vec<Token>,
     next: usize,
+    too_deep: bool,
     report: &'a mut Report,
 }
 
@@ -64,7 +66,9 @@ impl Parser<'_> {
                 Token::Word(keyword) => statements.push(self.statement(keyword, depth)),
             }
         }
-        if let Some((at, keyword)) = opened {
+        if let Some((at, keyword)) = opened
+            && !self.too_deep
+        {
             let message = format!("the block of `{keyword}` is not closed");
             self.report.error(at, message, "its `}` is missing");
         }
@@ -100,7 +104,12 @@ impl Parser<'_> {
 
     fn block(&mut self, at: Pos, keyword: &str, depth: usize) -> Vec<Statement> {
         if depth >= MAX_DEPTH {
-            self.report.error(at, "blocks are nested too deep", "");
+            self.report.error(
+                at,
+                "blocks are nested too deep",
+                &format!("{MAX_DEPTH} levels are the limit"),
+            );
+            self.too_deep = true;
             self.next = self.tokens.len();
             return Vec::new();
         }

@@ -1,0 +1,23 @@
+//! A virtual address in one line, as documents and commands take it.
+
+/// Splits `10.0.0.1/24@eth0`, or keepalived's `10.0.0.1/24 dev eth0 label eth0:1`, into the keys
+/// and values of the address's table.
+pub(crate) fn settings(line: &str) -> Result<Vec<(&str, &str)>, String> {
+    let mut words = line.split_whitespace();
+    let first = words.next().unwrap_or_default();
+    let mut all: Vec<_> = ["address", "dev"].into_iter().zip(first.splitn(2, '@')).collect();
+    while let Some(word) = words.next() {
+        let key = match word {
+            "dev" | "label" | "scope" | "broadcast" => word,
+            "brd" => "broadcast",
+            other => {
+                return Err(format!(
+                    "`{other}` is no word of a virtual address: ADDRESS[/PREFIX][@INTERFACE], and \
+                     behind it dev, label, brd or scope"
+                ));
+            }
+        };
+        all.push((key, words.next().ok_or_else(|| format!("`{word}` takes a value"))?));
+    }
+    Ok(all)
+}

@@ -1,0 +1,49 @@
+//! Reports the characters that web pages and word processors put in place of ASCII.
+
+use std::collections::BTreeSet;
+
+use super::lex::Char;
+use crate::keepalived::report::Report;
+use crate::text::Lookalike;
+
+/// Keywords that work in keepalived whatever characters their argument has.
+const FREE_TEXT: [&str; 3] = ["auth_pass", "router_id", "regex"];
+
+/// Returns the line as it was meant. `warned` has the characters that the file was warned of.
+pub(super) fn mended(
+    mut line: Vec<Char>,
+    warned: &mut BTreeSet<char>,
+    report: &mut Report,
+) -> Vec<Char> {
+    if line.iter().all(|one| one.c.is_ascii()) {
+        return line;
+    }
+    let text: String = line.iter().map(|one| one.c).collect();
+    let is_free = text.split_whitespace().any(|word| FREE_TEXT.contains(&word));
+    let is_unclosed = text.matches('"').count() % 2 == 1;
+    let (mut quote, mut begins_word, mut refused) = (None, true, false);
+    line.retain_mut(|one| {
+        let is_first = std::mem::replace(&mut begins_word, one.c.is_whitespace());
+        let Some(odd) = Lookalike::of(one.c) else {
+            if quote == Some(one.c) {
+                quote = None;
+            } else if quote.is_none() && (one.c == '"' || (one.c == '\'' && is_first)) {
+                quote = Some(one.c);
+            }
+            return true;
+        };
+        let is_bare = quote.is_none();
+        if odd.is_quote() && (refused || is_unclosed || (is_first && is_bare && !is_free)) {
+            if !std::mem::replace(&mut refused, true) {
+                report.error(one.at, odd.to_string(), &odd.hint());
+            }
+            // The rest of the line then causes no further errors.
+            one.c = odd.meant.unwrap_or(one.c);
+        } else if (is_first || is_bare || !odd.is_visible()) && warned.insert(one.c) {
+            let message = format!("{odd}: keepalived takes it for a part of the word");
+            report.warn(one.at, message, &format!("{}, in the whole file", odd.hint()));
+        }
+        odd.meant.is_some() || !is_bare
+    });
+    line
+}
