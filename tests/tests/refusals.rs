@@ -246,7 +246,7 @@ fn real_servers(desk: &mut Desk) -> Result<()> {
     desk.ask("another protocol", "ds1", &drain("192.168.1.100:53", "10.0.0.9:53"))?;
     desk.ask("no such group", "ds1", &drain("web", "10.0.0.9:80"))?;
     desk.ask("no such real server", "ds1", &drain(vs, "10.0.0.8:80"))?;
-    desk.ask("a real server without a port", "ds1", &["rs", "enable", vs, "10.0.0.9"])?;
+    desk.ask("a real server's wrong port", "ds1", &["rs", "enable", vs, "10.0.0.9:81"])?;
     desk.ask("no real server at all", "ds1", &["rs", "disable", "192.168.1.100:81", "x"])?;
     let weigh = |weight| ["rs", "weight", vs, "10.0.0.9:80", weight];
     desk.ask("a weight that is too great", "ds1", &weigh("65536"))?;
@@ -371,6 +371,7 @@ fn interfaces(desk: &mut Desk) -> Result<()> {
     let why = explained.lines().find(|line| line.contains("eth9")).expect("it was found above");
     write!(desk.said, "# what explain says of it\n{}\n\n", why.trim())
         .expect("writing to a string can't fail");
+    desk.ask("import of nothing", "ds1", &["import", "ds1=/dev/null"])?;
     desk.apply("an empty file", "r.toml", "")
 }
 

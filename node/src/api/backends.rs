@@ -5,6 +5,11 @@ use leasehold_node_config::document;
 use leasehold_node_core::leader::Reports;
 use leasehold_raft::state::State;
 
+/// In a refusal, this follows the director and precedes the list of settings.
+pub(crate) const BEYOND_NFTABLES: &str = " has no IPVS, which these settings need:";
+/// A refusal travels in a header, which clients limit to a few kilobytes.
+const LISTED: usize = 12;
+
 /// Whether it takes IPVS on every director.
 pub(super) fn needs_ipvs(config: &Config) -> bool {
     match config.global.dataplane {
@@ -23,7 +28,7 @@ pub(super) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
     });
     let (_, member) = without?;
     Some(match what_nftables_lacks(config) {
-        Some(why) => format!("the kernel of {} has no IPVS, and {why}", member.name),
+        Some(why) => format!("the kernel of {}{BEYOND_NFTABLES}\n{why}", member.name),
         None => format!(
             "the kernel of {} has no IPVS: install its module ip_vs, or set dataplane = \"auto\"",
             member.name
@@ -33,5 +38,8 @@ pub(super) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
 
 fn what_nftables_lacks(config: &Config) -> Option<String> {
     let faults = document::check_backend(config, Dataplane::Nftables);
-    faults.into_iter().find(|one| one.is_error()).map(|one| one.message)
+    let mut errors = faults.into_iter().filter(|one| one.is_error()).map(|one| one.message);
+    let mut lines: Vec<_> = errors.by_ref().take(LISTED).collect();
+    lines.extend(errors.next().map(|_| "and more".to_owned()));
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }

@@ -4,7 +4,7 @@ mod addresses;
 pub(crate) mod admission;
 mod aside;
 pub(crate) mod author;
-mod backends;
+pub(crate) mod backends;
 pub(crate) mod control;
 mod disk_space;
 mod door;

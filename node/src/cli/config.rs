@@ -6,27 +6,24 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use leasehold_model::Config;
-use leasehold_node_config::{Diagnostic, document, keepalived};
+use leasehold_node_config::{Diagnostic, document, keepalived, text};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
 
 use super::args::{Apply, Export, Import};
 use super::client::Target;
 use super::include::Disk;
 use super::revisions;
+use crate::api::backends::BEYOND_NFTABLES;
 use crate::out;
 
 pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let text = read(&args.file)?;
     let name = args.file.display().to_string();
-    let (config, diagnostics) = match args.file.extension().and_then(|one| one.to_str()) {
-        Some("conf") => keepalived::to_config(
-            &[keepalived::Source { node: None, file: &name, text: &text }],
-            &Disk,
-        ),
-        Some("toml") if text.contains(char::REPLACEMENT_CHARACTER) => {
-            bail!("{name}: this is no UTF-8 text, as TOML is")
-        }
-        Some("toml") => document::parse_toml(&name, &text),
+    let sources = [keepalived::Source { node: None, file: &name, text: &text }];
+    let extension = args.file.extension().and_then(|one| one.to_str());
+    let (config, diagnostics) = match extension {
+        Some("conf") => keepalived::to_config(&sources, &Disk),
+        Some("toml") => parse_file(&name, &text),
         Some(_) | None => {
             bail!("{name}: a file to apply ends in .toml, or in .conf if it is keepalived's")
         }
@@ -45,8 +42,25 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         allow_empty: args.allow_empty,
         ..ApplyRequest::default()
     };
-    let answer = submit(target, &config, request)?;
+    let answer = submit(target, &config, request).or_else(|error| {
+        // The cluster does not know the file, so its list of faults has no lines.
+        let refusal = error.to_string();
+        let Some((director, _)) = refusal.split_once(BEYOND_NFTABLES) else { return Err(error) };
+        let all = match extension == Some("conf") {
+            true => keepalived::nftables_errors(&sources, &Disk),
+            false => document::nftables_errors(&name, &text),
+        };
+        let lines = marked(&Vec::from_iter(&all), &[(&name, &text)]);
+        bail!("{director}{BEYOND_NFTABLES}\n{}", lines.join("\n"))
+    })?;
     revisions::applied(&answer, &name, args.dry_run, args.json)
+}
+
+fn parse_file(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic>) {
+    match document::undecoded(name, toml) {
+        Some(error) => (None, vec![error]),
+        None => document::parse_toml(name, toml),
+    }
 }
 
 /// Has the cluster take `config`, as `request` says beside it.
@@ -82,7 +96,18 @@ pub(super) fn import(args: &Import) -> anyhow::Result<()> {
         .collect();
     let (config, diagnostics) = keepalived::to_config(&sources, &Disk);
     let texts: Vec<_> = sources.iter().map(|source| (source.file, source.text)).collect();
-    out::data(&document::to_toml(&accept(config, &diagnostics, &texts)?))
+    let config = accept(config, &diagnostics, &texts)?;
+    if config.instances.is_empty() && config.virtual_servers.is_empty() {
+        let files: Vec<_> = sources.iter().map(|source| source.file).collect();
+        bail!(
+            "{}: error: nothing is configured: there is no vrrp_instance and no virtual_server",
+            files.join(", ")
+        );
+    }
+    for (file, _) in texts.iter().filter(|(_, text)| text.trim().is_empty()) {
+        out::note(&format!("{file}: warning: the file is empty, so its director is only a spare"));
+    }
+    out::data(&document::to_toml(&config))
 }
 
 pub(super) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
@@ -140,36 +165,33 @@ fn accept(
     diagnostics: &[Diagnostic],
     texts: &[(&str, &str)],
 ) -> anyhow::Result<Config> {
-    let marked = |one: &Diagnostic| {
-        let Some(place) = &one.place else { return one.to_string() };
-        match texts.iter().find(|(name, _)| *name == place.file) {
-            Some((_, text)) => one.marked(text),
-            // One that was included.
-            None => one.marked(&read(Path::new(&place.file)).unwrap_or_default()),
-        }
-    };
-    let (mut errors, warnings): (Vec<_>, Vec<_>) =
-        diagnostics.iter().partition(|one| one.is_error());
-    for warning in warnings {
-        out::note(&marked(warning));
-    }
+    let (errors, warnings): (Vec<_>, Vec<_>) = diagnostics.iter().partition(|one| one.is_error());
+    let mut errors = marked(&errors, texts);
     // The last error becomes the command's own line.
     let last = errors.pop();
-    for error in errors {
-        out::note(&marked(error));
+    for one in marked(&warnings, texts).iter().chain(&errors) {
+        out::note(one);
     }
     match (last, config) {
-        (Some(error), _) => bail!("{}", marked(error)),
+        (Some(error), _) => bail!("{error}"),
         (None, Some(config)) => Ok(config),
         (None, None) => bail!("there is no configuration in it"),
     }
+}
+
+fn marked(diagnostics: &[&Diagnostic], texts: &[(&str, &str)]) -> Vec<String> {
+    Diagnostic::all_marked(diagnostics, |file| match texts.iter().find(|(name, _)| *name == file) {
+        Some((_, text)) => (*text).to_owned(),
+        // One that was included.
+        None => read(Path::new(file)).unwrap_or_default(),
+    })
 }
 
 /// The most bytes of a file of configuration: one of 10,000 virtual servers has a few MB. What has
 /// no end, as a device may, is not read for ever.
 pub(super) const MAX_FILE: u64 = 16 << 20;
 
-/// A file of text. What is not UTF-8 in it is reported where it stands, unless in a comment.
+/// A file of text. What can't be decoded is reported where it stands, unless in a comment.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let reading = || format!("reading {}", path.display());
     let file = std::fs::File::open(path).with_context(reading)?;
@@ -183,5 +205,5 @@ pub(super) fn read_open(file: &std::fs::File) -> anyhow::Result<String> {
     if u64::try_from(bytes.len()).unwrap_or(u64::MAX) > MAX_FILE {
         bail!("it has more than {MAX_FILE} bytes, which is the limit of a configuration");
     }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(text::decode(&bytes))
 }
