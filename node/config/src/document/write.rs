@@ -48,7 +48,7 @@ impl Out {
         write(&mut out).then_some(out.text)
     }
 
-    /// A number or a boolean.
+    /// A value that needs no escapes.
     pub(super) fn bare(&mut self, value: impl Display) -> bool {
         write!(self.text, "{value}").is_ok()
     }
@@ -212,6 +212,9 @@ fn push_key(out: &mut String, name: &str) {
 }
 
 fn push_string(out: &mut String, text: &str) {
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\') {
+        return out.extend(["\"", text, "\""]);
+    }
     out.push('"');
     for c in text.chars() {
         match c {

@@ -93,6 +93,11 @@ impl<V: Value> Codec<V> {
         Self::new(shape, read, write)
     }
 
+    /// Replaces the writer, so that a frequent value is written without a string of its own.
+    pub(super) fn written_by(self, write: impl Fn(&V, &mut Out) -> bool + Shared) -> Self {
+        Self { write: Box::new(move |value, out, _| write(value, out)), ..self }
+    }
+
     /// Reads a faulty value as `stand_in`, so that its name stays in a table of names.
     pub(super) fn recovering(self, stand_in: V) -> Self {
         let Self { shape, read, write, .. } = self;

@@ -161,12 +161,18 @@ impl<T: Value> Settings<T> {
             usage: usage.clone(),
         });
 
+        // Most keys are left out, and then need no codec.
+        let can_skip = presence == Presence::Optional && codec.default.is_none();
         let (reader, writer) = twice(codec);
         let make = dependent.map(|Dependent(make)| make);
         self.readers.push(Box::new(move |table, at| {
+            let given = at.get(key);
+            if can_skip && given.is_none() {
+                return true;
+            }
             let made = make.map(|make| make(table));
             let codec = made.as_ref().unwrap_or(&reader);
-            let given = at.get(key).and_then(|at| (codec.read)(&at));
+            let given = given.and_then(|at| (codec.read)(&at));
             let Some(value) = given.or_else(|| codec.default.clone()) else {
                 return presence != Presence::Essential;
             };
@@ -174,6 +180,9 @@ impl<T: Value> Settings<T> {
             true
         }));
         self.writers.push(Box::new(move |table, entries| {
+            if can_skip && *get(table) == default {
+                return;
+            }
             let made = make.map(|make| make(table));
             let (codec, value) = (made.as_ref().unwrap_or(&writer), get(table));
             let default = codec.default.as_ref().unwrap_or(&default);
@@ -205,6 +214,7 @@ impl<T: Value, V: Value> Definition<T, V> for Codec<V> {
 }
 
 /// One key whose codec depends on earlier rows, as the names of flags depend on the scheduler.
+/// Within one table, either all of its codecs have [`Codec::with_default`] or none.
 pub(crate) struct Dependent<T, V>(pub(crate) fn(&T) -> Codec<V>);
 
 impl<T: Value, V: Value> Definition<T, V> for Dependent<T, V> {

@@ -91,8 +91,11 @@ pub(crate) fn choice<V: Value>(choices: impl IntoIterator<Item = (&'static str, 
             let chosen = by_word.get(text).cloned();
             chosen.or_else(|| at.refuse(format!("{text:?} is no {}", at.name), &hint))
         },
-        move |value| Some(choices.iter().find(|(_, choice)| choice == value)?.0.to_owned()),
+        |_| None,
     )
+    .written_by(move |value, out| {
+        choices.iter().find(|(_, one)| one == value).is_some_and(|(word, _)| out.string(word))
+    })
 }
 
 /// Two forms of one value. `short` is written if it can express the value, and it reports a TOML

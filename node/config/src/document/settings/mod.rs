@@ -87,7 +87,8 @@ fn socket() -> Codec<SocketAddr> {
         let zoned = matches!(address, SocketAddr::V6(v6) if v6.scope_id() != 0);
         (!zoned).then_some(address)
     };
-    formatted("address with a port", SOCKET_HINT, parse, |address| Some(address.to_string()))
+    formatted("address with a port", SOCKET_HINT, parse, |_| None)
+        .written_by(|address, out| out.bare(format_args!("\"{address}\"")))
 }
 
 /// A feature that is `false`, `true` with its defaults, or a table of options.
