@@ -330,6 +330,20 @@ fn a_document_of_too_many_tables_is_refused_before_it_is_parsed() {
 }
 
 #[test]
+fn a_file_that_includes_itself_twice_gets_one_error() {
+    const TEXT: &str = "include a.conf\ninclude a.conf\n";
+    struct Itself;
+    impl keepalived::Includes for Itself {
+        fn include(&self, _: &str, name: &str) -> Result<keepalived::Included, String> {
+            Ok(keepalived::Included { files: vec![(name.into(), TEXT.into())], skipped: vec![] })
+        }
+    }
+    let source = Source { node: None, file: "a.conf", text: TEXT };
+    let (_, told) = keepalived::to_config(&[source], &Itself);
+    assert!(told.len() == 1 && told[0].message.contains("nested too deep"), "{told:?}");
+}
+
+#[test]
 fn a_range_of_all_addresses_is_refused() {
     let (good, told) =
         import("virtual_server_group a {\n ::/0 80\n}\nvirtual_server group a {\n}\n");

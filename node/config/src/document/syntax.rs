@@ -12,6 +12,8 @@ use crate::text::Lookalike;
 
 /// The most memory that the parser may need for a document.
 const MAX_MEMORY: usize = 880 << 20;
+/// Each table may become a virtual server, which takes as much memory again.
+const MAX_TABLES: usize = 400_000;
 /// A longer text gets only its first syntax error: the parser would collect them without limit.
 const MAX_RECOVERED: usize = 512 << 10;
 
@@ -22,7 +24,8 @@ pub(super) fn parse<'a>(
 ) -> Option<Spanned<DeValue<'a>>> {
     if let Some(offset) = beyond_memory(text) {
         let message = format!(
-            "there are too many tables and values: reading them would take more than {} MiB",
+            "there are too many tables and values: the limits are {MAX_TABLES} tables and {} MiB \
+             of memory",
             MAX_MEMORY >> 20
         );
         found.push(Diagnostic::error(Some(lines.place(offset)), message));
@@ -97,7 +100,7 @@ fn beyond_memory(text: &str) -> Option<usize> {
     const ITEM: usize = 112;
     // The parser reserves a token for each byte.
     let mut bytes = text.len() * TOKEN;
-    let (mut keys, mut begins_line) = (0, true);
+    let (mut tables, mut keys, mut begins_line) = (0, 0, true);
     let over = tokens(text).find(|(kind, start, _)| {
         let before = text.get(..*start).unwrap_or_default();
         let is_table = *kind == TokenKind::LeftCurlyBracket
@@ -108,7 +111,7 @@ fn beyond_memory(text: &str) -> Option<usize> {
                 && !before.ends_with("[virtual_server.real_server"));
         bytes += TOKEN;
         if is_table {
-            (bytes, keys) = (bytes + TABLE, 0);
+            (bytes, tables, keys) = (bytes + TABLE, tables + 1, 0);
         } else if *kind == TokenKind::LeftSquareBracket {
             bytes += LIST;
         } else if *kind == TokenKind::Comma {
@@ -119,7 +122,7 @@ fn beyond_memory(text: &str) -> Option<usize> {
         }
         begins_line =
             *kind == TokenKind::Newline || (begins_line && *kind == TokenKind::Whitespace);
-        bytes > MAX_MEMORY
+        bytes > MAX_MEMORY || tables > MAX_TABLES
     });
     over.map(|(_, start, _)| start)
 }

@@ -19,6 +19,8 @@ const MAX_SUBSTITUTIONS: usize = 1000;
 const MAX_WORK: usize = 128 << 20;
 /// The fixed cost of a line, counted toward `MAX_WORK`.
 const LINE_WORK: usize = 64;
+/// The same for an include, which asks the file system.
+const INCLUDE_WORK: usize = 1024;
 /// The longest line after substitution, in characters.
 const MAX_LINE: usize = 1 << 20;
 /// The longest name in `$NAME` or `${NAME}`.
@@ -235,9 +237,13 @@ impl Expander<'_> {
     }
 
     fn include(&mut self, line: &[Char], named: &(String, String), depth: usize) {
+        if !self.work(line[0].at, INCLUDE_WORK) {
+            return;
+        }
         for (name, text) in include::files(line, named, self.includes, self.report) {
             if depth >= MAX_DEPTH {
                 let hint = "does a file include itself?";
+                self.full = true;
                 return self.report.error(line[0].at, "includes are nested too deep", hint);
             }
             self.file(&name, &text, line[0].at, depth + 1);
