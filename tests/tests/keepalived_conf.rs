@@ -10,7 +10,8 @@ use leasehold_lab::{Host, LabError, Result, find_binary};
 use toml::{Table, Value};
 
 /// What keepalived 2.2.7 says of a text that is right, and why that is no fault of the text.
-const EXPECTED: [(&str, &str); 21] = [
+const EXPECTED: [(&str, &str); 22] = [
+    ("No VIP specified; at least one is sensible", "nor has the document any"),
     ("Unknown keyword 'v3_checksum_as_v2'", "a word of 2.4"),
     ("vrrp script interval '0.5' must be", "a fraction is a value of 2.4"),
     ("vrrp script timeout '0.5' invalid", "a fraction is a value of 2.4"),

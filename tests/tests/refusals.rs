@@ -103,7 +103,6 @@ fn configurations(desk: &mut Desk) -> Result<()> {
         &format!("[instance.a]\nvirtual_router_id = 256\ninterface = \"eth0\"\n{VIP}\n"),
     )?;
     desk.apply("a priority out of range", "e.toml", &instance(&format!("{VIP}\npriority = 0")))?;
-    desk.apply("no address", "f.toml", &instance("virtual_ipaddress = []"))?;
     desk.apply("no such address", "g.toml", &instance("virtual_ipaddress = [\"192.168.1.300\"]"))?;
     desk.apply("a multicast address", "h.toml", &instance("virtual_ipaddress = [\"224.0.0.1\"]"))?;
     let twice = "virtual_ipaddress = [\"192.168.1.100/24\", \"192.168.1.100/24\"]";
@@ -115,9 +114,6 @@ fn configurations(desk: &mut Desk) -> Result<()> {
         "k.toml",
         &instance("virtual_ipaddress = [\"192.168.1.100/33\"]"),
     )?;
-    let label =
-        "virtual_ipaddress = [{ address = \"192.168.1.100\", prefix = 24, label = \"other:1\" }]";
-    desk.apply("a label of another interface", "l.toml", &instance(label))?;
     desk.apply("braces that do not close", "m.conf", "vrrp_instance VI_1 {\n    interface eth0\n")?;
     desk.apply(
         "keywords not served, and one that is unknown",

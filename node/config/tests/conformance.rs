@@ -54,6 +54,22 @@ fn the_example_of_the_documentation_has_no_fault() {
     assert_eq!((config.virtual_servers.len(), config.sync_groups.len()), (2, 1));
 }
 
+#[test]
+fn scripts_run_as_keepalived_script_on_a_machine_that_has_it() {
+    struct Machine;
+    impl Includes for Machine {
+        fn include(&self, _from: &str, _pattern: &str) -> Result<Included, String> {
+            Ok(Included::default())
+        }
+        fn has_user(&self, name: &str) -> bool {
+            name == "keepalived_script"
+        }
+    }
+    let text = "vrrp_instance A {\ninterface eth0\nvirtual_router_id 1\nnotify /bin/true\n}\n";
+    let (config, _) = keepalived::to_config(&[Source { node: None, file: "a", text }], &Machine);
+    assert_eq!(config.unwrap().global.alerts.script_user.as_deref(), Some("keepalived_script"));
+}
+
 /// Files that a case includes lie in its folder `include`.
 struct Beside<'a>(&'a Path);
 

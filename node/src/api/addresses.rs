@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use leasehold_model::{Config, Eligibility, Instance, NodeId, Vip};
+use leasehold_model::{Config, Eligibility, Instance, NodeId};
 use leasehold_raft::state::State;
 use tokio::net::lookup_host;
 
@@ -52,7 +52,7 @@ pub(super) fn refuse_member(config: &Config, address: &str) -> Option<String> {
     Some(format!("{ip} is a VIP of instance {instance}: give an address that stays on the machine"))
 }
 
-/// VIPs that are a broadcast address, or a machine's own as far as the directors told.
+/// VIPs that are a machine's own address, as far as the directors told.
 pub(super) fn warn<'a>(
     config: &Config,
     state: &State,
@@ -69,20 +69,7 @@ pub(super) fn warn<'a>(
             ))
         })
     });
-    let vips = config.instances.values().flat_map(Instance::vips);
-    let broadcast = vips.filter(|vip| is_broadcast(vip)).map(|Vip { address, prefix, .. }| {
-        format!(
-            "warning: {address} is the broadcast address of its /{prefix} network, where no client \
-             can connect to it: choose another, or /32 if it is routed to the directors"
-        )
-    });
-    own.chain(broadcast).collect()
-}
-
-/// A /31 or /32 network has no broadcast address (RFC 3021).
-fn is_broadcast(vip: &Vip) -> bool {
-    let IpAddr::V4(address) = vip.address else { return false };
-    (1..31).contains(&vip.prefix) && address.to_bits().trailing_ones() >= u32::from(32 - vip.prefix)
+    own.collect()
 }
 
 #[cfg(test)]
@@ -134,13 +121,6 @@ pub(super) mod tests {
         config.instances.get_mut("web").unwrap().virtual_ipaddress[0].address =
             [127, 0, 0, 1].into();
         assert!(refuse_by_name(&config, &state).await.is_some());
-    }
-
-    #[test]
-    fn the_broadcast_address_of_a_network_is_warned_of() {
-        let is_fine = |vip| warn(&config(vip), &State::default(), |_| None).is_empty();
-        assert!(!is_fine("192.0.2.255/24") && !is_fine("192.0.2.7/29"));
-        assert!(["192.0.2.255/23", "192.0.2.255/31", "192.0.2.255/32"].into_iter().all(is_fine));
     }
 
     #[test]

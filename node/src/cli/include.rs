@@ -16,6 +16,10 @@ use super::config::MAX_FILE;
 pub(super) struct Disk;
 
 impl Includes for Disk {
+    fn has_user(&self, name: &str) -> bool {
+        nix::unistd::User::from_name(name).is_ok_and(|user| user.is_some())
+    }
+
     fn include(&self, from: &str, pattern: &str) -> Result<Included, String> {
         let mut found = Included::default();
         let mut bytes = 0;

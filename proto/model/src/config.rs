@@ -105,7 +105,7 @@ pub struct Instance {
     /// milliseconds, 0 to 1000000.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub preempt_delay_ms: u32,
-    /// In the order of the file: the first is the primary address.
+    /// In the order of the file: the first is the primary address. May be empty.
     pub virtual_ipaddress: Vec<Vip>,
     /// VIPs that adverts do not list, of either family.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -164,7 +164,7 @@ pub struct Vip {
     /// Default: the instance's interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dev: Option<String>,
-    /// IPv4 only; at most 15 bytes, begins with the interface's name.
+    /// IPv4 only; at most 15 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// IPv4 only.
@@ -328,10 +328,13 @@ impl Instance {
         own.or(&self.notify)
     }
 
-    /// The address family of the adverts and of all VIPs that they list.
+    /// The address family of the adverts and of all VIPs that they list. Without VIPs, the
+    /// adverts' destination decides.
     #[must_use]
     pub fn family(&self) -> Family {
-        self.virtual_ipaddress.first().map_or(Family::Inet, |vip| Family::of(vip.address))
+        let vip = self.virtual_ipaddress.first().map(|vip| vip.address);
+        let destination = self.adverts.unicast_peer.first().copied().or(self.adverts.mcast_dst_ip);
+        vip.or(destination).map_or(Family::Inet, Family::of)
     }
 
     /// The default name of the `use_vmac` macvlan interface.

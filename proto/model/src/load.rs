@@ -23,7 +23,7 @@ impl Dataplane {
 }
 
 /// IPVS connection synchronization between directors (`lvs_sync_daemon`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SyncDaemon {
     pub interface: String,

@@ -49,6 +49,9 @@ pub struct Weight {
 #[serde(deny_unknown_fields)]
 pub struct TrackScript {
     pub script: Script,
+    /// Command lines that replace that of `script`, by director name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub script_at: BTreeMap<String, String>,
     /// The time from one start to the next, in milliseconds.
     #[serde(default = "second")]
     pub interval_ms: u32,
@@ -74,6 +77,7 @@ impl TrackScript {
     pub fn new(script: Script) -> Self {
         Self {
             script,
+            script_at: BTreeMap::new(),
             interval_ms: second(),
             timeout_ms: None,
             weight: Weight::default(),
@@ -81,6 +85,13 @@ impl TrackScript {
             fall: one(),
             init_fail: false,
         }
+    }
+
+    /// The script as `director` runs it.
+    #[must_use]
+    pub fn at(&self, director: &str) -> Script {
+        let command = self.script_at.get(director).unwrap_or(&self.script.command).clone();
+        Script { command, ..self.script.clone() }
     }
 }
 

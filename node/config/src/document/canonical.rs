@@ -103,6 +103,7 @@ pub(crate) fn weight(weight: &mut Weight, otherwise: i16) {
 
 pub(crate) fn track_script(script: &mut TrackScript) {
     weight(&mut script.weight, 0);
+    script.script_at.retain(|_, own| *own != script.script.command);
     let interval = script.interval_ms;
     script.timeout_ms = script.timeout_ms.filter(|timeout| *timeout != interval);
 }

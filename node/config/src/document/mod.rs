@@ -27,7 +27,7 @@ use leasehold_model::Config;
 
 use crate::diagnostic::{Diagnostic, Place, Places};
 
-pub(crate) use check::{Fault, entrances, faults, located_nftables_errors};
+pub(crate) use check::{Fault, Syntax, entrances, faults, located_nftables_errors};
 pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
     check_directors, validate,
@@ -57,7 +57,7 @@ pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
         return (None, vec![Diagnostic::error(Some(place), message)]);
     }
     let read::Reading { config, places, mut diagnostics } = read::read(file, text);
-    diagnostics.extend(located_faults(&config, &places));
+    diagnostics.extend(located_faults(&config, &places, Syntax::Toml));
     let diagnostics = diagnostics.sorted();
     let failed = diagnostics.iter().any(Diagnostic::is_error);
     ((!failed).then_some(config), diagnostics)
@@ -76,7 +76,8 @@ pub(crate) fn shape() -> &'static codec::Shape {
 }
 
 /// The faults of a configuration whose values stand at `places`.
-pub(crate) fn located_faults(config: &Config, places: &Places) -> Vec<Diagnostic> {
-    let read = check::faults(config).into_iter().filter(|fault| places.was_read(&fault.path));
+pub(crate) fn located_faults(config: &Config, places: &Places, syntax: Syntax) -> Vec<Diagnostic> {
+    let read =
+        check::faults_in(config, syntax).into_iter().filter(|fault| places.was_read(&fault.path));
     read.map(|fault| fault.locate(places)).collect()
 }

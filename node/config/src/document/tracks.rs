@@ -43,6 +43,16 @@ impl Tracked {
         }
     }
 
+    /// The keyword that defines it in a keepalived.conf.
+    pub(crate) fn keyword(self) -> &'static str {
+        match self {
+            Self::Interface => "interface",
+            Self::Script => "vrrp_script",
+            Self::Process => "vrrp_track_process",
+            Self::File => "track_file",
+        }
+    }
+
     /// The largest weight, and negated, the smallest.
     pub(crate) fn most(self) -> i16 {
         match self {

@@ -13,14 +13,17 @@ mod keywords;
 mod lower;
 mod merge;
 mod pcre;
+mod repeats;
 mod report;
 mod syntax;
 mod write;
 
+use std::collections::BTreeMap;
+
 use leasehold_model::Config;
 
-use crate::diagnostic::{Diagnostic, Found, Place, Places};
-use crate::document;
+use crate::diagnostic::{Diagnostic, Place, Places};
+use crate::document::{self, Syntax};
 use report::Report;
 
 pub use keywords::manual::to_markdown;
@@ -43,7 +46,7 @@ pub struct Source<'a> {
 /// If the sources name their nodes, each file gives its director's priority and interface for the
 /// instances that it defines. For any other instance the director is a spare, which holds it only
 /// when no other director can. A single unnamed source gives every director the same priority. A
-/// virtual server must be identical in every file that defines it.
+/// virtual server must have the same real servers in every file that defines it.
 ///
 /// Returns no configuration if any diagnostic is an error.
 #[must_use]
@@ -51,9 +54,11 @@ pub fn to_config(
     sources: &[Source<'_>],
     includes: &dyn Includes,
 ) -> (Option<Config>, Vec<Diagnostic>) {
-    let (config, places, mut diagnostics) = read(sources, includes);
-    diagnostics.extend(document::located_faults(&config, &places));
-    let diagnostics = diagnostics.sorted();
+    let (config, places, mut report) = read(sources, includes);
+    for fault in document::located_faults(&config, &places, Syntax::Keepalived) {
+        report.push(fault);
+    }
+    let diagnostics = report.finish();
     let failed = diagnostics.iter().any(Diagnostic::is_error);
     ((!failed).then_some(config), diagnostics)
 }
@@ -65,11 +70,12 @@ pub fn nftables_errors(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<D
     document::located_nftables_errors(&config, &places)
 }
 
-fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Found) {
+fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Report) {
     let mut report = Report::default();
     refuse_ambiguous(sources, &mut report);
     let nodes = sources.iter().filter_map(|source| source.node).collect();
     let mut files = Vec::new();
+    let mut readers = BTreeMap::new();
     for source in sources {
         let Source { node, file, text } = *source;
         if syntax::is_template(text) {
@@ -78,11 +84,37 @@ fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Fou
             report.diagnostics.push(error.hint("render it first"));
             continue;
         }
+        let opened = report.files().len();
         let statements = syntax::statements(source, &nodes, includes, &mut report);
+        warn_of_shared_includes(source, opened, &mut readers, &mut report);
         files.push((node, lower::lower(&statements, &mut report)));
     }
-    let (config, places) = merge::merge(&files, &mut report);
-    (config, places, report.diagnostics)
+    let (config, places) = merge::merge(&files, includes, &mut report);
+    (config, places, report)
+}
+
+/// Warns if `source` includes a file that another node's keepalived.conf includes too: on their own
+/// machines, the two may differ. `opened` is the index of `source` among the report's files, and
+/// `readers` has the first reader of each included file.
+fn warn_of_shared_includes<'a>(
+    source: &Source<'a>,
+    opened: usize,
+    readers: &mut BTreeMap<String, Source<'a>>,
+    report: &mut Report,
+) {
+    let included = report.files().iter().skip(opened + 1);
+    let read = included.map(|name| (name, *readers.entry(name.clone()).or_insert(*source)));
+    let shared: BTreeMap<_, _> = read.filter(|(_, first)| first.file != source.file).collect();
+    let Some((name, first)) = shared.first_key_value() else { return };
+    let (Some(first), Some(node)) = (first.node, source.node) else { return };
+    let more = match shared.len() - 1 {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let place = Place { file: (*name).clone(), line: 1, column: 1 };
+    let message = format!("{first} and {node} both read {name}{more} of this machine");
+    let hint = format!("if {node} has its own, copy that here and include the copy");
+    report.push(Diagnostic::warning(Some(place), message).hint(hint));
 }
 
 fn refuse_ambiguous(sources: &[Source<'_>], report: &mut Report) {

@@ -1,5 +1,6 @@
 //! Source positions, and the diagnostics that all steps of an import collect.
 
+use super::repeats::Repeats;
 use crate::diagnostic::{Diagnostic, Found, Place};
 
 /// The position of a character. `file` is the index that [`Report::open`] returned.
@@ -21,6 +22,7 @@ pub(super) struct At<T> {
 #[derive(Debug, Default)]
 pub(super) struct Report {
     files: Vec<String>,
+    repeats: Repeats,
     pub(super) diagnostics: Found,
     pub(super) errors: usize,
 }
@@ -50,6 +52,24 @@ impl Report {
 
     pub(super) fn warn(&mut self, at: Pos, message: impl Into<String>, hint: &str) {
         let warning = Diagnostic::warning(Some(self.place(at)), message);
-        self.diagnostics.push(if hint.is_empty() { warning } else { warning.hint(hint) });
+        self.push(if hint.is_empty() { warning } else { warning.hint(hint) });
+    }
+
+    pub(super) fn push(&mut self, one: Diagnostic) {
+        if !self.repeats.is_repeated(&one) {
+            self.diagnostics.push(one);
+        }
+    }
+
+    /// The names of the files read so far, in order.
+    pub(super) fn files(&self) -> &[String] {
+        &self.files
+    }
+
+    /// All diagnostics, in the order of the text.
+    pub(super) fn finish(mut self) -> Vec<Diagnostic> {
+        let mut all = self.diagnostics.sorted();
+        all.iter_mut().for_each(|one| self.repeats.annotate(one));
+        all
     }
 }

@@ -155,6 +155,10 @@ fn there_and_back(config: &Config) {
         format!("{}\n{:#?}\n{}", document::to_toml(config), texts, told.join("\n"))
     };
     let mut read = read.unwrap_or_else(|| panic!("{}", shown()));
+    if expected.global.alerts.script_user.is_none() {
+        // The import spells out keepalived's default user.
+        read.global.alerts.script_user.take_if(|user| user == "root");
+    }
     for path in &left_out {
         expressible::forget(&mut expected, path);
         expressible::forget(&mut read, path);

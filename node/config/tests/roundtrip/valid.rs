@@ -164,13 +164,13 @@ fn track_script(draw: &mut Draw) -> TrackScript {
     let Script { user, group, .. } = script(draw);
     let interval_ms = draw.pick(&[1000, 2000, 500, 4_294_000, 86_400_000]);
     TrackScript {
-        script: Script { command: command.to_owned(), user, group },
         interval_ms,
         timeout_ms: draw.some(|draw| draw.number(1, 99) * 1000).filter(|ms| *ms != interval_ms),
         weight: weight(draw, 253, Some(0)),
         rise: draw.number(1, 3),
         fall: draw.number(1, 3),
         init_fail: draw.rarely(3),
+        ..TrackScript::new(Script { command: command.to_owned(), user, group })
     }
 }
 

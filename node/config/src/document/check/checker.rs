@@ -10,9 +10,9 @@ use leasehold_model::{
 
 use super::Check;
 use super::service::unusable;
-use crate::diagnostic::some_of;
 use crate::document::checks::{self, Kind};
 use crate::document::pattern;
+use crate::document::tracks::Tracked;
 
 impl Check {
     pub(super) fn checks(&mut self, config: &Config, server: &VirtualServer, real: &RealServer) {
@@ -31,7 +31,9 @@ impl Check {
                     CheckKind::Udp(udp) => check.udp(udp),
                     CheckKind::Misc(misc) => check.misc(misc),
                     CheckKind::File(file) => {
-                        check.at("track_file", |check| check.file_of(config, &file.track_file));
+                        check.at("track_file", |check| {
+                            check.tracked_name(config, Tracked::File, &file.track_file)
+                        });
                         let most = checks::MAX_FILE_WEIGHT;
                         let own = file.weight.weight.filter(|own| !(-most..=most).contains(own));
                         if let Some(own) = own {
@@ -71,10 +73,12 @@ impl Check {
             return;
         }
         if Kind::of(&one.kind).has_port() && one.connect.unwrap_or(real).port() == 0 {
-            let what = if one.connect.is_some() { "connect has" } else { "the real server has" };
+            let is_own = self.worded(one.connect.is_some(), false);
+            let what = if is_own { "connect has" } else { "the real server has" };
             self.at("connect", |check| {
                 let message = format!("the check has no port: {what} port 0");
-                check.error(message, "say where to: connect = \"10.0.0.9:80\"");
+                let hint = check.worded("connect = \"10.0.0.9:80\"", "connect_port 80");
+                check.error(message, &format!("say where to: {hint}"));
             });
         }
         if let Some(connect) = one.connect {
@@ -113,7 +117,8 @@ impl Check {
                 if let Some(address) = bindto.iter().chain([&target]).find(|one| local(one)) {
                     let message = format!("{address} is of one link, and no bind_if says which");
                     let name = if *bindto == Some(*address) { "bindto" } else { "connect" };
-                    self.at(name, |check| check.error(message, "bind_if = \"eth1\""));
+                    let hint = self.worded("bind_if = \"eth1\"", "bind_if eth1");
+                    self.at(name, |check| check.error(message, hint));
                 }
             }
         }
@@ -137,7 +142,9 @@ impl Check {
                 Sni::Virtualhost => {
                     if urls.iter().any(|url| url.virtualhost.is_none()) && host.is_none() {
                         let message = "a url without a virtualhost is asked for without a name";
-                        let hint = "give it one, or the name itself: sni = \"www.example.org\"";
+                        let own =
+                            check.worded("sni = \"www.example.org\"", "sni_name www.example.org");
+                        let hint = &format!("give it one, or the name itself: {own}");
                         check.at("sni", |check| check.warn(message, hint));
                     }
                 }
@@ -244,7 +251,10 @@ impl Check {
                 check.at("min_length", |check| {
                     check.error(
                         format!("no reply has {min} bytes or more and {max} or fewer"),
-                        "min_length is max_length at most, which is 255 where nothing is said",
+                        check.worded(
+                            "raise max_length, which is 255 by default",
+                            "raise max_reply_length, which is 255 by default",
+                        ),
                     );
                 });
             }
@@ -261,16 +271,5 @@ impl Check {
         if let Some(timeout) = misc.timeout_ms {
             self.limit("timeout_ms", timeout, &checks::SCRIPT_TIMEOUT_MS);
         }
-    }
-
-    fn file_of(&mut self, config: &Config, name: &str) {
-        if config.files.contains_key(name) {
-            return;
-        }
-        let hint = match config.files.is_empty() {
-            true => format!("there is none: add [file.{name}]"),
-            false => format!("they are: {}", some_of(config.files.keys())),
-        };
-        self.error(format!("no file is called {name}"), &hint);
     }
 }

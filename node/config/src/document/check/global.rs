@@ -31,11 +31,13 @@ impl Check {
         }
         self.at("alerts", |check| check.alerts(&config.global.alerts));
         for (director, id) in &config.global.router_id {
-            if id.is_empty() {
-                self.at("router_id", |check| {
-                    check.at(director, |check| check.error("router_id is empty", ""));
-                });
-            }
+            self.at_path(&["router_id", director], |check| {
+                if id.is_empty() {
+                    check.error("router_id is empty", "");
+                }
+                check.printable(director);
+                check.printable(id);
+            });
         }
         if let Some(timeouts) = &config.global.lvs_timeouts {
             self.at("lvs_timeouts", |check| check.lvs_timeouts(timeouts));

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Config, Instance, Vip, Zoned};
+use leasehold_model::{Config, Instance, Vip, VirtualServer, Zoned};
 
 use super::service::unusable;
 use super::{Check, MAX_INTERFACE_NAME};
 
 /// A VRRP advert counts its addresses in one byte (RFC 9568, 5.2.5).
-const MAX_VIPS_PER_INSTANCE: usize = 255;
+pub(super) const MAX_VIPS_PER_INSTANCE: usize = 255;
 
 const MAX_GATEWAYS: usize = 8;
 const MAX_INSTANCE_NAME: usize = 64;
@@ -52,6 +52,10 @@ impl Check {
         self.preemption(instance);
         self.adverts(instance, &config.global);
         self.vips(instance);
+        if is_idle(config, name, instance) {
+            let hint = "add virtual_ipaddress, or a notify_master that moves the address";
+            self.warn(format!("{name} has no virtual address"), hint);
+        }
         self.excluded(instance);
         self.routing(instance);
         self.tracking(config, &instance.tracking);
@@ -69,7 +73,7 @@ impl Check {
         }
     }
 
-    fn director_name(&mut self, name: &str) {
+    pub(super) fn director_name(&mut self, name: &str) {
         if name.is_empty() || name.chars().any(|c| c.is_whitespace() || c.is_control()) {
             self.error(format!("{name:?} can't be a director's name"), "one word");
         }
@@ -127,9 +131,6 @@ impl Check {
     fn vips(&mut self, instance: &Instance) {
         let vips = &instance.virtual_ipaddress;
         self.at("virtual_ipaddress", |check| {
-            if vips.is_empty() {
-                check.error("the instance has no virtual address", "give at least one");
-            }
             if vips.len() > MAX_VIPS_PER_INSTANCE {
                 check.error(
                     format!("{} virtual addresses: 255 is the limit of one instance", vips.len()),
@@ -142,7 +143,7 @@ impl Check {
                         let (own, first) = (vip.address, vips[0].address);
                         check.error(
                             format!("{own} and {first} are of different families"),
-                            "VRRP has one family per instance: make a second instance",
+                            "adverts have one family: move it to virtual_ipaddress_excluded",
                         );
                     }
                     check.vip(instance, vip);
@@ -174,6 +175,11 @@ impl Check {
             self.at("address", |check| {
                 check.error(format!("{address} {why}"), "a VIP is a unicast address");
             });
+        } else if is_broadcast(vip) {
+            self.warn(
+                format!("{address} is the broadcast address of its /{} network", vip.prefix),
+                "no client can connect to it: choose another, or /32 if it is routed here",
+            );
         }
         let longest = if address.is_ipv4() { 32 } else { 128 };
         if vip.prefix > longest || vip.prefix == 0 {
@@ -186,9 +192,8 @@ impl Check {
             self.at("dev", |check| check.interface(dev));
         }
         if let Some(label) = &vip.label {
-            let interface = vip.dev.as_ref().unwrap_or(&instance.interface);
             self.at("label", |check| {
-                check.label(label, interface, address);
+                check.label(label, address);
                 check.label_elsewhere(instance, vip, label);
             });
         }
@@ -197,16 +202,13 @@ impl Check {
         }
     }
 
-    fn label(&mut self, label: &str, interface: &str, address: IpAddr) {
+    fn label(&mut self, label: &str, address: IpAddr) {
         if address.is_ipv6() {
             self.error("IPv6 addresses have no label", "remove it");
         } else if label.len() > MAX_INTERFACE_NAME {
             self.error(format!("label {label:?} is longer than 15 bytes"), "shorten it");
-        } else if !label.starts_with(interface) {
-            self.error(
-                format!("label {label:?} does not begin with its interface's name"),
-                &format!("write it as {interface}:1"),
-            );
+        } else if label.is_empty() || label.contains(char::is_control) {
+            self.error(format!("{label:?} can't be a label"), "for example eth0:1");
         }
     }
 
@@ -251,6 +253,25 @@ impl Check {
             }
         }
     }
+}
+
+/// Whether holding the instance has no effect: no address, route, script or virtual server.
+fn is_idle(config: &Config, name: &str, instance: &Instance) -> bool {
+    let own = instance.directors.values().map(|one| &one.notify);
+    let mut notify = own.chain([&instance.notify]);
+    let is_served = |server: &VirtualServer| {
+        server.instance.as_ref().map_or(config.instances.len() == 1, |home| home == name)
+    };
+    instance.vips().next().is_none()
+        && instance.virtual_routes.is_empty()
+        && !notify.any(|one| one.notify.is_some() || one.notify_master.is_some())
+        && !config.virtual_servers.iter().any(is_served)
+}
+
+/// A /31 or /32 network has no broadcast address (RFC 3021).
+fn is_broadcast(vip: &Vip) -> bool {
+    let IpAddr::V4(address) = vip.address else { return false };
+    (1..31).contains(&vip.prefix) && address.to_bits().trailing_ones() >= u32::from(32 - vip.prefix)
 }
 
 /// Every VIP with the list that it stands in and its number there.

@@ -2,6 +2,7 @@
 
 mod backend;
 mod checker;
+mod command;
 mod global;
 mod instance;
 mod notify;
@@ -38,6 +39,14 @@ pub(super) const MAX_PEERS: usize = 255;
 pub(super) const MAX_NAME: usize = 255;
 /// `IFNAMSIZ`, less the byte that ends the name.
 const MAX_INTERFACE_NAME: usize = 15;
+
+/// The kind of file that a configuration came from. Hints are written in its words.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Syntax {
+    #[default]
+    Toml,
+    Keepalived,
+}
 
 /// A diagnostic with the path of its value, but no place in a file yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,8 +103,11 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
         instance.directors.keys().map(move |director| (director, format!("instance {name}")))
     });
     let in_global = config.global.router_id.keys().map(|name| (name, "router_id".to_owned()));
+    let in_scripts = config.scripts.iter().flat_map(|(name, script)| {
+        script.script_at.keys().map(move |director| (director, format!("script {name}")))
+    });
     let mut unknown: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (director, user) in in_instances.chain(in_global) {
+    for (director, user) in in_instances.chain(in_global).chain(in_scripts) {
         if !known.contains(director) {
             unknown.entry(director).or_default().push(user);
         }
@@ -116,7 +128,11 @@ fn listed(names: &BTreeSet<String>) -> String {
 }
 
 pub(crate) fn faults(config: &Config) -> Vec<Fault> {
-    let mut check = Check::default();
+    faults_in(config, Syntax::Toml)
+}
+
+pub(super) fn faults_in(config: &Config, syntax: Syntax) -> Vec<Fault> {
+    let mut check = Check { syntax, ..Check::default() };
     if !check.limits(config) {
         // An oversized configuration is not checked in detail.
         return check.faults;
@@ -141,6 +157,7 @@ pub(crate) fn faults(config: &Config) -> Vec<Fault> {
 
 #[derive(Default)]
 struct Check {
+    syntax: Syntax,
     faults: Vec<Fault>,
     errors: usize,
     warnings: usize,
@@ -150,6 +167,14 @@ struct Check {
 }
 
 impl Check {
+    /// The wording that fits the file.
+    fn worded<T>(&self, toml: T, keepalived: T) -> T {
+        match self.syntax {
+            Syntax::Toml => toml,
+            Syntax::Keepalived => keepalived,
+        }
+    }
+
     fn at(&mut self, step: &str, inner: impl FnOnce(&mut Self)) {
         self.path.push(step.to_owned());
         inner(self);
@@ -218,24 +243,35 @@ impl Check {
         self.faults.is_empty()
     }
 
-    /// The first name of each section that is too long, if there is one.
+    fn printable(&mut self, name: &str) {
+        if name.contains(char::is_control) {
+            self.error(format!("the name {name:?} has a control character"), "remove it");
+        }
+    }
+
+    /// Refuses the first name of each section that is too long or has a control character, with
+    /// which it could forge lines in the notify FIFO and in `status`.
     fn names(&mut self, config: &Config) {
-        fn long<V>(all: &BTreeMap<String, V>) -> Option<&String> {
-            all.keys().find(|name| name.len() > MAX_NAME)
+        fn bad<V>(all: &BTreeMap<String, V>) -> Option<&String> {
+            all.keys().find(|name| name.len() > MAX_NAME || name.contains(char::is_control))
         }
         let sections = [
-            ("instance", long(&config.instances)),
-            ("sync_group", long(&config.sync_groups)),
-            ("script", long(&config.scripts)),
-            ("process", long(&config.processes)),
-            ("file", long(&config.files)),
-            ("virtual_server_group", long(&config.groups)),
+            ("instance", bad(&config.instances)),
+            ("sync_group", bad(&config.sync_groups)),
+            ("script", bad(&config.scripts)),
+            ("process", bad(&config.processes)),
+            ("file", bad(&config.files)),
+            ("virtual_server_group", bad(&config.groups)),
         ];
         for (section, name) in sections {
             let Some(name) = name else { continue };
             self.at_path(&[section, name], |check| {
                 let length = name.len();
-                check.error(format!("a name of {length} bytes: {MAX_NAME} is the limit"), "");
+                if length > MAX_NAME {
+                    check.error(format!("a name of {length} bytes: {MAX_NAME} is the limit"), "");
+                } else {
+                    check.printable(name);
+                }
             });
         }
     }

@@ -4,7 +4,6 @@ use leasehold_model::{Alerts, Config, Notify, Script};
 
 use super::Check;
 use crate::document::mail;
-use crate::words;
 
 impl Check {
     pub(super) fn notify(&mut self, config: &Config, notify: &Notify) {
@@ -19,7 +18,7 @@ impl Check {
     pub(super) fn no_mail(&mut self, what: &str) {
         self.warn(
             format!("{what}: no mail is sent without notification_email and smtp_server"),
-            "both belong in [global.alerts]",
+            self.worded("both belong in [global.alerts]", "both belong in global_defs"),
         );
     }
 
@@ -131,29 +130,10 @@ impl Check {
     }
 
     fn user(&mut self, what: &str, name: &str) {
-        if name.is_empty() || name.contains(|c: char| c.is_whitespace() || c == ':') {
+        if name.is_empty()
+            || name.contains(|c: char| c.is_whitespace() || c.is_control() || c == ':')
+        {
             self.error(format!("{name:?} can't be a {what}"), "a name that the directors know");
-        }
-    }
-
-    /// A program without a full path may resolve differently on each director.
-    pub(super) fn command(&mut self, command: &str) {
-        let words = match words::split(command) {
-            Ok(words) => words,
-            Err(error) => return self.error(error.to_string(), "the path of a program"),
-        };
-        let program = &words[0];
-        if program.starts_with('/') {
-            return;
-        }
-        if program.contains('/') {
-            let message = format!("{program} is a relative path");
-            self.error(message, "write the whole path, from / on");
-        } else {
-            self.warn(
-                format!("{program} is looked for in PATH, on each director"),
-                "write the whole path, from / on",
-            );
         }
     }
 

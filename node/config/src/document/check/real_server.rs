@@ -78,12 +78,15 @@ impl Check {
         if let Some((ip, why)) = unusable(ip) {
             self.error(format!("{ip} {why}"), "a real server has a unicast address");
         }
-        let own =
-            |one: &Entrance| matches!(one, Entrance::Address { address, .. } if *address == ip);
-        if entrances.iter().any(own) {
-            self.error(
-                format!("{ip} is the virtual server's own address: packets would come back"),
-                "give the real server's own address",
+        // NAT to another port of the VIP is a common way to reach a program on the holder.
+        let is_own = |one: &Entrance| {
+            let Entrance::Address { address: vip, port } = *one else { return false };
+            vip == ip && (kind != Forward::Nat || [0, port].contains(&address.port()))
+        };
+        if entrances.iter().any(is_own) {
+            self.warn(
+                format!("{address} is the virtual server itself: the holder answers these clients"),
+                "give the real server's own address, unless that is meant",
             );
         }
         if matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local()) {
@@ -100,7 +103,7 @@ impl Check {
         if is_mixed && matches!(kind, Forward::Nat | Forward::Dr) {
             self.error(
                 format!("{ip} is not of the service's address family"),
-                "only lb_kind = \"TUN\" goes from one family to the other",
+                "only TUN goes from one family to the other",
             );
         } else if is_mixed && config.global.lvs_sync_daemon.is_some() {
             self.error(

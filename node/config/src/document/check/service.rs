@@ -1,7 +1,7 @@
 //! The rules for services: addresses, marks and groups are unique, and each has an instance whose
 //! holder serves it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{
@@ -10,6 +10,7 @@ use leasehold_model::{
 };
 
 use super::Check;
+use super::instance::MAX_VIPS_PER_INSTANCE;
 use crate::diagnostic::some_of;
 
 /// Services of the kernel, with every address of every group.
@@ -36,6 +37,7 @@ impl Check {
             if !fit {
                 return;
             }
+            check.missing_instance(config);
             let homes = config.homes();
             let mut seen = BTreeMap::new();
             for (index, server) in config.virtual_servers.iter().enumerate() {
@@ -192,6 +194,45 @@ impl Check {
         }
     }
 
+    /// Warns of virtual servers without any instance, and spells out the instance to add.
+    fn missing_instance(&mut self, config: &Config) {
+        let first = config.virtual_servers.first().filter(|_| config.instances.is_empty());
+        let Some(first) = first else { return };
+        let all = config.virtual_servers.iter().flat_map(|server| entrances(config, server));
+        let addresses = all.filter_map(|one| match one {
+            Entrance::Address { address, .. } => Some(address),
+            Entrance::Fwmark { .. } => None,
+        });
+        let instance = self.instance_text(&addresses.collect());
+        let hint = format!("add this, with the clients' interface and a free VRID:\n{instance}");
+        self.at_path(&["0", field(first)], |check| {
+            let noun = check.worded("instance", "vrrp_instance");
+            check.warn(format!("no director serves virtual servers: there is no {noun}"), &hint);
+        });
+    }
+
+    /// An instance with these VIPs, in the syntax of the file.
+    fn instance_text(&self, addresses: &BTreeSet<IpAddr>) -> String {
+        let is_v4 = addresses.first().is_some_and(IpAddr::is_ipv4);
+        let shown = addresses.iter().take(MAX_VIPS_PER_INSTANCE);
+        let (listed, excluded): (Vec<&IpAddr>, _) = shown.partition(|one| one.is_ipv4() == is_v4);
+        let mut text = String::from(self.worded(
+            "    [instance.lb]\n    interface = \"eth0\"\n    virtual_router_id = 51",
+            "    vrrp_instance lb {\n      interface eth0\n      virtual_router_id 51",
+        ));
+        for (key, vips) in [("virtual_ipaddress", listed), ("virtual_ipaddress_excluded", excluded)]
+        {
+            let vips: Vec<String> = vips.iter().map(ToString::to_string).collect();
+            if !vips.is_empty() {
+                text += &self.worded(
+                    format!("\n    {key} = {vips:?}"),
+                    format!("\n      {key} {{\n        {}\n      }}", vips.join("\n        ")),
+                );
+            }
+        }
+        text + self.worded("", "\n    }")
+    }
+
     /// Checks that the virtual server belongs to an instance; otherwise no director serves it.
     fn home(
         &mut self,
@@ -206,10 +247,7 @@ impl Check {
             return self.at("instance", |check| check.unknown_instance(config, name));
         }
         if config.instances.is_empty() {
-            return self.at(field(server), |check| {
-                let message = "nobody serves it: there is no instance";
-                check.warn(message, "make an instance with its address");
-            });
+            return;
         }
         let named = server.instance.as_deref();
         let only = config.instances.keys().next().filter(|_| config.instances.len() == 1);
@@ -257,7 +295,10 @@ impl Check {
             ),
             (None, Some(first)) => check.error(
                 format!("{} no virtual address of any instance", are(*first, homeless.len())),
-                "add it to virtual_ipaddress, or say whose holder serves it: instance = \"NAME\"",
+                check.worded(
+                    "add it to virtual_ipaddress, or say who serves it: instance = \"NAME\"",
+                    "add it to virtual_ipaddress",
+                ),
             ),
             (None, None) if !has_address && !entrances.is_empty() => check.error(
                 "a firewall mark tells no instance",

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, TrackFile, TrackProcess, TrackScript, Tracking};
+use leasehold_model::{Config, Notify, TrackFile, TrackProcess, TrackScript, Tracking};
 
 use super::Check;
 use crate::diagnostic::some_of;
@@ -21,10 +21,12 @@ impl Check {
                 check.at("members", |check| {
                     match group.members.len() {
                         0 => check.error("the sync group has no member", "names of instances"),
-                        1 => check.warn(
-                            "a sync group of one instance changes nothing",
-                            "name two or more, or remove the group",
-                        ),
+                        1 if group.tracking.is_empty() && group.notify == Notify::default() => {
+                            check.warn(
+                                "a sync group of one instance changes nothing",
+                                "name two or more, or remove the group",
+                            )
+                        }
                         _ => {}
                     }
                     for member in &group.members {
@@ -61,11 +63,7 @@ impl Check {
             self.at(kind.setting(), |check| {
                 for (name, weight) in kind.of(tracking) {
                     check.at(name, |check| {
-                        match is_defined(config, kind, name) {
-                            None => check.interface_name(name),
-                            Some(true) => {}
-                            Some(false) => check.undefined(config, kind, name),
-                        }
+                        check.tracked_name(config, kind, name);
                         let most = kind.most();
                         if weight.weight.is_some_and(|weight| !(-most..=most).contains(&weight)) {
                             let hint = format!("-{most} to {most}");
@@ -77,17 +75,23 @@ impl Check {
         }
     }
 
-    fn undefined(&mut self, config: &Config, kind: Tracked, name: &str) {
-        let noun = kind.noun();
-        let there = match kind {
-            Tracked::Interface => String::new(),
-            Tracked::Script => some_of(config.scripts.keys()),
-            Tracked::Process => some_of(config.processes.keys()),
-            Tracked::File => some_of(config.files.keys()),
+    /// Checks that a tracked name is defined, or can be an interface's.
+    pub(super) fn tracked_name(&mut self, config: &Config, kind: Tracked, name: &str) {
+        fn others<T>(all: &BTreeMap<String, T>, name: &str) -> Option<String> {
+            (!all.contains_key(name)).then(|| some_of(all.keys()))
+        }
+        let others = match kind {
+            Tracked::Interface => return self.interface_name(name),
+            Tracked::Script => others(&config.scripts, name),
+            Tracked::Process => others(&config.processes, name),
+            Tracked::File => others(&config.files, name),
         };
-        let hint = match there.is_empty() {
-            true => format!("there is none: add [{noun}.{name}]"),
-            false => format!("they are: {there}"),
+        let Some(others) = others else { return };
+        let noun = self.worded(kind.noun(), kind.keyword());
+        let block = self.worded(format!("[{noun}.{name}]"), format!("{noun} {name} {{ ... }}"));
+        let hint = match others.is_empty() {
+            true => format!("there is none: add {block}"),
+            false => format!("they are: {others}"),
         };
         self.error(format!("no {noun} is called {name}"), &hint);
     }
@@ -132,6 +136,12 @@ impl Check {
 
     fn track_script(&mut self, script: &TrackScript) {
         self.at("script", |check| check.command(&script.script.command));
+        for (director, command) in &script.script_at {
+            self.at_path(&["script_at", director], |check| {
+                check.director_name(director);
+                check.command(command);
+            });
+        }
         self.users(&script.script);
     }
 
@@ -158,15 +168,5 @@ impl Check {
                 check.warn("overwrite has no effect without init", "");
             });
         }
-    }
-}
-
-/// Whether the tracked name is defined. `None` for interfaces, which need no definition.
-fn is_defined(config: &Config, kind: Tracked, name: &str) -> Option<bool> {
-    match kind {
-        Tracked::Interface => None,
-        Tracked::Script => Some(config.scripts.contains_key(name)),
-        Tracked::Process => Some(config.processes.contains_key(name)),
-        Tracked::File => Some(config.files.contains_key(name)),
     }
 }

@@ -64,7 +64,7 @@ impl Check {
     fn one_packet(&mut self, server: &VirtualServer, entrances: &[Entrance]) {
         if server.ops && server.protocol != Protocol::Udp && has_address(entrances) {
             let message = format!("ops is for UDP, and the service is {}", server.protocol.name());
-            self.at("ops", |check| check.error(message, "remove it, or protocol = \"udp\""));
+            self.at("ops", |check| check.error(message, "remove it, or make the protocol UDP"));
         }
     }
 
@@ -94,7 +94,7 @@ impl Check {
             } else if server.protocol != Protocol::Udp && has_address(entrances) {
                 let message =
                     format!("sip is for UDP, and the service is {}", server.protocol.name());
-                check.error(message, "remove it, or protocol = \"udp\"");
+                check.error(message, "remove it, or make the protocol UDP");
             }
         });
     }

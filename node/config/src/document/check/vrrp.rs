@@ -55,25 +55,27 @@ impl Check {
 
     fn advert_int(&mut self, instance: &Instance, version: VrrpVersion) {
         let every = instance.advert_int_ms;
+        let seconds = f64::from(every) / 1000.0;
+        let given = self.worded(format!("advert_int_ms {every}"), format!("advert_int {seconds}"));
         match version {
             VrrpVersion::V3 => {
                 if !every.is_multiple_of(10) {
                     self.error(
-                        format!("advert_int_ms {every} is no multiple of 10"),
+                        format!("{given} is no multiple of {}", self.worded("10", "0.01")),
                         "VRRPv3 counts hundredths of a second (RFC 9568, 5.2.7)",
                     );
                 }
                 if !ADVERT_INT_V3_MS.contains(&every) {
                     self.error(
-                        format!("advert_int_ms {every} is out of range for VRRPv3"),
-                        "10 to 40950 (RFC 9568, 5.2.7)",
+                        format!("{given} is out of range for VRRPv3"),
+                        self.worded("10 to 40950 (RFC 9568, 5.2.7)", "0.01 to 40.95 seconds"),
                     );
                 }
             }
             VrrpVersion::V2 => {
                 if !(1000..=MAX_ADVERT_INT_V2_MS).contains(&every) {
                     self.error(
-                        format!("advert_int_ms {every} is out of range for VRRPv2"),
+                        format!("{given} is out of range for VRRPv2"),
                         "1000 to 255000, in whole seconds",
                     );
                 }
@@ -86,7 +88,7 @@ impl Check {
         self.at("authentication", |check| {
             if version == VrrpVersion::V3 {
                 let why = if !instance.advert_int_ms.is_multiple_of(1000) {
-                    "a fraction in advert_int_ms means VRRPv3"
+                    "a fraction of a second between adverts means VRRPv3"
                 } else if instance.family() == Family::Inet6 {
                     "an IPv6 address means VRRPv3"
                 } else {
@@ -121,11 +123,12 @@ impl Check {
     }
 
     fn family_of_vips(&mut self, instance: &Instance, address: IpAddr) {
-        if let Some(vip) = instance.virtual_ipaddress.first()
-            && vip.address.is_ipv4() != address.is_ipv4()
-        {
-            let vip = vip.address;
-            let message = format!("{address} and the VIP {vip} are of different families");
+        if Family::of(address) != instance.family() {
+            let other = match instance.virtual_ipaddress.first() {
+                Some(vip) => format!("the VIP {}", vip.address),
+                None => "the adverts' destination".to_owned(),
+            };
+            let message = format!("{address} and {other} are of different families");
             self.error(message, "adverts travel in the family of the VIPs");
         }
     }
@@ -164,7 +167,10 @@ impl Check {
                 };
                 check.error(
                     format!("IPv6 unicast needs the src_ip of every director: {whose}"),
-                    "director.NAME.src_ip, or link-local peers (fe80::/10)",
+                    check.worded(
+                        "director.NAME.src_ip, or link-local peers (fe80::/10)",
+                        "unicast_src_ip in each file, and leasehold import NODE=FILE for each",
+                    ),
                 );
             }
         });
@@ -256,7 +262,10 @@ impl Check {
             if let Some(first) = seen.insert(interface.clone(), name) {
                 self.at_path(&[name, "use_vmac"], |check| {
                     let message = format!("{first} has a macvlan called {interface} already");
-                    check.error(message, "use_vmac = { name = \"NAME\" }");
+                    check.error(
+                        message,
+                        check.worded("use_vmac = { name = \"NAME\" }", "use_vmac NAME"),
+                    );
                 });
             }
         }

@@ -36,7 +36,7 @@ compared! {
         except ["preempt", "preempt_delay_ms", "virtual_ipaddress", "virtual_ipaddress_excluded"],
         except notify::notify().names();
     fn sync_group_settings(SyncGroup) = instance::sync_group();
-    fn script_settings(TrackScript) = track::script();
+    fn script_settings(TrackScript) = track::script(), except ["script"];
     fn process_settings(TrackProcess) = track::process();
     fn file_settings(TrackFile) = track::file();
     fn server_settings(VirtualServer) = virtual_server::virtual_server(),

@@ -61,16 +61,7 @@ fn lvs_timeouts() -> Codec<Option<LvsTimeouts>> {
 }
 
 fn sync_daemon() -> Codec<SyncDaemon> {
-    let defaults = SyncDaemon {
-        interface: "unread".to_owned(),
-        instance: None,
-        id: 0,
-        maxlen: None,
-        port: None,
-        ttl: None,
-        group: None,
-    };
-    settings! { defaults;
+    settings! { SyncDaemon { interface: "unread".to_owned(), ..SyncDaemon::default() };
         /// The interface that carries the messages.
         interface: text().required(),
         /// The instance whose holder sends.

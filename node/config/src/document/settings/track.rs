@@ -27,6 +27,8 @@ pub(super) fn script() -> Settings<TrackScript> {
     settings! { TrackScript::new(command("/unread".to_owned()));
         /// A command with its full path. A bare name is looked up in PATH, with a warning.
         script.command as "script": text().required(),
+        /// For single directors, a command to run instead: `{ ds2 = "/bin/check 10.0.0.2" }`.
+        script_at: named(text()),
         /// The user that runs it.
         script.user: text().or("`script_user`"),
         /// The group that runs it.

@@ -179,13 +179,13 @@ fn any_track_script() -> impl Strategy<Value = TrackScript> {
     (any_script(), times, any_weight(253, None), counts).prop_map(
         |(script, times, weight, counts)| {
             let mut one = TrackScript {
-                script,
                 interval_ms: times.0,
                 timeout_ms: times.1,
                 weight,
                 rise: counts.0,
                 fall: counts.1,
                 init_fail: counts.2,
+                ..TrackScript::new(script)
             };
             canonical::track_script(&mut one);
             one

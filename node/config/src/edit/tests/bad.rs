@@ -87,7 +87,7 @@ const NO_CONFIGURATION: &[(&str, &str)] = &[
     ),
     (
         "vs set 192.168.1.100:80 -o",
-        "-o: ops is for UDP, and the service is tcp; remove it, or protocol = \"udp\"",
+        "-o: ops is for UDP, and the service is tcp; remove it, or make the protocol UDP",
     ),
     (
         "vs set 192.168.1.100:80 quorum=0",

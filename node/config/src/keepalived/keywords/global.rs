@@ -23,10 +23,10 @@ const ROOT: &[Row] = &[
         Served,
         "like include; a file that can't be had is an error with any of them",
     ),
-    ("vrrp_sync_group", Served, "instances that one lease covers; the same in every file"),
-    ("vrrp_script", Served, "the same in every file that has it"),
-    ("vrrp_track_process", Served, "the same in every file that has it"),
-    ("track_file vrrp_track_file", Served, "the same in every file that has it"),
+    ("vrrp_sync_group", Served, "instances that one lease covers; the same members in every file"),
+    ("vrrp_script", Served, "each director keeps its command; else the first file's counts"),
+    ("vrrp_track_process", Served, "the first file's counts"),
+    ("track_file vrrp_track_file", Served, "the first file's counts"),
     (
         "virtual_server",
         Served,
@@ -70,7 +70,7 @@ const IDENTITY_AND_SCRIPTS: &[Row] = &[
     (
         "notification_email notification_email_from smtp_server smtp_helo_name",
         Served,
-        "the same in every file",
+        "the first file's counts",
     ),
     ("smtp_connect_timeout", Served, "0.001 to 3600 seconds"),
     ("smtp_alert", Served, "of all that says nothing"),
@@ -89,13 +89,8 @@ const IDENTITY_AND_SCRIPTS: &[Row] = &[
         NotYet,
         "use ExecStartPre= and ExecStopPost= of the systemd unit",
     ),
-    (
-        "script_user",
-        Served,
-        "a user and a group, the same in every file; keepalived_script, or else nobody, where none \
-         is given: never root by default",
-    ),
-    ("enable_script_security", Served, "always on"),
+    ("script_user", Served, "a user and a group; see [Scripts](#scripts) for the default"),
+    ("enable_script_security", Served, "always on; if given, the default user is never root"),
     ("use_symlink_paths", NoMeaning, "a link is followed, and what it leads to is checked"),
     ("set_supplementary_groups", NotYet, "scripts have one group"),
     ("notify_fifo", Served, "a pipe that all changes are written to"),
@@ -187,7 +182,7 @@ const VRRP_DEFAULTS: &[Row] = &[
         Served,
         "without id, the number is the virtual_router_id of its instance; the same in every file",
     ),
-    ("lvs_timeouts", Served, "0 leaves a timeout as it is; the same in every file"),
+    ("lvs_timeouts", Served, "0 leaves a timeout as it is"),
     (
         "lvs_flush lvs_flush_on_stop lvs_flush_onstop",
         NoMeaning,

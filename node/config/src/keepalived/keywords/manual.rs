@@ -16,23 +16,25 @@ keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to e
   its node's priority and interface; a director without the instance, or without a file, is a
   spare: it holds the instance when no other can.
 - A file that is applied without a node's name gives every director the same priority.
-- virtual_router_id, advert_int, authentication, the addresses, routes and rules, what is tracked,
-  sync groups and global_defs must agree. Where they differ, the import is refused and both places
-  are named. An interface may be called otherwise on each node: its own name in a file means the
-  instance's.
+- The files must agree on adverts, VIPs, routes, rules, the members of sync groups, real servers,
+  lb_kind and lvs_sync_daemon. Otherwise the import is refused, and both places are named. An
+  interface may be called otherwise on each node: its own name in a file means the instance's.
+- Of other settings that differ, such as mail, `garp_*`, tracking and health checks, the first file
+  counts, with a warning. A `bindto` that differs is dropped.
+- Includes are read from this machine. A warning says if two nodes' files include the same one.
+- Of a keyword that is given twice, the line counts that counts in keepalived, with a warning.
+- Virtual servers need a vrrp_instance, whose holder serves them. Without any, a warning shows the
+  block to add.
 - mcast_src_ip and unicast_src_ip are that node's. The unicast_peer of all files, and their
   unicast_src_ip, become one list of every director's address.
-- Notification scripts may differ from node to node, as those of a cloud do: each director runs
-  what its file says.
 - A sync group is one lease: its instances move together, or not at all. Weights count in it, as
   with sync_group_tracking_weight, for whichever instance they are given: a group has one priority.
 - vrrp_strict is not imitated. keepalived with it drops packets to VIPs, and refuses
   authentication, unicast_peer, preempt_delay and repeated announcements; here they count.
 - Without vrrp_version and version, a fraction in advert_int makes adverts VRRPv3. With 2 it is
   rounded, as keepalived does.
-- `notify_master PATH USER GROUP`: a command with arguments takes quotes, as in keepalived 2.
-- A virtual server is known by its address and port, firewall mark or group, and its protocol. Its
-  settings and real servers must agree in every file that has it; the holder of the VIP serves it.
+- A virtual server is known by its address and port, firewall mark or group, and its protocol. The
+  holder of the VIP serves it.
 - A real server's port is the service's with DR and TUN, as in keepalived, which can't change it
   then; its checks keep the port that was written.
 - Every url of HTTP_GET and SSL_GET is asked in each check; keepalived asks one, and the next a
@@ -71,6 +73,16 @@ keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to e
 - A file that expands to more than 6 Mi characters, or to 1.5 Mi words, braces and lines, is refused, and so
   are blocks, includes and definitions more than 32 deep. The manual's 65024 instances by `~SEQ` are
   refused too: a cluster has 4096.
+
+## Scripts
+
+- Without script_user, the import writes keepalived's default into the configuration, with a
+  warning: keepalived_script if this machine has that user or the file has enable_script_security,
+  and otherwise root. Root runs only [files that root alone can change](notify.md#scripts).
+- `notify_master COMMAND USER GROUP`, and likewise notify_up and quorum_up: a command with arguments
+  takes quotes, as in keepalived 2.
+- Each director keeps its own command of a vrrp_script and its own notify scripts of an instance.
+- There is no shell. Only a command such as `</dev/tcp/127.0.0.1/80` is given to /bin/bash.
 ";
 
 const BACK: &str = "

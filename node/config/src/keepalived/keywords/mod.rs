@@ -136,6 +136,33 @@ pub(super) fn toml_key(keyword: &str) -> &str {
     }
 }
 
+/// What a message about a keepalived.conf calls the setting with this TOML key.
+pub(super) fn of_toml_key(key: &str) -> &str {
+    match key {
+        "garp" => "a garp setting",
+        "check" => "a health check",
+        "flags" => "a scheduler flag",
+        "fork_delay_ms" => "fork_delay",
+        "reverse" => "weight",
+        "script_group" => "script_user",
+        "group" => "user",
+        "overwrite" => "init_file",
+        key if is_served(key) => key,
+        key => SERVED.iter().copied().find(|keyword| toml_key(keyword) == key).unwrap_or(key),
+    }
+}
+
+/// Whether keepalived keeps the first of several lines with this keyword. Of most it keeps the last.
+pub(super) fn first_counts(block: Block, name: &str) -> bool {
+    match name {
+        "notify_priority_changes" => false,
+        "weight" => matches!(block, Block::TrackProcess | Block::TrackFile),
+        "quorum_up" | "quorum_down" | "lvs_sync_daemon" => true,
+        "group" | "process" | "file" | "digest" | "name" => true,
+        name => name.starts_with("notify") || name.contains("_notify_fifo"),
+    }
+}
+
 static KNOWN: LazyLock<BTreeMap<(Block, &str), Keyword>> = LazyLock::new(|| {
     let mut known = BTreeMap::new();
     for keyword in all() {
@@ -151,6 +178,11 @@ static SERVED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
 
 /// A hint for an unknown keyword: a similar one in `block`, or the block where it is valid.
 pub(super) fn suggest(block: Block, name: &str) -> Option<String> {
+    // Many keywords of an instance have a global default with the prefix `vrrp_`.
+    let twin = name.strip_prefix("vrrp_").map_or_else(|| format!("vrrp_{name}"), str::to_owned);
+    if find(block, &twin).is_some() {
+        return Some(format!("in {block} it is `{twin}`"));
+    }
     let here = || all().filter(move |keyword| keyword.block == block);
     let near = here().map(|keyword| (distance(keyword.name, name), keyword.name)).min();
     // Allow more typos in a long name.

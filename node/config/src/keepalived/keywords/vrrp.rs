@@ -51,7 +51,7 @@ const INSTANCE: &[Row] = &[
         Served,
         "addresses of either family that adverts do not list; the same on every director",
     ),
-    ("no_virtual_ipaddress", NoMeaning, "an instance without an address is an error"),
+    ("no_virtual_ipaddress", Served, "always allowed; with VRRPv3 no adverts are sent then"),
     ("virtual_routes", Served, "see the table of their words; the same on every director"),
     ("virtual_rules", Served, "see the table of their words; the same on every director"),
     ("promote_secondaries", NotYet, "set net.ipv4.conf.IF.promote_secondaries=1 yourself"),
@@ -136,13 +136,12 @@ const INSTANCE_TRACKING: &[Row] = &[
     (
         "track_interface track_script",
         Served,
-        "NAME [weight -253 to 253 [reverse]]; without a weight, or with 0, a failure is a fault; the \
-         same on every director",
+        "NAME [weight -253 to 253 [reverse]]; without a weight, or with 0, a failure is a fault",
     ),
     (
         "track_file track_process",
         Served,
-        "NAME [weight -254 to 254 [reverse]]; without a weight, its own; the same on every director",
+        "NAME [weight -254 to 254 [reverse]]; without a weight, its own",
     ),
     ("track_bfd", NotYet, "no BFD session is watched and the priority follows none"),
     ("dont_track_primary", Served, "the instance's own interface may be down"),
@@ -222,7 +221,7 @@ const SYNC_GROUP: &[Row] = &[
     (
         "notify_master notify_backup notify_fault notify_stop notify notify_priority_changes",
         Served,
-        "once for the group; the same on every director",
+        "once for the group; the first file's counts",
     ),
     ("smtp_alert", Served, "global_defs says it where the group does not"),
     ("global_tracking", NoMeaning, "keepalived ignores it too"),

@@ -7,7 +7,7 @@ use leasehold_model::{Check, CheckKind, Source};
 
 use super::Lower;
 use super::server_draft::ServerDraft;
-use super::value::{any, number, timer};
+use super::value::{any, host, number, timer};
 use crate::document::checks::{self, Kind};
 use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::report::{At, Pos};
@@ -35,7 +35,7 @@ pub(super) const CONNECTION: [&str; 7] =
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     pub(super) delay_loop_ms: Option<At<u32>>,
-    connect_timeout_ms: Option<At<u32>>,
+    pub(super) connect_timeout_ms: Option<At<u32>>,
     retry: Option<At<u32>>,
     delay_before_retry_ms: Option<At<u32>>,
     warmup_ms: Option<At<u32>>,
@@ -220,8 +220,7 @@ impl Lower<'_> {
             log_all_failures: None,
         };
         let block = self.block(one)?;
-        self.warn_repeated(block, &["url", "host"]);
-        for line in block {
+        for line in self.counted(Block::Checker, block) {
             let name = line.name();
             if self.is_placeholder(line) || is_ignored_in(kind, name) {
                 continue;
@@ -249,9 +248,9 @@ impl Lower<'_> {
     ) -> bool {
         let Connection { ip, port, source } = connection;
         match line.name() {
-            "connect_ip" => *ip = self.value(line, "an address", any),
+            "connect_ip" => *ip = self.value(line, "an address", host),
             "connect_port" => *port = self.value(line, "1 to 65535", number(1, 65535)),
-            "bindto" => source.bindto = self.value(line, "an address", any),
+            "bindto" => source.bindto = self.value(line, "an address", host),
             "bind_port" => source.bind_port = self.value(line, "1 to 65535", number(1, 65535)),
             "bind_if" => source.bind_if = self.text(line),
             "fwmark" => source.fwmark = self.value(line, "a number", any),

@@ -7,7 +7,7 @@ use super::check::CheckDraft;
 use super::value::number;
 use crate::document::checks;
 use crate::document::hex;
-use crate::keepalived::keywords;
+use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::pcre::{self, Options};
 use crate::keepalived::report::{At, Pos};
 use crate::keepalived::syntax::Statement;
@@ -82,10 +82,8 @@ impl Lower<'_> {
         let mut draft = PatternDraft::default();
         let block = self.block(one)?;
         let index = index.to_string();
-        // Repeated lines of these two keywords accumulate.
-        self.warn_repeated(block, &["status_code", "regex_options"]);
         lines.place(&["url", &index], one.keyword.at);
-        for line in block {
+        for line in self.counted(Block::Url, block) {
             if self.is_placeholder(line) {
                 continue;
             }

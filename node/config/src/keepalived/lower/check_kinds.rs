@@ -3,15 +3,16 @@
 use std::net::SocketAddr;
 
 use leasehold_model::{
-    DnsCheck, FileCheck, MiscCheck, Script, SmtpCheck, SmtpHost, UdpCheck, UdpReply, Weight,
+    DnsCheck, FileCheck, MiscCheck, SmtpCheck, SmtpHost, UdpCheck, UdpReply, Weight,
 };
 
 use super::Lower;
 use super::check::{CheckDraft, Connection};
 use super::server_draft::ServerDraft;
-use super::value::{number, shell_join};
+use super::value::number;
 use crate::document::checks;
 use crate::document::hex;
+use crate::document::tracks::Tracked;
 use crate::keepalived::keywords;
 use crate::keepalived::syntax::{Statement, Word};
 
@@ -47,6 +48,10 @@ impl Lower<'_> {
         if lines.connection.is_given() && !hosts.is_empty() {
             let connect = lines.connection.connect(target);
             hosts.insert(0, SmtpHost { connect, source: lines.connection.source.clone() });
+        } else if let Some(timeout) = lines.times.connect_timeout_ms.filter(|_| !hosts.is_empty()) {
+            let message =
+                "only the hosts are checked; with this, keepalived checks the real server too";
+            self.report.warn(timeout.at, message, "add a host for it, if that is meant");
         }
         SmtpCheck { helo_name, hosts }
     }
@@ -136,7 +141,7 @@ impl Lower<'_> {
         for line in std::mem::take(&mut lines.own) {
             match line.name() {
                 "misc_path" => {
-                    command = self.command_line(line);
+                    command = self.command(line);
                     lines.place(&["script"], line.keyword.at);
                 }
                 "misc_timeout" => {
@@ -158,9 +163,9 @@ impl Lower<'_> {
             self.report.warn(lines.one.keyword.at, message, "misc_path \"/usr/bin/check it\"");
             return None;
         };
-        let (user, group) = user.map_or((None, None), |(user, group)| (Some(user), group));
-        let group = group.map(|group| group.trim_start_matches(':').to_owned());
-        let script = Script { command, user, group: group.filter(|group| !group.is_empty()) };
+        let mut script = self.script(command, user, lines.one.keyword.at);
+        let group = script.group.map(|group| group.trim_start_matches(':').to_owned());
+        script.group = group.filter(|group| !group.is_empty());
         // A missing or zero timeout defaults to the virtual server's `delay_loop`, even if the
         // check has its own.
         let outer = draft.times.delay_loop_ms.as_ref().map(|every| every.value);
@@ -169,21 +174,9 @@ impl Lower<'_> {
         Some(MiscCheck { script, timeout_ms, dynamic })
     }
 
-    /// Reads `misc_path`: either one quoted command line, or its separate words.
-    fn command_line(&mut self, line: &Statement) -> Option<String> {
-        self.no_block(line);
-        self.first_argument(line, "the path of a program")?;
-        match line.arguments.as_slice() {
-            [one] => Some(one.unescaped()),
-            words => {
-                let words: Vec<String> = words.iter().map(Word::unescaped).collect();
-                Some(shell_join(&words))
-            }
-        }
-    }
-
     pub(super) fn file(&mut self, lines: &mut CheckDraft<'_>) -> Option<FileCheck> {
         let (mut track_file, mut weight) = (None, Weight::default());
+        let mut options: &[Word] = &[];
         for line in std::mem::take(&mut lines.own) {
             match line.name() {
                 "track_file" => {
@@ -192,7 +185,10 @@ impl Lower<'_> {
                         lines.place(&["track_file"], word.at);
                     }
                 }
-                "weight" => weight = self.file_weight(line).unwrap_or_default(),
+                "weight" => {
+                    weight = self.file_weight(line).unwrap_or_default();
+                    options = &line.arguments;
+                }
                 _ => {}
             }
         }
@@ -201,6 +197,7 @@ impl Lower<'_> {
             self.report.warn(lines.one.keyword.at, message, "the name of a track_file block");
             return None;
         };
+        self.inherits_reverse(Tracked::File, &track_file, options);
         Some(FileCheck { track_file, weight })
     }
 

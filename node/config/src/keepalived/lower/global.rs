@@ -2,7 +2,7 @@
 
 use leasehold_model::{Garp, Global, LvsTimeouts, SyncDaemon, VrrpVersion};
 
-use super::value::{any, microseconds, number};
+use super::value::{any, host, microseconds, number};
 use super::{Lower, NodeFile, Positions};
 use crate::document::MAX_LVS_TIMEOUT_S;
 use crate::keepalived::keywords::Block;
@@ -25,7 +25,7 @@ pub(crate) struct LoweredSyncDaemon {
 impl Lower<'_> {
     pub(super) fn global(&mut self, block: &[Statement], file: &mut NodeFile) {
         self.unserved(Block::GlobalDefs, block);
-        for one in block {
+        for one in self.counted(Block::GlobalDefs, block) {
             self.alert_line(one, &mut file.global.alerts, &mut file.places);
             self.garp_line(one, &mut file.global.garp, &mut file.places);
             self.advert_line(one, &mut file.global, &mut file.places);
@@ -33,8 +33,9 @@ impl Lower<'_> {
             match one.name() {
                 "router_id" => self.read_into(one, &mut file.router_id, "a name", any),
                 "vrrp_mcast_group4" => {
-                    self.read_into(one, &mut file.mcast_group4, "an IPv4 address", any);
+                    self.read_into(one, &mut file.mcast_group4, "an IPv4 address", host);
                 }
+                "enable_script_security" => file.script_security = true,
                 "v3_checksum_as_v2" => file.checksum_as_v2 = self.is_on(one),
                 "vrrp_notify_priority_changes" => file.priority_changes = self.switch(one),
                 "checker_log_all_failures" => file.log_all_failures = self.is_on(one),
@@ -57,7 +58,7 @@ impl Lower<'_> {
     fn advert_line(&mut self, one: &Statement, global: &mut Global, places: &mut Positions) {
         match one.name() {
             "vrrp_mcast_group6" => {
-                global.vrrp_mcast_group6 = self.value(one, "an IPv6 address", any);
+                global.vrrp_mcast_group6 = self.value(one, "an IPv6 address", host);
             }
             "vrrp_version" => {
                 global.vrrp_version = self.value(one, "2 or 3", VrrpVersion::from_word);
@@ -114,15 +115,7 @@ impl Lower<'_> {
             self.report.error(one.keyword.at, "lvs_sync_daemon has no interface", "");
             return None;
         };
-        let mut daemon = SyncDaemon {
-            interface: interface.text.clone(),
-            instance: None,
-            id: 0,
-            maxlen: None,
-            port: None,
-            ttl: None,
-            group: None,
-        };
+        let mut daemon = SyncDaemon { interface: interface.text.clone(), ..SyncDaemon::default() };
         let options = ["inst", "id", "maxlen", "port", "ttl", "group"];
         if words.peek().is_some_and(|word| !options.contains(&word.text.as_str())) {
             daemon.instance = words.next().map(|word| word.text.clone());
@@ -147,7 +140,7 @@ impl Lower<'_> {
                 }
                 "port" => daemon.port = self.after(option, value, "1 to 65535", number(1, 65535)),
                 "ttl" => daemon.ttl = self.after(option, value, "1 to 255", number(1, 255)),
-                "group" => daemon.group = self.after(option, value, "an address", any),
+                "group" => daemon.group = self.after(option, value, "an address", host),
                 other => {
                     let message = format!("{other:?} is no option of lvs_sync_daemon");
                     self.report.error(option.at, message, "inst, id, maxlen, port, ttl or group");

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use leasehold_model::{Auth, AuthType, Instance, Vip, Vmac, VrrpVersion};
 
-use super::value::{any, number, timer};
+use super::value::{any, host, number, timer};
 use super::vip;
 use super::{Lower, NodeFile, Positions};
 use crate::document::routing::{self, Problem};
@@ -39,7 +39,7 @@ pub(crate) struct Router {
 }
 
 /// The settings that are read directly into the model: adverts, routes, tracking and notify
-/// scripts. All but the notify settings must agree between the files.
+/// scripts. All but the notify settings are shared by all directors.
 #[derive(Debug)]
 pub(crate) struct Settings {
     /// The fields that [`Router`] holds itself are placeholders here until the files are merged.
@@ -56,7 +56,12 @@ impl Default for Settings {
 
 impl Router {
     fn is_v6(&self) -> bool {
-        self.addresses.iter().any(|one| one.value.address.is_ipv6())
+        let vips = self.addresses.iter().map(|one| one.value.address);
+        vips.chain(self.peers.iter().map(|peer| peer.value)).next().is_some_and(|one| one.is_ipv6())
+    }
+
+    pub(crate) fn interface_name(&self) -> &str {
+        self.interface.as_ref().map_or("", |interface| &interface.value)
     }
 }
 
@@ -67,10 +72,19 @@ impl Lower<'_> {
         let mut router = Router { name: name.text.clone(), at: name.at, ..Router::default() };
         let errors = self.report.errors;
         self.unserved(Block::Instance, block);
-        for one in block {
+        for one in self.counted(Block::Instance, block) {
             self.router_line(one, &mut router);
         }
+        if router.addresses.is_empty() {
+            vip::refuse_misspelt(self, block);
+        }
         router.broken = self.report.errors > errors;
+        if router.interface.is_none() && !router.peers.is_empty() {
+            // With unicast, keepalived needs no interface if the VIPs name theirs.
+            let dev = |vip: &At<Vip>| Some(At { value: vip.value.dev.clone()?, at: vip.at });
+            router.interface = router.addresses.first().and_then(dev);
+        }
+        vip::drop_repeated(self, &mut router);
         self.required(&router);
         self.version(&mut router, file);
         self.complete(&mut router, file);
@@ -109,7 +123,7 @@ impl Lower<'_> {
             "virtual_ipaddress" => router.addresses.extend(vip::addresses(self, one)),
             "virtual_ipaddress_excluded" => router.excluded.extend(vip::addresses(self, one)),
             "mcast_src_ip" | "unicast_src_ip" => {
-                self.read_into(one, &mut router.source, "an IP address", any);
+                self.read_into(one, &mut router.source, "an IP address", host);
             }
             "unicast_peer" => self.peers(one, router),
             _ => self.settings_line(one, &mut router.settings),
@@ -123,7 +137,7 @@ impl Lower<'_> {
         self.garp_line(one, &mut value.garp, places);
         let adverts = &mut value.adverts;
         match one.name() {
-            "mcast_dst_ip" => adverts.mcast_dst_ip = self.value(one, "an IP address", any),
+            "mcast_dst_ip" => adverts.mcast_dst_ip = self.value(one, "an IP address", host),
             "unicast_ttl" => adverts.unicast_ttl = self.value(one, "1 to 255", number(1, 255)),
             "v3_checksum_as_v2" => adverts.v3_checksum_as_v2 = self.is_on(one),
             "use_vmac" => value.use_vmac = Some(self.vmac(one)),
@@ -163,7 +177,7 @@ impl Lower<'_> {
         self.unserved(Block::Authentication, block);
         let mut auth_type = None;
         let mut auth_pass = None;
-        for one in block {
+        for one in self.counted(Block::Authentication, block) {
             match one.name() {
                 "auth_type" => auth_type = self.argument(one),
                 "auth_pass" => auth_pass = self.argument(one),
@@ -240,7 +254,7 @@ impl Lower<'_> {
     }
 
     /// Applies the settings that depend on other lines: the global `v3_checksum_as_v2`, and
-    /// `vmac_xmit_base`, which needs `use_vmac`.
+    /// `vmac_xmit_base`, which needs `use_vmac` and which unicast implies.
     fn complete(&mut self, router: &mut Router, file: &NodeFile) {
         let fraction =
             router.advert_int_ms.as_ref().is_some_and(|every| !every.value.is_multiple_of(1000));
@@ -256,7 +270,8 @@ impl Lower<'_> {
             (Some(at), None) => {
                 self.report.warn(at, "without use_vmac this has no effect", "remove it");
             }
-            (None, _) => {}
+            (None, Some(vmac)) => vmac.xmit_base = !router.peers.is_empty(),
+            (None, None) => {}
         }
     }
 
@@ -265,7 +280,7 @@ impl Lower<'_> {
     fn peers(&mut self, one: &Statement, router: &mut Router) {
         router.settings.places.record(one);
         for line in self.block(one).unwrap_or_default() {
-            let Ok(peer) = line.keyword.text.parse::<IpAddr>() else {
+            let Some(peer) = host(&line.keyword.text) else {
                 let message = format!("{:?} is no IP address", line.keyword.text);
                 self.report.error(line.keyword.at, message, "one peer per line");
                 continue;

@@ -10,6 +10,8 @@ mod global;
 mod instance;
 mod notify;
 mod real_server;
+mod reverse;
+mod script;
 mod server_draft;
 mod server_group;
 mod statement;
@@ -20,7 +22,7 @@ mod value;
 mod vip;
 mod virtual_server;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use leasehold_model::{
@@ -52,6 +54,10 @@ pub(super) struct NodeFile {
     pub(super) checksum_as_v2: bool,
     /// The default of `notify_priority_changes` for instances and sync groups.
     pub(super) priority_changes: Option<bool>,
+    /// The first script that names no user.
+    pub(super) script_without_user: Option<Pos>,
+    /// `enable_script_security`, with which keepalived never falls back to root.
+    pub(super) script_security: bool,
     smtp_alerts: SmtpAlerts,
     /// The default of `log_all_failures` for health checks.
     pub(super) log_all_failures: bool,
@@ -100,7 +106,13 @@ impl Positions {
 }
 
 pub(super) fn lower(statements: &[Statement], report: &mut Report) -> NodeFile {
-    let mut lower = Lower { report, weights: BTreeMap::new() };
+    let mut lower = Lower {
+        report,
+        weights: BTreeMap::new(),
+        unreversed: BTreeSet::new(),
+        scripts_below: BTreeSet::new(),
+        without_user: None,
+    };
     let mut file = NodeFile {
         at: statements.first().map(|first| first.keyword.at).unwrap_or_default(),
         ..NodeFile::default()
@@ -113,15 +125,7 @@ pub(super) fn lower(statements: &[Statement], report: &mut Report) -> NodeFile {
         }
     }
     lower.tracked(statements, &mut file);
-    let mut firsts: BTreeMap<String, Pos> = BTreeMap::new();
-    for one in statements.iter().filter(|one| one.name() == "vrrp_instance") {
-        if let Some(router) = lower.router(one, &file)
-            && !lower.is_redefined(one, &router.name, router.at, &firsts)
-        {
-            firsts.insert(router.name.clone(), router.at);
-            file.routers.push(router);
-        }
-    }
+    lower.routers(statements, &mut file);
     file.sync_groups = lower.named(statements, &["vrrp_sync_group"], Lower::sync_group);
     lower.inherit_priority_changes(&mut file);
     lower.resolve_shared_fifos(&mut file);
@@ -129,6 +133,8 @@ pub(super) fn lower(statements: &[Statement], report: &mut Report) -> NodeFile {
     canonical::global(&mut file.global);
     file.groups = lower.named(statements, &["virtual_server_group"], Lower::server_group);
     lower.servers(statements, &mut file);
+    reverse::move_to_trackers(&lower.unreversed, &mut file);
+    file.script_without_user = lower.without_user;
     file
 }
 
@@ -136,6 +142,12 @@ struct Lower<'a> {
     report: &'a mut Report,
     /// The weight in the definition of each tracked script, process and file.
     weights: BTreeMap<(Tracked, String), Weight>,
+    /// The definitions whose `reverse` some tracker turns off with `noreverse`.
+    unreversed: BTreeSet<(Tracked, String)>,
+    /// The scripts that are defined below the instance being read.
+    scripts_below: BTreeSet<String>,
+    /// The first script that names no user.
+    without_user: Option<Pos>,
 }
 
 impl Lower<'_> {
@@ -153,6 +165,22 @@ impl Lower<'_> {
         }
     }
 
+    fn routers(&mut self, statements: &[Statement], file: &mut NodeFile) {
+        let mut firsts: BTreeMap<String, Pos> = BTreeMap::new();
+        self.scripts_below = file.scripts.iter().map(|one| one.name.clone()).collect();
+        for one in statements {
+            if let ("vrrp_script", [name, ..]) = (one.name(), one.arguments.as_slice()) {
+                self.scripts_below.remove(&name.text);
+            } else if one.name() == "vrrp_instance"
+                && let Some(router) = self.router(one, file)
+                && !self.is_redefined(one, &router.name, router.at, &firsts)
+            {
+                firsts.insert(router.name.clone(), router.at);
+                file.routers.push(router);
+            }
+        }
+    }
+
     /// Reads every top-level `KEYWORD NAME { ... }` with one of `keywords`. `read` gets the name
     /// and the lines, and returns `None` to have the block ignored.
     fn named<T>(
@@ -166,6 +194,10 @@ impl Lower<'_> {
         for one in statements.iter().filter(|one| keywords.contains(&one.name())) {
             let Some(name) = self.block_name(one) else { continue };
             let Some(lines) = self.block(one) else { continue };
+            if firsts.contains_key(&name.text) && one.name() != "vrrp_sync_group" {
+                self.warn_repeated(one, &format!("{} {}", one.name(), name.text), "first");
+                continue;
+            }
             let mut places = Positions::default();
             let errors = self.report.errors;
             let value = read(self, name, lines, &mut places);

@@ -1,6 +1,6 @@
 //! Reads the settings for notify scripts, FIFOs and mail.
 
-use leasehold_model::{Alerts, Notify, Script, SmtpServer};
+use leasehold_model::{Alerts, Notify, SmtpServer};
 
 use super::value::{number, timer};
 use super::{Lower, NodeFile, Positions};
@@ -32,6 +32,11 @@ impl Lower<'_> {
             "notify_backup" => notify.notify_backup = self.notify_script(one),
             "notify_fault" => notify.notify_fault = self.notify_script(one),
             "notify_stop" => notify.notify_stop = self.notify_script(one),
+            "notify_deleted" if one.arguments.is_empty() => {
+                let message =
+                    "notify_deleted without a script is ignored: removal is told as FAULT";
+                self.report.warn(one.keyword.at, message, "notify_deleted /bin/true");
+            }
             "notify_deleted" => notify.notify_deleted = self.notify_script(one),
             "notify_master_rx_lower_pri" => {
                 notify.notify_master_rx_lower_pri = self.notify_script(one);
@@ -41,25 +46,6 @@ impl Lower<'_> {
             _ => return,
         }
         places.record(one);
-    }
-
-    /// Reads `COMMAND [USER [GROUP]]`. In `notify /bin/up now`, keepalived takes `now` for a user
-    /// and not for an argument, so that form gets a warning.
-    fn notify_script(&mut self, one: &Statement) -> Option<Script> {
-        let [command, who @ ..] = one.arguments.as_slice() else { return self.script(one) };
-        let plain = !command.quoted && !command.unescaped().contains(' ');
-        if who.is_empty() || who.len() > 2 || !plain {
-            return self.script(one);
-        }
-        self.no_block(one);
-        let message = format!("{} is the user that runs {}", who[0].text, command.text);
-        let hint = "quotes around a command and its arguments make them one";
-        self.report.warn(who[0].at, message, hint);
-        Some(Script {
-            command: command.unescaped(),
-            user: Some(who[0].text.clone()),
-            group: who.get(1).map(|word| word.text.clone()),
-        })
     }
 
     /// Reads a script, FIFO or mail setting of `global_defs`; ignores other lines.

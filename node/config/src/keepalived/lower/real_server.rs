@@ -5,11 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use leasehold_model::{Forward, RealServer, Tunnel, TunnelChecksum, TunnelKind};
 
 use super::Lower;
-use super::check::{CHECKERS, Inherited, Timers, kind_of};
+use super::check::{Inherited, Timers, kind_of};
 use super::server_draft::ServerDraft;
-use super::value::{any, number};
+use super::value::{any, host, number};
 use crate::document::DEFAULT_GUE_PORT;
 use crate::keepalived::keywords::values::Spelled;
+use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::report::{At, Pos};
 use crate::keepalived::syntax::{Statement, Word};
 
@@ -55,13 +56,13 @@ impl Lower<'_> {
         };
         let mut times = Timers::default();
         let lines = self.block(one)?;
-        self.warn_repeated(lines, &CHECKERS.map(|(name, _)| name));
-        for line in lines {
+        for line in self.counted(Block::RealServer, lines) {
             if self.is_placeholder(line) {
                 continue;
             }
             if !self.timer_line(line, 1, &mut times) && self.real_server_line(line, &mut real) {
-                real.places.push((vec![line.keyword.text.clone()], line.keyword.at));
+                real.places
+                    .push((vec![keywords::toml_key(line.name()).to_owned()], line.keyword.at));
             }
         }
         let times = times.within(&draft.times);
@@ -95,8 +96,8 @@ impl Lower<'_> {
             "alpha" => real.alpha = self.switch(one),
             "virtualhost" => real.value.virtualhost = self.text(one),
             "smtp_alert" => real.value.smtp_alert = self.switch(one),
-            "notify_up" => real.value.notify_up = self.script(one),
-            "notify_down" => real.value.notify_down = self.script(one),
+            "notify_up" => real.value.notify_up = self.notify_script(one),
+            "notify_down" => real.value.notify_down = self.notify_script(one),
             _ => return false,
         }
         true
@@ -111,7 +112,7 @@ impl Lower<'_> {
         keyword: &Word,
         words: &[Word],
     ) -> Option<(IpAddr, Option<u16>)> {
-        let address = self.after(keyword, words.first(), "an address", any)?;
+        let address = self.after(keyword, words.first(), "an address", host)?;
         if let Some(extra) = words.get(2) {
             let message = format!("{:?} after the port is ignored", extra.text);
             self.report.warn(extra.at, message, "an address and a port");

@@ -94,9 +94,8 @@ impl Lower<'_> {
                 "flag-2" => (None, &mut value.flags.flag_2),
                 _ => (None, &mut value.flags.flag_3),
             };
-            if scheduler.is_some_and(|scheduler| scheduler != value.lb_algo) {
-                let message =
-                    format!("{} is ignored with lb_algo {}", word.text, value.lb_algo.name());
+            if let Some(needed) = scheduler.filter(|scheduler| *scheduler != value.lb_algo) {
+                let message = format!("{} is ignored without lb_algo {}", word.text, needed.name());
                 self.report.warn(word.at, message, "remove it");
                 continue;
             }

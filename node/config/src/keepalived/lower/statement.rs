@@ -3,13 +3,11 @@
 //! In all of these, `read` parses a word and `wanted` completes the error message if it fails:
 //! "priority 300 is not `wanted`".
 
-use std::collections::BTreeMap;
-
-use leasehold_model::Script;
+use std::collections::BTreeSet;
 
 use super::Lower;
-use crate::keepalived::keywords;
-use crate::keepalived::report::{At, Pos};
+use crate::keepalived::keywords::{self, Block};
+use crate::keepalived::report::At;
 use crate::keepalived::syntax::{Statement, Word};
 
 impl Lower<'_> {
@@ -28,14 +26,14 @@ impl Lower<'_> {
 
     /// Stores a value, with a warning if it replaces an earlier one.
     pub(super) fn set<T>(&mut self, one: &Statement, slot: &mut Option<At<T>>, value: At<T>) {
-        if let Some(earlier) = slot.replace(value) {
-            self.warn_overridden(one, earlier.at);
+        if slot.replace(value).is_some() {
+            self.warn_repeated(one, one.name(), "last");
         }
     }
 
-    fn warn_overridden(&mut self, one: &Statement, earlier: Pos) {
-        let (name, line) = (&one.keyword.text, earlier.line);
-        let message = format!("{name} was given in line {line} already: this one counts");
+    /// `which` is the line that counts: the first or the last.
+    pub(super) fn warn_repeated(&mut self, one: &Statement, what: &str, which: &str) {
+        let message = format!("{what} is given twice: the {which} counts, as in keepalived");
         self.report.warn(one.keyword.at, message, "remove one");
     }
 
@@ -158,25 +156,6 @@ impl Lower<'_> {
         self.switch(one) == Some(true)
     }
 
-    /// A quoted command may be followed by a user and a group; without quotes every word belongs
-    /// to the command. Escapes are those of C, as keepalived has them in scripts.
-    pub(super) fn script(&mut self, one: &Statement) -> Option<Script> {
-        self.no_block(one);
-        let words: Vec<String> = one.arguments.iter().map(Word::unescaped).collect();
-        let quoted = self.first_argument(one, "the path of a program")?.quoted;
-        let script = |command: &str, user: Option<&String>, group: Option<&String>| Script {
-            command: command.to_owned(),
-            user: user.cloned(),
-            group: group.cloned(),
-        };
-        match words.as_slice() {
-            [command, rest @ ..] if (quoted || command.contains(' ')) && rest.len() <= 2 => {
-                Some(script(command, rest.first(), rest.get(1)))
-            }
-            words => Some(script(&words.join(" "), None, None)),
-        }
-    }
-
     /// `user USER [GROUP]`.
     pub(super) fn user(&mut self, one: &Statement) -> Option<(String, Option<String>)> {
         self.no_block(one);
@@ -184,16 +163,44 @@ impl Lower<'_> {
         Some((user.text.clone(), one.arguments.get(1).map(|group| group.text.clone())))
     }
 
-    /// Warns of each keyword that occurs again in `block`, unless it is `repeatable`.
-    pub(super) fn warn_repeated(&mut self, block: &[Statement], repeatable: &[&str]) {
-        let mut seen: BTreeMap<&str, Pos> = BTreeMap::new();
-        for one in block.iter().filter(|one| !repeatable.contains(&one.name())) {
-            if let Some(earlier) = seen.insert(one.name(), one.keyword.at)
-                && keywords::is_served(one.name())
-            {
-                self.warn_overridden(one, earlier);
+    /// The lines of a block that keepalived takes: without unknown keywords, and without repeats of
+    /// a keyword whose first line counts. Warns of all repeats.
+    pub(super) fn counted<'s>(
+        &mut self,
+        block: Block,
+        lines: &'s [Statement],
+    ) -> Vec<&'s Statement> {
+        let mut seen = BTreeSet::new();
+        let counts = |one: &&'s Statement| {
+            let name = one.name();
+            // Each kind of check has further keywords, in a table of its own.
+            if block != Block::Checker && keywords::find(block, name).is_none() {
+                return false;
             }
-        }
+            if !keywords::is_served(name) || seen.insert(name) {
+                return true;
+            }
+            if keywords::first_counts(block, name) {
+                self.warn_repeated(one, one.name(), "first");
+                return false;
+            }
+            let adds_up = one.block.is_some()
+                || ["real_server", "status_code", "regex_options"].contains(&name);
+            if !adds_up {
+                self.warn_repeated(one, one.name(), "last");
+            }
+            true
+        };
+        lines.iter().filter(counts).collect()
+    }
+
+    /// Whether the value is 0, which keepalived replaces with the default of 1; warns if so.
+    pub(super) fn is_zero_for_one(&mut self, one: &Statement) -> bool {
+        let Some(zero) = one.arguments.first().filter(|word| word.text == "0") else {
+            return false;
+        };
+        self.report.warn(zero.at, format!("{} 0 means 1, as in keepalived", one.name()), "write 1");
+        true
     }
 
     /// Whether an argument is an unfilled placeholder such as `<NETMASK>`; warns if so.

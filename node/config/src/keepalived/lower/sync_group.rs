@@ -14,7 +14,7 @@ use crate::keepalived::syntax::{Statement, Word};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LoweredSyncGroup {
     pub(crate) group: SyncGroup,
-    /// `sync_group_tracking_weight` was given; without it keepalived ignores weights in the group.
+    /// `sync_group_tracking_weight` was given; without it keepalived ignores members' weights.
     pub(crate) tracking_weight: bool,
 }
 
@@ -26,10 +26,9 @@ impl Lower<'_> {
         places: &mut Positions,
     ) -> Option<LoweredSyncGroup> {
         self.unserved(Block::SyncGroup, lines);
-        self.warn_repeated(lines, &["group"]);
         let mut lowered = LoweredSyncGroup::default();
         let group = &mut lowered.group;
-        for line in lines {
+        for line in self.counted(Block::SyncGroup, lines) {
             if line.name() == "sync_group_tracking_weight" {
                 lowered.tracking_weight = true;
             } else if line.name() == "group" {
@@ -52,8 +51,8 @@ impl Lower<'_> {
         Some(lowered)
     }
 
-    /// Warns of weights that keepalived ignores and Leasehold applies: those in a sync group
-    /// without `sync_group_tracking_weight`.
+    /// Warns of weights that keepalived ignores and Leasehold applies: those that the members of a
+    /// sync group without `sync_group_tracking_weight` track. The group's own count in both.
     pub(super) fn warn_of_group_weights(&mut self, file: &NodeFile) {
         let weighted =
             file.routers.iter().filter(|one| self.is_weighted(&one.settings.value.tracking));
@@ -62,15 +61,11 @@ impl Lower<'_> {
             let name = &group.name;
             let members: BTreeSet<&str> =
                 group.value.group.members.iter().map(String::as_str).collect();
-            let places = weighted.iter().filter(|(one, _)| members.contains(one));
-            let places = places.map(|(_, at)| *at);
-            let own = self.is_weighted(&group.value.group.tracking).then_some(group.at);
-            if let Some(at) = own.into_iter().chain(places).next() {
-                let message = format!(
-                    "weights count in the sync group {name}: keepalived ignores them without \
-                     sync_group_tracking_weight"
-                );
-                self.report.warn(at, message, "remove them, or write weight 0 for a fault");
+            for (_, at) in weighted.iter().filter(|(one, _)| members.contains(one)) {
+                let message =
+                    format!("the weights of members of {name} count here, not in keepalived");
+                let hint = "sync_group_tracking_weight if they should, or weight 0 for a fault";
+                self.report.warn(*at, message, hint);
             }
         }
     }
@@ -96,13 +91,14 @@ impl Lower<'_> {
         }
     }
 
-    /// Whether any tracked item has a non-zero weight, and so can change a priority.
+    /// Whether a tracked item has a weight that keepalived ignores in a sync group: any but a
+    /// process's.
     fn is_weighted(&self, tracking: &Tracking) -> bool {
         let own = |kind: Tracked, name: &str| {
             let defined = self.weights.get(&(kind, name.to_owned()))?;
             Some(defined.weight.unwrap_or(if kind == Tracked::File { 1 } else { 0 }))
         };
-        Tracked::ALL.into_iter().any(|kind| {
+        [Tracked::Interface, Tracked::Script, Tracked::File].into_iter().any(|kind| {
             let mut all = kind.of(tracking).iter();
             all.any(|(name, one)| one.weight.or_else(|| own(kind, name)).unwrap_or(0) != 0)
         })

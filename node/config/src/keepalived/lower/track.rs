@@ -19,18 +19,15 @@ impl Lower<'_> {
         places: &mut Positions,
     ) -> Option<TrackScript> {
         self.unserved(Block::Script, lines);
-        self.warn_repeated(lines, &[]);
         let unread = Script { command: String::new(), user: None, group: None };
         let mut script = TrackScript::new(unread);
         let mut user = None;
         let times = timer(*INTERVAL_MS.start(), *INTERVAL_MS.end());
         let seconds = "0.001 to 86400 seconds";
-        for line in lines {
+        for line in self.counted(Block::Script, lines) {
             match line.name() {
-                "script" => {
-                    self.warn_unquoted(line);
-                    script.script = self.script(line).unwrap_or(script.script);
-                }
+                "script" => script.script.command = self.command(line).unwrap_or_default(),
+                "interval" | "rise" | "fall" if self.is_zero_for_one(line) => {}
                 "interval" => {
                     script.interval_ms = self.value(line, seconds, &times).unwrap_or(1000);
                 }
@@ -45,25 +42,14 @@ impl Lower<'_> {
             places.record(line);
         }
         if script.script.command.is_empty() {
-            let message = format!("vrrp_script {} has no script", name.text);
-            self.report.error(name.at, message, "script \"/usr/bin/killall -0 haproxy\"");
+            let message = format!("vrrp_script {} has no script: it is ignored", name.text);
+            self.report.warn(name.at, message, "script \"/usr/bin/killall -0 haproxy\"");
+            return None;
         }
-        if let Some((user, group)) = user {
-            (script.script.user, script.script.group) = (Some(user), group);
-        }
+        let at = places.find("script").unwrap_or(name.at);
+        script.script = self.script(script.script.command, user, at);
         canonical::track_script(&mut script);
         Some(script)
-    }
-
-    fn warn_unquoted(&mut self, line: &Statement) {
-        if let [program, argument, ..] = line.arguments.as_slice()
-            && !program.text.contains(' ')
-        {
-            let program = &program.text;
-            let message =
-                format!("{program} has arguments: keepalived leaves them out without quotes");
-            self.report.warn(argument.at, message, "quotes around the whole command");
-        }
     }
 
     fn count(&mut self, line: &Statement) -> u32 {
@@ -78,9 +64,8 @@ impl Lower<'_> {
         places: &mut Positions,
     ) -> Option<TrackProcess> {
         self.unserved(Block::TrackProcess, lines);
-        self.warn_repeated(lines, &[]);
         let mut process = TrackProcess::new("");
-        for line in lines {
+        for line in self.counted(Block::TrackProcess, lines) {
             match line.name() {
                 "process" => {
                     self.no_block(line);
@@ -145,10 +130,9 @@ impl Lower<'_> {
         places: &mut Positions,
     ) -> Option<TrackFile> {
         self.unserved(Block::TrackFile, lines);
-        self.warn_repeated(lines, &[]);
         let weight = Weight::default();
         let mut file = TrackFile { file: String::new(), weight, init: None, overwrite: false };
-        for line in lines {
+        for line in self.counted(Block::TrackFile, lines) {
             match line.name() {
                 "file" => file.file = self.text(line).unwrap_or_default(),
                 "weight" => file.weight = self.weight_line(line, Tracked::File),
@@ -200,32 +184,61 @@ impl Lower<'_> {
         places.record(one);
         for line in self.block(one).unwrap_or_default() {
             self.no_block(line);
-            let defined = self.weights.get(&(kind, line.keyword.text.clone()));
-            let reversed = defined.is_some_and(|weight| weight.reverse);
-            let mut weight = self.weight(&line.arguments, kind, reversed);
+            let name = &line.keyword.text;
+            if slot.contains_key(name) {
+                self.warn_repeated(line, &format!("{} {name}", one.name()), "first");
+                continue;
+            }
+            if !self.is_defined(kind, &line.keyword) {
+                continue;
+            }
+            let reversed = self.inherits_reverse(kind, name, &line.arguments);
+            let mut weight = self.weight(&line.arguments, kind);
+            weight.reverse |= reversed && weight.weight.is_some();
             if kind == Tracked::Interface {
                 canonical::weight(&mut weight, 0);
             }
-            let name = &line.keyword.text;
             places.add(format!("{}.{name}", kind.setting()), line.keyword.at);
-            if slot.insert(name.clone(), weight).is_some() {
-                let message = format!("{name} is tracked twice: this line counts");
-                self.report.warn(line.keyword.at, message, "remove one");
-            }
+            slot.insert(name.clone(), weight);
         }
+    }
+
+    /// Whether the file defines the tracked `name`. Warns if it doesn't, or only further down.
+    fn is_defined(&mut self, kind: Tracked, name: &Word) -> bool {
+        let block = format!("{} {}", kind.keyword(), name.text);
+        if kind != Tracked::Interface && !self.weights.contains_key(&(kind, name.text.clone())) {
+            let message = format!("there is no {block}: it is not tracked, as in keepalived");
+            self.report.warn(name.at, message, &format!("add {block} {{ ... }}"));
+            return false;
+        }
+        if kind == Tracked::Script && self.scripts_below.contains(&name.text) {
+            let message = format!("{block} is defined below: it counts here, not in keepalived");
+            self.report.warn(name.at, message, "test it, and move it above the instance");
+        }
+        true
+    }
+
+    /// Whether the definition of `name` says `reverse` and the tracker's `options` don't say
+    /// `noreverse`. Remembers a definition that is overruled.
+    pub(super) fn inherits_reverse(&mut self, kind: Tracked, name: &str, options: &[Word]) -> bool {
+        let key = (kind, name.to_owned());
+        let reversed = self.weights.get(&key).is_some_and(|weight| weight.reverse);
+        let overruled = reversed && options.iter().any(|word| word.text == "noreverse");
+        if overruled {
+            self.unreversed.insert(key);
+        }
+        reversed && !overruled
     }
 
     fn weight_line(&mut self, line: &Statement, kind: Tracked) -> Weight {
         self.no_block(line);
         let words: Vec<Word> = line.words().cloned().collect();
-        self.weight(&words, kind, false)
+        self.weight(&words, kind)
     }
 
-    /// Parses `weight -20 reverse`. If the definition of the tracked item is `reversed`, a new
-    /// weight inherits that unless `noreverse` follows.
-    fn weight(&mut self, words: &[Word], kind: Tracked, reversed: bool) -> Weight {
+    /// Parses `weight -20 reverse`.
+    fn weight(&mut self, words: &[Word], kind: Tracked) -> Weight {
         let mut weight = Weight::default();
-        let mut inherits = reversed;
         let mut words = words.iter();
         let most = kind.most();
         while let Some(word) = words.next() {
@@ -235,14 +248,13 @@ impl Lower<'_> {
                     weight.weight = self.after(word, words.next(), &wanted, number(-most, most));
                 }
                 "reverse" => weight.reverse = true,
-                "noreverse" => inherits = false,
+                "noreverse" => {}
                 other => {
                     let message = format!("{other:?} is no option of a {}", kind.setting());
                     self.report.error(word.at, message, "weight N, and reverse; one name per line");
                 }
             }
         }
-        weight.reverse |= inherits && weight.weight.is_some();
         weight
     }
 }

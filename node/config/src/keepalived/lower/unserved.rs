@@ -24,8 +24,7 @@ impl Lower<'_> {
         misplaced
     }
 
-    /// Warns of the keywords that are unknown or unsupported in `block`. Each gets one warning, at
-    /// its first line, which lists its other lines.
+    /// Warns of the keywords that are unknown or unsupported in `block`.
     pub(super) fn unserved<'s>(
         &mut self,
         block: Block,
@@ -43,21 +42,21 @@ impl Lower<'_> {
                 // The report is full: one more warning marks it as truncated.
                 return self.report.warn(places[0], "more without effect", "");
             }
-            let others = other_lines(&places);
             let (message, hint) = match keywords::find(block, name) {
                 Some(known) if known.status == Status::Served => continue,
-                Some(known) => (format!("{}{others}", known.warning()), None),
-                None => (
-                    format!("unknown keyword `{name}` is ignored{others}"),
-                    keywords::suggest(block, name),
-                ),
+                Some(known) => (known.warning(), None),
+                None => {
+                    (format!("unknown keyword `{name}` is ignored"), keywords::suggest(block, name))
+                }
             };
-            self.report.warn(places[0], message, hint.as_deref().unwrap_or_default());
+            for at in places {
+                self.report.warn(at, &message, hint.as_deref().unwrap_or_default());
+            }
         }
     }
 
     /// Warns of keywords without effect in health checks. `reals` has the lines of all real servers
-    /// in the file, so that a repeated keyword gets a single warning.
+    /// in the file.
     pub(super) fn unserved_checks<'s>(&mut self, reals: &[&'s Statement]) {
         let mut common: Vec<&'s Statement> = Vec::new();
         let mut pages: Vec<&'s Statement> = Vec::new();
@@ -106,16 +105,8 @@ impl Lower<'_> {
 
     /// Warns of keywords that are valid elsewhere but have no effect in `block`.
     fn warn_ignored(&mut self, block: &str, lines: &[&Statement]) {
-        let mut seen: Vec<&str> = Vec::new();
         for one in lines {
             let name = one.name();
-            if seen.contains(&name) {
-                continue;
-            }
-            seen.push(name);
-            let same = lines.iter().filter(|other| other.name() == name);
-            let places: Vec<Pos> = same.map(|other| other.keyword.at).collect();
-            let others = other_lines(&places);
             let (why, hint) = match (block, name) {
                 (_, "nb_get_retry") => {
                     let value = one.arguments.first().map_or("1", |word| word.text.as_str());
@@ -128,25 +119,8 @@ impl Lower<'_> {
                 ("PING_CHECK", _) => (": an echo has no port", "remove it".to_owned()),
                 (_, _) => (", as in keepalived", "remove it".to_owned()),
             };
-            let message = format!("`{name}` has no effect in {block}{why}{others}");
-            self.report.warn(places[0], message, &hint);
-        }
-    }
-}
-
-/// A suffix such as ` (also in lines 7, 12)` for all positions but the first, cut off if long.
-fn other_lines(places: &[Pos]) -> String {
-    const SHOWN: usize = 8;
-    let mut lines: Vec<u32> = places.iter().map(|at| at.line).collect();
-    lines.dedup();
-    let lines: Vec<String> = lines.iter().skip(1).map(u32::to_string).collect();
-    match lines.len() {
-        0 => String::new(),
-        1 => format!(" (also in line {})", lines[0]),
-        2..=SHOWN => format!(" (also in lines {})", lines.join(", ")),
-        many => {
-            let shown = lines[..SHOWN].join(", ");
-            format!(" (also in lines {shown} and {} more)", many - SHOWN)
+            let message = format!("`{name}` has no effect in {block}{why}");
+            self.report.warn(one.keyword.at, message, &hint);
         }
     }
 }

@@ -19,6 +19,11 @@ pub(super) fn any<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
 }
 
+/// Parses a host's address. Like keepalived, it ignores a `/PREFIX` after it.
+pub(super) fn host<T: FromStr>(text: &str) -> Option<T> {
+    any(text.split_once('/').map_or(text, |(address, _)| address))
+}
+
 pub(super) fn number<T: Copy + FromStr + PartialOrd>(
     least: T,
     most: T,

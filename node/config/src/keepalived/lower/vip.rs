@@ -1,13 +1,12 @@
 //! Reads `virtual_ipaddress` and `virtual_ipaddress_excluded`.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use leasehold_model::{Scope, Vip};
+use leasehold_model::{Scope, Vip, Zoned};
 
-use super::Lower;
 use super::value::any;
+use super::{Lower, Router};
 use crate::keepalived::keywords::values::Spelled;
 use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::report::At;
@@ -16,28 +15,38 @@ use crate::keepalived::syntax::{Statement, Word};
 /// Options that are followed by a value of their own.
 const WITH_VALUE: [&str; 4] = ["peer", "preferred_lft", "track_group", "metric"];
 
-/// Reads one VIP per line. If an address is repeated, the first line wins: keepalived adds both,
-/// and the kernel keeps the first.
+/// Reads one VIP per line.
 pub(super) fn addresses(lower: &mut Lower<'_>, block: &Statement) -> Vec<At<Vip>> {
-    let (mut all, mut lines) = (Vec::new(), BTreeMap::new());
-    for line in lower.block(block).unwrap_or_default() {
-        let Some(new) = address(lower, line) else { continue };
-        let address = new.value.address;
-        match lines.entry(address) {
-            Entry::Occupied(first) => {
-                let message = format!(
-                    "{address} is written again, and counts once, as in line {}",
-                    first.get()
-                );
-                lower.report.warn(new.at, message, "remove this line");
+    let lines = lower.block(block).unwrap_or_default();
+    lines.iter().filter_map(|line| address(lower, line)).collect()
+}
+
+/// Keeps the first line of a repeated address, as the kernel does when keepalived adds both. Each
+/// link may have the same link-local address.
+pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
+    let (interface, mut seen) = (router.interface_name().to_owned(), BTreeSet::new());
+    for list in [&mut router.addresses, &mut router.excluded] {
+        list.retain(|At { value: vip, at }| {
+            let is_new =
+                seen.insert(Zoned::new(vip.address, vip.dev.as_ref().unwrap_or(&interface)));
+            if !is_new {
+                let message = format!("{} is given twice: the first counts", vip.address);
+                lower.report.warn(*at, message, "remove one");
             }
-            Entry::Vacant(first) => {
-                first.insert(new.at.line);
-                all.push(new);
-            }
+            is_new
+        });
+    }
+}
+
+/// Refuses an unknown block of addresses in an instance without VIPs. It is probably a misspelt
+/// `virtual_ipaddress`, and applying the file would take the VIPs away.
+pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
+    for one in lines.iter().filter(|one| keywords::find(Block::Instance, one.name()).is_none()) {
+        if one.block.iter().flatten().any(|line| looks_like_address(line.name())) {
+            let message = format!("the instance has no VIP, and `{}` has addresses", one.name());
+            lower.report.error(one.keyword.at, message, "write virtual_ipaddress, or remove it");
         }
     }
-    all
 }
 
 fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
@@ -50,6 +59,10 @@ fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
     while let Some(word) = words.next() {
         match word.text.as_str() {
             "dev" => vip.dev = argument(lower, word, words.next()),
+            "label" if vip.address.is_ipv6() => {
+                words.next();
+                lower.report.warn(word.at, "the label is ignored: IPv6 has none", "remove it");
+            }
             "label" => vip.label = argument(lower, word, words.next()),
             "brd" | "broadcast" => vip.broadcast = broadcast(lower, word, words.next(), &vip),
             "scope" => vip.scope = scope(lower, word, words.next()),

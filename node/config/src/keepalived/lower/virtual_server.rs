@@ -1,6 +1,6 @@
 //! Reads a `virtual_server` block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use leasehold_model::{
@@ -68,7 +68,7 @@ impl Lower<'_> {
         let errors = self.report.errors;
         let service = self.service(one)?;
         let block = self.block(one)?;
-        self.warn_repeated(block, &["real_server"]);
+        let block = self.counted(Block::VirtualServer, block);
         let mut server = LoweredServer {
             at: one.keyword.at,
             value: VirtualServer::new(service, Protocol::Udp),
@@ -85,11 +85,16 @@ impl Lower<'_> {
         }
         let port = port_of(&server.value.service, ports);
         self.apply_draft(&draft, &mut server, port.unwrap_or(0));
-        let mut reals = Vec::new();
+        let (mut reals, mut seen) = (Vec::new(), BTreeSet::new());
         for line in block.iter().filter(|line| line.name() == "real_server") {
             if let Some(mut real) = self.real_server(line, &draft, port.unwrap_or(0)) {
                 self.port(line, &mut real, &server.value, port);
-                reals.push(real);
+                if seen.insert(real.value.address) {
+                    reals.push(real);
+                } else {
+                    let text = format!("real_server {}", real.value.address);
+                    self.warn_repeated(line, &text, "first");
+                }
             }
         }
         self.family(&draft, &reals, &mut server.value);
@@ -133,12 +138,13 @@ impl Lower<'_> {
             "smtp_alert" => value.smtp_alert = self.switch(one),
             "ops" => value.ops = self.is_on(one),
             "virtualhost" => value.virtualhost = self.text(one),
+            "quorum" if self.is_zero_for_one(one) => {}
             "quorum" => self.read_into(one, &mut draft.quorum, "1 or more", number(1, u32::MAX)),
             "hysteresis" => {
                 self.read_into(one, &mut draft.hysteresis, "a number", number(0, u32::MAX));
             }
-            "quorum_up" => value.quorum_up = self.script(one),
-            "quorum_down" => value.quorum_down = self.script(one),
+            "quorum_up" => value.quorum_up = self.notify_script(one),
+            "quorum_down" => value.quorum_down = self.notify_script(one),
             "sorry_server" => {
                 self.no_block(one);
                 if let Some(address) = self.socket(&one.keyword, &one.arguments) {

@@ -9,7 +9,7 @@ use crate::keepalived::lower::{LoweredSyncDaemon, NodeFile};
 use crate::keepalived::report::At;
 
 impl Merge<'_> {
-    /// Merges the VRRP and alert settings, which must be equal in every file.
+    /// Takes the VRRP and alert settings from the first file.
     pub(super) fn global(&mut self, files: &Files<'_>) {
         let Some(((_, first), others)) = files.split_first() else { return };
         let settings = |file: &NodeFile| {
@@ -23,8 +23,8 @@ impl Merge<'_> {
                 self.report_difference(name, &mine, at(first), &theirs, at(other));
             }
         }
+        let of_alerts = alerts_settings(&first.global.alerts);
         for (setting, at) in &first.places.0 {
-            let of_alerts = alerts_settings(&first.global.alerts);
             let name = setting.split('.').next().unwrap_or_default();
             let mut path = vec!["global"];
             path.extend(of_alerts.iter().any(|(own, _)| *own == name).then_some("alerts"));
@@ -61,7 +61,7 @@ impl Merge<'_> {
         self.config.global.lvs_timeouts = self.optional("lvs_timeouts", all, timeouts_text);
     }
 
-    /// Merges a setting that a file may omit. The files that have it must agree.
+    /// Merges a setting that a file may omit. The files that have it are compared.
     fn optional<T>(
         &mut self,
         key: &str,

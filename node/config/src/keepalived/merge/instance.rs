@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Instance, Notify, Vip};
+use leasehold_model::{Instance, Notify, Vip, Zoned};
 
 use super::{Files, Merge, absent_nodes, differences, first_indices};
 use crate::document::canonical;
@@ -63,7 +63,11 @@ impl Merge<'_> {
                     others.push(*member);
                 }
             }
-            if let Some(twin) = twin {
+            // A node that has both names has two routers, such as one with fe80::1 on each link.
+            let has_both = |twin: &Member<'_>| {
+                members[twin.router.name.as_str()].iter().any(|one| one.node == member.node)
+            };
+            if let Some(twin) = twin.filter(|twin| !has_both(twin)) {
                 let first = self.report.place(twin.router.at);
                 self.report.error(
                     member.router.at,
@@ -119,7 +123,11 @@ impl Merge<'_> {
             |router: &Router| router.advert_int_ms.unwrap_or(At { value: 1000, at: router.at });
         let seconds = |ms: &u32| (f64::from(*ms) / 1000.0).to_string();
         self.compare_values("advert_int", &every(first), &every(other), seconds);
-        let auth = |router: &Router| router.authentication.as_ref().map(|auth| auth.value.clone());
+        // Only the first eight bytes of a password go on the wire.
+        let auth = |router: &Router| {
+            let auth = &router.authentication.as_ref()?.value;
+            Some((auth.auth_type, auth.auth_pass.bytes().take(8).collect::<Vec<u8>>()))
+        };
         if auth(first) != auth(other) {
             let at = |router: &Router| router.authentication.as_ref().map_or(router.at, |a| a.at);
             // The password itself stays out of logs.
@@ -164,28 +172,25 @@ impl Merge<'_> {
             router.vips(base, all).into_iter().zip(all.iter().map(|one| one.at)).collect()
         };
         let (mine, theirs) = (located(first, mine), located(other, theirs));
-        let by_address = |all: &[(Vip, Pos)]| first_indices(all.iter().map(|(vip, _)| vip.address));
+        let zoned = |vip: &Vip| Zoned::new(vip.address, vip.dev.as_deref().unwrap_or(base));
+        let by_address = |all: &[(Vip, Pos)]| first_indices(all.iter().map(|(vip, _)| zoned(vip)));
         let (here, there) = (by_address(&mine), by_address(&theirs));
         for (vip, at) in &theirs {
-            match here.get(&vip.address).map(|index| &mine[*index]) {
+            match here.get(&zoned(vip)).map(|index| &mine[*index]) {
                 None => self.missing_vip(word, vip, *at, first),
-                Some((own, first_at)) if own != vip => {
+                Some((own, first_at)) if own.dev != vip.dev => {
                     let place = self.report.place(*first_at);
-                    self.report.error(
-                        *at,
-                        format!(
-                            "{} of {} is written otherwise at {place}",
-                            vip.address, first.name
-                        ),
-                        "the same prefix, label, brd and scope on every node; dev may differ only \
-                         where it is the instance's interface",
-                    );
+                    let message = format!("{} has another dev at {place}", vip.address);
+                    self.report.error(*at, message, "only the instance's interface may differ");
+                }
+                Some((own, first_at)) if own != vip => {
+                    self.warn_first_counts("a VIP's prefix, label, brd or scope", *first_at, *at);
                 }
                 Some(_) => {}
             }
         }
         for (vip, at) in &mine {
-            if !there.contains_key(&vip.address) {
+            if !there.contains_key(&zoned(vip)) {
                 self.missing_vip(word, vip, *at, other);
             }
         }
@@ -237,7 +242,7 @@ impl Member<'_> {
 }
 
 impl Router {
-    /// The settings that must agree between files, with this director's interface renamed to
+    /// The settings that all directors share, with this director's interface renamed to
     /// `base`.
     fn shared_settings(&self, base: &str) -> Instance {
         let own = self.interface_name();
@@ -256,10 +261,6 @@ impl Router {
             rule.oif = rule.oif.as_deref().map(named);
         }
         shared
-    }
-
-    fn interface_name(&self) -> &str {
-        self.interface.as_ref().map_or("", |interface| &interface.value)
     }
 
     /// The VIPs with this director's interface renamed to `base`, so that files can be compared:

@@ -1,13 +1,15 @@
 //! Merges the directors' files into one configuration.
 //!
 //! keepalived nodes never compare their files, so a mismatch shows up at run time, for example as
-//! two masters. Here it is an error that names both positions. Only priority, interface, source
-//! address, `router_id` and notify settings are kept per director.
+//! two masters. Here such a mismatch is an error that names both positions. Priority, interface,
+//! source address, `router_id`, notify settings and tracked commands are kept per director. Of any
+//! other setting, the first file counts, with a warning.
 
 mod bindto;
 mod director;
 mod global;
 mod instance;
+mod script;
 mod virtual_server;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,14 +22,37 @@ use crate::document::write::{
 };
 use crate::keepalived::lower::{LoweredSyncGroup, Named, NodeFile};
 use crate::keepalived::report::{At, Pos, Report};
+use crate::keepalived::{Includes, keywords};
 
 /// Each file with the name of its director; `None` for a single file that applies to all.
 type Files<'a> = [(Option<&'a str>, NodeFile)];
 
 const SAME: &str = "the same on every node";
 
+/// The TOML keys on which the files must agree. Otherwise the nodes would not hear each other, or
+/// one node's value would misdirect the traffic of another.
+const MUST_AGREE: [&str; 13] = [
+    "virtual_router_id",
+    "advert_int",
+    "version",
+    "vrrp_version",
+    "vrrp_mcast_group4",
+    "vrrp_mcast_group6",
+    "mcast_dst_ip",
+    "v3_checksum_as_v2",
+    "use_vmac",
+    "virtual_routes",
+    "virtual_rules",
+    "members",
+    "lb_kind",
+];
+
 /// The merged configuration, and the source position of each setting for later validation errors.
-pub(super) fn merge(files: &Files<'_>, report: &mut Report) -> (Config, Places) {
+pub(super) fn merge(
+    files: &Files<'_>,
+    machine: &dyn Includes,
+    report: &mut Report,
+) -> (Config, Places) {
     let mut merge = Merge { report, config: Config::default(), places: Places::default() };
     merge.global(files);
     merge.router_ids(files);
@@ -37,6 +62,8 @@ pub(super) fn merge(files: &Files<'_>, report: &mut Report) -> (Config, Places) 
     merge.config.sync_groups = groups.into_iter().map(|(name, one)| (name, one.group)).collect();
     merge.config.scripts =
         merge.named(files, "script", |file| &file.scripts, by_settings(script_settings));
+    merge.own_commands(files);
+    merge.script_user(files, machine);
     merge.config.processes =
         merge.named(files, "process", |file| &file.processes, by_settings(process_settings));
     merge.config.files = merge.named(files, "file", |file| &file.files, by_settings(file_settings));
@@ -111,10 +138,31 @@ impl Merge<'_> {
         }
     }
 
-    fn report_difference(&mut self, name: &str, mine: &str, first: Pos, theirs: &str, other: Pos) {
+    /// Reports that the setting with this TOML key is `mine` in the first file and `theirs` in another.
+    fn report_difference(&mut self, key: &str, mine: &str, first: Pos, theirs: &str, other: Pos) {
+        let name = keywords::of_toml_key(key);
+        if !MUST_AGREE.contains(&key) {
+            return self.warn_first_counts(name, first, other);
+        }
         let place = self.report.place(first);
-        let message = format!("{name} is {theirs} here and {mine} at {place}");
+        // A list or table would be shown as TOML, which is not what the file has.
+        let message = if [mine, theirs].iter().any(|value| value.starts_with(['[', '{'])) {
+            format!("{name} differs from {place}")
+        } else {
+            format!(
+                "{name} is {} here and {} at {place}",
+                theirs.trim_matches('"'),
+                mine.trim_matches('"')
+            )
+        };
         self.report.error(other, message, SAME);
+    }
+
+    fn warn_first_counts(&mut self, what: &str, first: Pos, other: Pos) {
+        let place = self.report.place(first);
+        let message =
+            format!("{what} differs from {}, which counts for every director", place.file);
+        self.report.warn(other, message, &format!("check that {place} suits them all"));
     }
 
     /// Records where the setting with this TOML path was written.
@@ -130,8 +178,7 @@ fn by_settings<T>(
     move |merge, first, other| {
         for (key, mine, theirs) in differences(&settings(&first.value), &settings(&other.value)) {
             let at = |one: &Named<T>| one.places.find(key).unwrap_or(one.at);
-            let name = format!("{key} of {}", other.name);
-            merge.report_difference(&name, &mine, at(first), &theirs, at(other));
+            merge.report_difference(key, &mine, at(first), &theirs, at(other));
         }
     }
 }
@@ -140,10 +187,7 @@ fn by_settings<T>(
 fn differences(mine: &[Setting], theirs: &[Setting]) -> Vec<(&'static str, String, String)> {
     let value = |all: &[Setting], name: &str| {
         let found = all.iter().find(|(own, _)| *own == name).map(|(_, value)| value.clone());
-        // Put a multi-line TOML array on one line.
-        found.map_or("left out".to_owned(), |value| {
-            value.replace("[\n    ", "[").replace(",\n]", "]").replace("\n    ", " ")
-        })
+        found.unwrap_or_else(|| "left out".to_owned())
     };
     let mut names: Vec<&'static str> = mine.iter().chain(theirs).map(|(name, _)| *name).collect();
     names.sort_unstable();

@@ -1,5 +1,5 @@
 //! Merges the virtual servers of all files. Each keepalived node serves its own list; in Leasehold
-//! every holder of a VIP serves the same one, so the files must agree.
+//! every holder of a VIP serves the same one, so the files must have the same real servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -131,8 +131,7 @@ impl Merge<'_> {
                     for (name, mine, theirs) in differences(&mine, &real_server_settings(real)) {
                         let first_at = of_first.place_of_real(before, name);
                         let here = of_other.place_of_real(index, name);
-                        let name = format!("{name} of {}", real.address);
-                        self.report_difference(&name, &mine, first_at, &theirs, here);
+                        self.report_difference(name, &mine, first_at, &theirs, here);
                     }
                 }
             }
@@ -179,6 +178,7 @@ impl<'a> ServerPositions<'a> {
     fn place_of_real(&self, index: usize, setting: &str) -> Pos {
         let index = index.to_string();
         let exact = self.find(&["real_server", &index, setting]);
+        let exact = exact.or_else(|| self.find(&["real_server", &index, setting, "0"]));
         exact.or_else(|| self.find(&["real_server", &index, "address"])).unwrap_or(self.at)
     }
 }

@@ -12,13 +12,18 @@ pub struct Included {
     pub skipped: Vec<(String, String)>,
 }
 
-/// Reads included files for the importer, which does no I/O itself.
+/// Reads included files and looks up users for the importer, which does no I/O itself.
 pub trait Includes {
     /// Returns the matches of `pattern`, a glob without braces relative to the directory of `from`.
     ///
     /// # Errors
     /// If a file can't be read.
     fn include(&self, from: &str, pattern: &str) -> Result<Included, String>;
+
+    /// Whether the machine with these files has a user of this name.
+    fn has_user(&self, _name: &str) -> bool {
+        false
+    }
 }
 
 /// Refuses every include; for text that does not come from a file system.

@@ -47,6 +47,9 @@ impl Writer<'_> {
             self.leave_out("track_gateway", "keepalived asks no gateway: a vrrp_script can");
         }
         self.vips(instance, "virtual_ipaddress", &instance.virtual_ipaddress);
+        // keepalived 2.2.7 does not know this keyword, and only VRRPv3 needs it.
+        let is_v3 = instance.version(&self.config.global) == VrrpVersion::V3;
+        self.flag("no_virtual_ipaddress", is_v3 && instance.virtual_ipaddress.is_empty());
         let excluded = &instance.virtual_ipaddress_excluded;
         self.vips(instance, "virtual_ipaddress_excluded", excluded);
         let routes = instance.virtual_routes.iter().map(|route| self.route(instance, route));

@@ -31,7 +31,17 @@ impl Writer<'_> {
     }
 
     fn track_script(&mut self, one: &TrackScript) {
-        let TrackScript { script, interval_ms, timeout_ms, weight, rise, fall, init_fail } = one;
+        let script = &one.at(self.director);
+        let TrackScript {
+            script: _,
+            script_at: _,
+            interval_ms,
+            timeout_ms,
+            weight,
+            rise,
+            fall,
+            init_fail,
+        } = one;
         let command = Script { user: None, group: None, ..script.clone() };
         self.required("script", words::script(&command), &script.command);
         self.script_seconds("interval", Some(*interval_ms));

@@ -1,0 +1,32 @@
+//! The rules for the command line of a script, which is run without a shell.
+
+use super::Check;
+use crate::words;
+
+const WHOLE_PATH: &str = "write the whole path, from / on";
+const SHELL: &str = "write /bin/bash -c '...'";
+
+/// Words that begin a shell's command and are no programs.
+const BUILT_IN: [&str; 10] = ["if", "for", "while", "[[", "!", "exit", "exec", "cd", "source", "."];
+const OPERATORS: [&str; 10] =
+    ["|", "||", "&&", "<", ">", ">>", "2>&1", ">/dev/null", "2>/dev/null", "&>/dev/null"];
+
+impl Check {
+    pub(super) fn command(&mut self, command: &str) {
+        let words = match words::split(command) {
+            Ok(words) => words,
+            Err(error) => return self.error(error.to_string(), "the path of a program"),
+        };
+        let program = words[0].as_str();
+        let operator = words.iter().find(|word| OPERATORS.contains(&word.as_str()));
+        if program.starts_with(['<', '>', '(', '$', '`']) || BUILT_IN.contains(&program) {
+            self.warn(format!("there is no shell: {program} is no program"), SHELL);
+        } else if program.contains('/') && !program.starts_with('/') {
+            self.error(format!("{program} is a relative path"), WHOLE_PATH);
+        } else if let Some(operator) = operator {
+            self.warn(format!("there is no shell: {operator} is an argument of {program}"), SHELL);
+        } else if !program.contains('/') {
+            self.warn(format!("{program} is looked for in PATH, on each director"), WHOLE_PATH);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Expresses `noreverse`. In the model, a definition's `reverse` applies to all that track it, so
+//! it moves from the definition to the trackers that keep it.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{CheckKind, Weight};
+
+use super::NodeFile;
+use crate::document::tracks::Tracked;
+
+/// `unreversed` has the reversed definitions that some tracker says `noreverse` of.
+pub(super) fn move_to_trackers(unreversed: &BTreeSet<(Tracked, String)>, file: &mut NodeFile) {
+    let moves = |kind, name: &String| unreversed.contains(&(kind, name.clone()));
+    let clear = |kind, name: &String, weight: &mut Weight| weight.reverse &= !moves(kind, name);
+    file.scripts
+        .iter_mut()
+        .for_each(|one| clear(Tracked::Script, &one.name, &mut one.value.weight));
+    for one in &mut file.processes {
+        clear(Tracked::Process, &one.name, &mut one.value.weight);
+    }
+    file.files.iter_mut().for_each(|one| clear(Tracked::File, &one.name, &mut one.value.weight));
+
+    // A tracker with a weight of its own has its direction already.
+    let inherit = |kind, (name, weight): (&String, &mut Weight)| {
+        weight.reverse |= weight.weight.is_none() && moves(kind, name);
+    };
+    let of_routers = file.routers.iter_mut().map(|one| &mut one.settings.value.tracking);
+    let of_groups = file.sync_groups.iter_mut().map(|one| &mut one.value.group.tracking);
+    for tracking in of_routers.chain(of_groups) {
+        tracking.scripts.iter_mut().for_each(|one| inherit(Tracked::Script, one));
+        tracking.processes.iter_mut().for_each(|one| inherit(Tracked::Process, one));
+        tracking.files.iter_mut().for_each(|one| inherit(Tracked::File, one));
+    }
+    let reals = file.servers.iter_mut().flat_map(|one| &mut one.value.real_servers);
+    for check in reals.flat_map(|real| &mut real.checks) {
+        if let CheckKind::File(one) = &mut check.kind {
+            inherit(Tracked::File, (&one.track_file, &mut one.weight));
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Reads the command lines of scripts, and who runs them. Escapes are those of C.
+
+use leasehold_model::Script;
+
+use super::Lower;
+use super::value::shell_join;
+use crate::keepalived::report::Pos;
+use crate::keepalived::syntax::{Statement, Word};
+
+const QUOTES: &str = "put quotes around a command and its arguments";
+
+impl Lower<'_> {
+    /// Reads `COMMAND [USER [GROUP]]`. In `notify /bin/up now`, keepalived takes `now` for a user
+    /// and not for an argument, so that form gets a warning.
+    pub(super) fn notify_script(&mut self, one: &Statement) -> Option<Script> {
+        self.no_block(one);
+        let first = self.first_argument(one, "the path of a program")?;
+        let (command, who) = match &one.arguments[1..] {
+            [_, _, _, ..] if !is_whole(first) => (self.command(one)?, None),
+            [] => (self.startable(first.unescaped(), first.at), None),
+            [user, rest @ ..] => {
+                if !is_whole(first) || rest.len() > 1 {
+                    let message = format!("{} is the user that runs {}", user.text, first.text);
+                    self.report.warn(user.at, message, QUOTES);
+                }
+                let who = (user.text.clone(), rest.first().map(|group| group.text.clone()));
+                (self.startable(first.unescaped(), first.at), Some(who))
+            }
+        };
+        Some(self.script(command, who, one.keyword.at))
+    }
+
+    /// Reads a line that has only a command. keepalived takes the first word for all of it.
+    pub(super) fn command(&mut self, one: &Statement) -> Option<String> {
+        self.no_block(one);
+        let first = self.first_argument(one, "the path of a program")?;
+        let mut command = first.unescaped();
+        match one.arguments.get(1) {
+            None => {}
+            Some(extra) if is_whole(first) => {
+                let message = "what follows the quoted command is ignored, as in keepalived";
+                self.report.warn(extra.at, message, QUOTES);
+            }
+            Some(extra) => {
+                let message = format!("{command} gets its arguments here; keepalived needs quotes");
+                self.report.warn(extra.at, message, QUOTES);
+                command =
+                    shell_join(&one.arguments.iter().map(Word::unescaped).collect::<Vec<_>>());
+            }
+        }
+        Some(self.startable(command, first.at))
+    }
+
+    /// Rewrites the two forms of command that keepalived runs and a document does not have.
+    fn startable(&mut self, command: String, at: Pos) -> String {
+        let program = command.split_whitespace().next().unwrap_or_default();
+        let is_relative = program.contains('/')
+            && program.starts_with(|c: char| c == '.' || c.is_ascii_alphanumeric());
+        if program.starts_with("</") {
+            // keepalived gives this to sh, but `</dev/tcp/HOST/PORT` works only in bash.
+            self.report.warn(at, "a command that begins with </ is run by /bin/bash", "");
+            shell_join(&["/bin/bash".to_owned(), "-c".to_owned(), command])
+        } else if is_relative {
+            let message = format!("{program} is a relative path: it is looked for below /");
+            self.report.warn(at, message, "write the whole path, from / on");
+            format!("/{}", command.trim_start().trim_start_matches("./"))
+        } else {
+            command
+        }
+    }
+
+    /// Makes a script for the user and group `who`, and remembers the first one without a user.
+    pub(super) fn script(
+        &mut self,
+        command: String,
+        who: Option<(String, Option<String>)>,
+        at: Pos,
+    ) -> Script {
+        if who.is_none() {
+            self.without_user.get_or_insert(at);
+        }
+        let (user, group) = who.unzip();
+        Script { command, user, group: group.flatten() }
+    }
+}
+
+/// Whether the word is a command together with its arguments.
+fn is_whole(word: &Word) -> bool {
+    word.quoted || word.unescaped().contains(' ')
+}
