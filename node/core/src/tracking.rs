@@ -6,6 +6,7 @@
 //! - Weight 10 adds 10 while the item is healthy; weight -10 subtracts 10 while it is unhealthy.
 //! - With weight 0, an unhealthy item is a fault.
 //! - `reverse` negates the change; with weight 0 it makes a healthy item the fault.
+//! - A script that can't be started at all is ignored.
 //! - A file adds its number times its weight; a product of -254 or less is a fault.
 //!
 //! A script does not affect the priority before its first result. If its weight is 0, a new
@@ -61,6 +62,8 @@ pub enum Condition {
     Well,
     /// Unhealthy, with the reason.
     NotWell(String),
+    /// A script that can't be started at all, with the reason. It has no effect.
+    Unusable(String),
 }
 
 /// The result of tracking for one instance at one director.
@@ -71,13 +74,16 @@ pub struct Verdict {
     pub fault: Option<String>,
     /// The only fault is a missing first result, which is no reason to release a lease.
     pub pending: bool,
-    /// A warning about a tracked file's contents, for display only.
+    /// For display only: ignored scripts, failed scripts with a weight, and odd files.
     pub remark: Option<String>,
 }
 
 /// A tracked file is a fault if its number times its weight is this or less.
 const FILE_FAULT: i64 = -254;
 const FILE_MAX: i64 = 253;
+
+/// The most remarks about one instance: every renewal carries them.
+const REMARKS_MAX: usize = 3;
 
 /// The verdict for each instance, by name. `before` has the previous verdicts: a missing first
 /// result does not fault an instance that had no fault.
@@ -219,7 +225,7 @@ impl Judge<'_> {
             };
             let found = match self.facts.scripts.get(name) {
                 None | Some(Condition::Unknown) => &unrun,
-                Some(known @ (Condition::Well | Condition::NotWell(_))) => known,
+                Some(known) => known,
             };
             Some(self.effect(&format!("script {name}"), found, weight(*one, script.weight, 0)))
         });
@@ -252,10 +258,24 @@ impl Judge<'_> {
             priority_delta: i16::try_from(bounded).unwrap_or(0),
             fault: (!faults.is_empty()).then(|| faults.join("; ")),
             pending: only_pending,
-            remark: tracking.files.keys().find_map(|name| {
-                Some(format!("tracked file {name}: {}", self.facts.odd_files.get(name)?))
-            }),
+            remark: self.remark(tracking),
         }
+    }
+
+    fn remark(&self, tracking: &Tracking) -> Option<String> {
+        let scripts = tracking.scripts.iter().filter_map(|(name, one)| {
+            let (weight, _) = weight(*one, self.config.scripts.get(name)?.weight, 0);
+            match self.facts.scripts.get(name)? {
+                Condition::Unusable(why) => Some(format!("script {name} is ignored: it {why}")),
+                Condition::NotWell(why) if weight != 0 => Some(format!("script {name} {why}")),
+                Condition::NotWell(_) | Condition::Well | Condition::Unknown => None,
+            }
+        });
+        let files = tracking.files.keys().filter_map(|name| {
+            Some(format!("tracked file {name}: {}", self.facts.odd_files.get(name)?))
+        });
+        let all: Vec<String> = scripts.chain(files).take(REMARKS_MAX).collect();
+        (!all.is_empty()).then(|| all.join("; "))
     }
 
     fn effect(&self, what: &str, found: &Condition, (weight, reverse): (i64, bool)) -> Effect {
@@ -268,12 +288,14 @@ impl Judge<'_> {
                 }
                 (Condition::NotWell(why), false) => fault(why),
                 (Condition::Well, true) => fault("is well, and must not be"),
-                (Condition::Well, false) | (Condition::NotWell(_), true) => Ok(0),
+                (Condition::Well, false)
+                | (Condition::NotWell(_), true)
+                | (Condition::Unusable(_), _) => Ok(0),
             };
         }
         let signed = if reverse { -weight } else { weight };
         let counts = match found {
-            Condition::Unknown => false,
+            Condition::Unknown | Condition::Unusable(_) => false,
             Condition::Well => weight > 0,
             Condition::NotWell(_) => weight < 0,
         };

@@ -65,6 +65,7 @@ impl View {
             .collect();
         // Copies: nobody waits for this to be written out.
         let vrrp = self.vrrp.borrow().clone();
+        let mut tracking = self.tracking(&state);
         let instances: Vec<_> = state
             .instances()
             .map(|(name, group, instance, lease)| {
@@ -79,6 +80,7 @@ impl View {
                     "state": held, "lease_ms_left": left,
                     "since_unix_ms": lease.since_unix_ms, "cause": lease.cause,
                     "vrrp": vrrp.instances.get(name).map(adverts),
+                    "tracking": tracking.remove(name).unwrap_or_default(),
                 })
             })
             .collect();
@@ -109,6 +111,24 @@ impl View {
             "nodes": nodes, "instances": instances, "virtual_servers": servers,
             "vrrp_unknown": by_reason(&vrrp.unknown),
         })
+    }
+
+    /// The faults and remarks of tracking, by instance and director. Only the leader hears the others.
+    fn tracking<'a>(&self, state: &'a State) -> BTreeMap<String, BTreeMap<&'a str, Vec<String>>> {
+        let (reports, own) = (self.governor.reports(), self.eligibility.borrow().clone());
+        let mut all: BTreeMap<String, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+        for (id, member) in state.members.iter() {
+            let report: &Eligibility = match reports.get(*id) {
+                _ if *id == self.node => &own,
+                Some(report) => &report.eligibility,
+                None => continue,
+            };
+            for (instance, text) in report.faults.iter().chain(&report.remarks) {
+                let directors = all.entry(instance.clone()).or_default();
+                directors.entry(&member.name).or_default().push(text.clone());
+            }
+        }
+        all
     }
 
     /// What the checks of each director find, as far as it is known here: only the leader hears

@@ -1,5 +1,6 @@
 //! Commands that only look.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -97,8 +98,26 @@ fn table(status: &Value) -> String {
         ]);
     }
     text.push_str(&align(&rows));
+    text.push_str(&tracking(status));
     text.push_str(&adverts(status));
     text + &virtual_servers(status)
+}
+
+/// What tracking finds wrong: one line for each director and finding, however many instances have it.
+fn tracking(status: &Value) -> String {
+    let mut found: BTreeMap<(&String, String), Vec<&Value>> = BTreeMap::new();
+    for instance in status["instances"].as_array().into_iter().flatten() {
+        for (director, texts) in instance["tracking"].as_object().into_iter().flatten() {
+            for text in texts.as_array().into_iter().flatten() {
+                found.entry((director, word(text))).or_default().push(&instance["name"]);
+            }
+        }
+    }
+    let lines = found.iter().map(|((director, text), names)| match names.len() - 1 {
+        0 => format!("\n{} at {director}: {text}\n", word(names[0])),
+        more => format!("\n{} and {more} more at {director}: {text}\n", word(names[0])),
+    });
+    lines.collect()
 }
 
 /// What is wrong with adverts, as this node hears and sends them.

@@ -79,7 +79,7 @@ fn judge(ended: Ended, dynamic: bool) -> Outcome {
             }
         }
         Ended::Signalled(_) | Ended::TimedOut => Outcome::Failed(ended.to_string()),
-        Ended::NotStarted(_) => Outcome::Unknown(ended.to_string()),
+        Ended::NotStarted(_) | Ended::Unusable(_) => Outcome::Unknown(ended.to_string()),
     }
 }
 

@@ -208,6 +208,6 @@ fn report(planned: &Planned, ended: &Ended) {
             tracing::warn!("{word} for {line} was killed: it took longer than {limit:?}");
         }
         Ended::Exited(_) | Ended::Signalled(_) => tracing::warn!("{word} for {line} {ended}"),
-        Ended::NotStarted(_) => tracing::error!("{word} for {line} {ended}"),
+        Ended::NotStarted(_) | Ended::Unusable(_) => tracing::error!("{word} for {line} {ended}"),
     }
 }

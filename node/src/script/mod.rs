@@ -68,8 +68,10 @@ pub(crate) enum Ended {
     Signalled(i32),
     /// The program timed out, and its whole process group was killed.
     TimedOut,
-    /// Why, and what to do.
+    /// The machine failed to start it this time, as when memory is short: why, and what to do.
     NotStarted(String),
+    /// It can't be started until an operator mends its file or its user: why, and what to do.
+    Unusable(String),
 }
 
 /// Worded to follow the program's name: "check.sh exited with 1".
@@ -79,7 +81,7 @@ impl fmt::Display for Ended {
             Self::Exited(code) => write!(to, "exited with {code}"),
             Self::Signalled(signal) => write!(to, "was ended by signal {signal}"),
             Self::TimedOut => write!(to, "ran out of time, and was killed"),
-            Self::NotStarted(why) => write!(to, "did not start: {why}"),
+            Self::NotStarted(why) | Self::Unusable(why) => write!(to, "did not start: {why}"),
         }
     }
 }
@@ -87,7 +89,7 @@ impl fmt::Display for Ended {
 /// One run of a program.
 pub(crate) struct Turn {
     pub(crate) ended: Ended,
-    /// After a non-zero exit: the user and the first line of output, worded to follow `ended`.
+    /// After a non-zero exit: the user and the last line of output, worded to follow `ended`.
     pub(crate) details: String,
     pub(crate) left: Option<Leftover>,
 }
@@ -115,6 +117,26 @@ pub(crate) enum StartError {
     Unsafe(String, Unsafe),
     #[error("{0}: {1}: is it there, and may user {2} execute it?")]
     Spawn(String, std::io::Error, Uid),
+}
+
+impl From<StartError> for Ended {
+    fn from(error: StartError) -> Self {
+        use nix::errno::Errno::{self, EACCES, ELOOP, ENOENT, ENOEXEC, ENOTDIR, EPERM};
+        let lasts = match &error {
+            StartError::Lookup(..) => false,
+            StartError::Spawn(_, error, _)
+            | StartError::Unsafe(_, Unsafe::Unreadable { error, .. }) => {
+                let errno = Errno::from_raw(error.raw_os_error().unwrap_or(0));
+                [ENOENT, ENOTDIR, ELOOP, EACCES, EPERM, ENOEXEC].contains(&errno)
+            }
+            StartError::NoUser(_)
+            | StartError::NoGroup(_)
+            | StartError::NoDefault
+            | StartError::NotFound(_)
+            | StartError::Unsafe(..) => true,
+        };
+        if lasts { Self::Unusable(error.to_string()) } else { Self::NotStarted(error.to_string()) }
+    }
 }
 
 impl Job {
@@ -202,7 +224,7 @@ async fn turn(
             return Turn { left: Some(Box::pin(left)), ..ended.into() };
         }
         Some(Err(error)) => return Ended::NotStarted(format!("starting it: {error}")).into(),
-        Some(Ok(Err(error))) => return Ended::NotStarted(error.to_string()).into(),
+        Some(Ok(Err(error))) => return Ended::from(error).into(),
         Some(Ok(Ok(program))) => program,
     };
     let waited = tokio::select! {

@@ -1,4 +1,4 @@
-//! Captures a program's standard error or output: keeps the beginning and discards the rest.
+//! Captures a program's standard error or output: keeps the end and discards the rest.
 //!
 //! A program may leave children that go on writing to the pipe. They must neither block nor die of
 //! SIGPIPE, even when this daemon is gone. So the program's end is open for reading too, and
@@ -15,17 +15,20 @@ use futures::future::join_all;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use tokio::net::unix::pipe::Receiver;
 
-/// How many characters of the first line are reported.
+/// How many characters of the last line are reported.
 const TOLD_MAX: usize = 200;
 
-/// What is kept, in bytes: empty lines may come first.
-const KEPT_MAX: usize = 4 * TOLD_MAX;
+/// What is kept, in bytes: the last line may be long, and empty ones may follow.
+const KEPT_MAX: usize = 4096;
+
+/// What a pipe holds by default (pipe(7)).
+const PIPE_BYTES: usize = 64 * 1024;
 
 pub(super) struct Output {
     reader: Receiver,
     /// The program's end of the pipe.
     end: File,
-    beginning: Vec<u8>,
+    tail: Vec<u8>,
 }
 
 impl Output {
@@ -34,7 +37,7 @@ impl Output {
         let path = format!("/proc/self/fd/{}", writer.as_raw_fd());
         let end = File::options().read(true).write(true).open(path)?;
         let reader = Receiver::from_owned_fd(reader.into())?;
-        Ok(Self { reader, end, beginning: Vec::new() })
+        Ok(Self { reader, end, tail: Vec::new() })
     }
 
     pub(super) fn for_program(&self) -> io::Result<Stdio> {
@@ -52,19 +55,19 @@ impl Output {
     }
 
     fn keep(&mut self, bytes: &[u8]) {
-        let room = KEPT_MAX - self.beginning.len();
-        self.beginning.extend(bytes.iter().take(room));
+        self.tail.extend_from_slice(bytes);
+        self.tail.drain(..self.tail.len().saturating_sub(KEPT_MAX));
     }
 
-    /// The first non-empty line. Call it once the program has ended.
+    /// The last non-empty line. Call it once the program has ended.
     pub(super) fn line(&mut self) -> Option<String> {
         // The runtime may not know yet that there is something to read.
-        let mut bytes = [0; KEPT_MAX];
+        let mut bytes = vec![0; PIPE_BYTES];
         if let Ok(length) = nix::unistd::read(&self.reader, &mut bytes) {
             self.keep(&bytes[..length]);
         }
-        let text = String::from_utf8_lossy(&self.beginning);
-        let line = text.lines().map(str::trim).find(|line| !line.is_empty())?;
+        let text = String::from_utf8_lossy(&self.tail);
+        let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
         Some(line.chars().filter(|one| !one.is_control()).take(TOLD_MAX).collect())
     }
 

@@ -79,7 +79,9 @@ fn step(path: &Path) -> Result<fs::FileType, Unsafe> {
         return Err(Unsafe::Owner { path, owner: found.uid() });
     }
     // A link's own mode says nothing: it is changed by whoever may write to its directory.
-    if !found.is_symlink() {
+    // In a sticky directory such as /tmp, only root can replace what belongs to root.
+    let is_sticky = found.is_dir() && found.mode() & 0o1000 != 0;
+    if !found.is_symlink() && !is_sticky {
         if found.mode() & 0o002 != 0 {
             return Err(Unsafe::Writable { path, who: "everyone" });
         }

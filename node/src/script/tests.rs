@@ -166,7 +166,7 @@ async fn what_does_not_start_says_why() {
     fs::write(&path, "#!/bin/sh\nexit 0\n").unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     let said = |ended| {
-        let Ended::NotStarted(why) = ended else { panic!("{ended:?}") };
+        let Ended::Unusable(why) = ended else { panic!("{ended:?}") };
         why
     };
     let plain = path.display().to_string();
@@ -196,13 +196,12 @@ async fn root_runs_only_what_root_alone_can_change() {
     std::os::unix::fs::symlink("/bin/sh", &path).unwrap();
     let path = path.display().to_string();
     let ended = run(root(&[&path, "-c", "exit 0"])).await;
-    let Ended::NotStarted(why) = ended else { panic!("{ended:?}") };
+    let Ended::Unusable(why) = ended else { panic!("{ended:?}") };
     assert!(why.contains("writable by everyone") && why.contains("chmod go-w"), "{why}");
     // Anyone else may: there is nothing to gain by it.
     assert_eq!(run(job(&[&path, "-c", "exit 0"], LONG)).await, Ended::Exited(0));
 }
 
-/// A tree that is root's alone, as a place below /tmp never is.
 #[test]
 fn each_step_of_a_path_is_looked_at() {
     if !geteuid().is_root() {
@@ -228,6 +227,8 @@ fn each_step_of_a_path_is_looked_at() {
     mode(&program, 0o755);
     mode(&inner, 0o777);
     assert!(said(&link).contains("inner is writable by everyone"));
+    mode(&inner, 0o1777);
+    assert_eq!(security::check(&link).unwrap(), resolved, "sticky, as /tmp is");
     mode(&inner, 0o775);
     assert!(said(&link).contains("inner is writable by its group"), "also where it is root's");
     std::os::unix::fs::chown(&inner, None, Some(65534)).unwrap();
@@ -282,9 +283,9 @@ fn a_script_without_a_user_runs_as_the_clusters() {
 async fn one_that_fails_is_told_with_its_user_and_what_it_said() {
     let details = async |text| run_check(shell(text, LONG), &STARTING).await.details;
     let user = user();
-    let said = details("echo; echo ' not permitted ' >&2; echo more >&2; exit 1").await;
+    let said = details("echo first >&2; echo ' not permitted ' >&2; echo >&2; exit 1").await;
     assert_eq!(said, format!(" as user {user}: not permitted"));
-    let said = details("echo why; head -c 200000 /dev/zero; exit 1").await;
+    let said = details("seq 50000; echo why; exit 1").await;
     assert_eq!(said, format!(" as user {user}: why"), "where standard error has nothing");
     assert_eq!(details("exit 1").await, format!(" as user {user}"));
     assert_eq!(details("echo well >&2").await, "");

@@ -160,7 +160,7 @@ impl Tracker {
         self.is_awaited |= self.groups != state.groups;
         self.groups = state.groups.clone();
         let followed = followed(config);
-        self.scripts.follow(config, &followed, tell);
+        self.scripts.follow(config, &self.name, &followed, tell);
         self.facts.scripts = self.scripts.conditions();
         self.follow_files(&followed, tell);
         self.follow_processes(&followed, tell);

@@ -30,6 +30,8 @@ struct Running {
     streak: Streak,
     /// The failure that last made the script count as failed.
     why: String,
+    /// Why the last run could not be started at all.
+    unusable: Option<String>,
     /// Dropping this aborts the task, which kills the program.
     _alive: Alive,
 }
@@ -58,6 +60,7 @@ impl Scripts {
     pub(super) fn follow(
         &mut self,
         config: &Config,
+        director: &str,
         followed: &Tracking,
         tell: &mpsc::Sender<Observed>,
     ) {
@@ -65,12 +68,13 @@ impl Scripts {
         for name in followed.scripts.keys() {
             let Some(script) = config.scripts.get(name) else { continue };
             let interval = millis(script.interval_ms.max(INTERVAL_MIN_MS));
-            let job = job(script, config);
+            let job = job(script, config, director);
             let known = self.running.get(name);
             if known.is_some_and(|known| known.job == job && known.interval == interval) {
                 continue;
             }
             let same = known.filter(|known| words(&known.job) == words(&job));
+            let unusable = same.and_then(|same| same.unusable.clone());
             let (streak, why) = match same {
                 Some(same) => (same.streak, same.why.clone()),
                 None if script.init_fail => {
@@ -82,7 +86,7 @@ impl Scripts {
             let again = repeat(name.clone(), self.tasks, job.clone(), interval, tell.clone());
             let alive = Alive(tokio::spawn(again).abort_handle());
             let task = self.tasks;
-            let one = Running { task, job, interval, streak, why, _alive: alive };
+            let one = Running { task, job, interval, streak, why, unusable, _alive: alive };
             self.running.insert(name.clone(), one);
         }
     }
@@ -95,6 +99,15 @@ impl Scripts {
         };
         if one.task != task {
             return;
+        }
+        if let Ended::Unusable(_) = ended {
+            if one.unusable.replace(ended.to_string()) != one.unusable {
+                tracing::error!(script = %name, "the script is ignored: it {ended}");
+            }
+            return;
+        }
+        if one.unusable.take().is_some() {
+            tracing::info!(script = %name, "the script can be started, and counts again");
         }
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
@@ -109,18 +122,19 @@ impl Scripts {
     }
 
     pub(super) fn conditions(&self) -> BTreeMap<String, Condition> {
-        let condition = |one: &Running| match one.streak.well() {
-            None => Condition::Unknown,
-            Some(true) => Condition::Well,
-            Some(false) => Condition::NotWell(one.why.clone()),
+        let condition = |one: &Running| match (&one.unusable, one.streak.well()) {
+            (Some(why), _) => Condition::Unusable(why.clone()),
+            (None, None) => Condition::Unknown,
+            (None, Some(true)) => Condition::Well,
+            (None, Some(false)) => Condition::NotWell(one.why.clone()),
         };
         self.running.iter().map(|(name, one)| (name.clone(), condition(one))).collect()
     }
 }
 
-fn job(script: &TrackScript, config: &Config) -> Result<Job, WordsError> {
+fn job(script: &TrackScript, config: &Config, director: &str) -> Result<Job, WordsError> {
     let timeout = millis(script.timeout_ms.unwrap_or(script.interval_ms).max(INTERVAL_MIN_MS));
-    Job::new(&script.script, &config.global.alerts, Vec::new(), timeout)
+    Job::new(&script.at(director), &config.global.alerts, Vec::new(), timeout)
 }
 
 fn words(job: &Result<Job, WordsError>) -> Option<&[String]> {

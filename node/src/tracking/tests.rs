@@ -198,11 +198,13 @@ async fn a_script_that_hangs_is_killed_and_has_failed() {
 }
 
 #[tokio::test]
-async fn a_script_that_cannot_start_has_failed() {
+async fn a_script_that_cannot_start_is_ignored() {
     let mut world = World::new();
     world.follow_script("chk", "exit 0", 0).script.command = "/no/such/program".to_owned();
     world.apply();
-    world.expect(0, Some("script chk did not start: /no/such/program")).await;
+    let mut seen = world.eligibility.subscribe();
+    timeout(LONG, seen.wait_for(|one| one.remarks.contains_key("VI_1"))).await.unwrap().unwrap();
+    world.expect(0, None).await;
     world.config.scripts.get_mut("chk").unwrap().script.command = "'open".to_owned();
     world.apply();
     world.expect(0, Some("a quote is not closed")).await;

@@ -467,3 +467,15 @@ fn an_instance_remarks_what_its_file_has_instead_of_a_number() {
     let told = remark(Tracking { files, ..Tracking::default() });
     assert_eq!(told.as_deref(), Some("tracked file load: no number"));
 }
+
+#[test]
+fn a_script_that_cannot_start_is_only_remarked_on() {
+    let unusable = Condition::Unusable("is missing".to_owned());
+    let facts = Facts { scripts: one("chk", unusable), ..Facts::default() };
+    let remark = Some("script chk is ignored: it is missing".to_owned());
+    for (weight, ..) in EFFECTS {
+        let config = config(Tracking { scripts: one("chk", weight), ..Tracking::default() });
+        let verdicts = judge(&config, "ds1", &facts, &BTreeMap::new());
+        assert_eq!(verdicts["VI_1"], Verdict { remark: remark.clone(), ..Verdict::default() });
+    }
+}
