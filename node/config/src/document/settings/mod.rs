@@ -69,10 +69,11 @@ fn document() -> Codec<Config> {
 
 /// Faults name a virtual server by its index in the sorted list, so the places move along.
 fn sort_virtual_servers(config: &mut Config, at: &At<'_>) {
-    let mut servers: Vec<_> = config.virtual_servers.drain(..).enumerate().collect();
-    servers.sort_by_key(|(_, server)| server.key());
-    let order: Vec<usize>;
-    (order, config.virtual_servers) = servers.into_iter().unzip();
+    let servers = &mut config.virtual_servers;
+    let mut order = Vec::from_iter(0..servers.len());
+    order.sort_by_key(|index| servers[*index].key());
+    // Unlike the other stable sorts, this one makes no copy of the servers.
+    servers.sort_by_cached_key(|server| server.key());
     at.reorder("virtual_server", &order);
 }
 
