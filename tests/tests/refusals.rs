@@ -368,7 +368,7 @@ fn interfaces(desk: &mut Desk) -> Result<()> {
     write!(desk.said, "# what explain says of it\n{}\n\n", why.trim())
         .expect("writing to a string can't fail");
     desk.ask("import of nothing", "ds1", &["import", "ds1=/dev/null"])?;
-    desk.apply("an empty file", "r.toml", "")
+    desk.apply("an empty file", "r.TOML", "")
 }
 
 #[test]

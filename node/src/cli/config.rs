@@ -20,7 +20,8 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let text = read(&args.file)?;
     let name = args.file.display().to_string();
     let sources = [keepalived::Source { node: None, file: &name, text: &text }];
-    let extension = args.file.extension().and_then(|one| one.to_str());
+    let extension = args.file.extension().map(|one| one.to_string_lossy().to_lowercase());
+    let extension = extension.as_deref();
     let (config, diagnostics) = match extension {
         Some("conf") => keepalived::to_config(&sources, &Disk),
         Some("toml") => parse_file(&name, &text),
