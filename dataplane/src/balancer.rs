@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_dataplane_core::service::{Drains, Existing, Key, Sync, Table};
+use leasehold_dataplane_core::service::{Drains, Existing, Key, Op, Sync, Table};
 use leasehold_ipvs as kernel;
 use leasehold_model::{BootNanos, Dataplane, LvsTimeouts};
 
@@ -159,6 +159,15 @@ impl Balancer {
         match self {
             Self::Ipvs(ipvs) => Ok(ipvs.put(wishes, drains, now)?),
             Self::Nftables(nftables) => Ok(nftables.put(wishes)?),
+        }
+    }
+
+    /// Sends these requests alone. False if one failed, or with nftables, which takes only whole
+    /// tables: then [`put`](Self::put) has to follow.
+    pub fn amend(&mut self, ops: &[Op]) -> bool {
+        match self {
+            Self::Ipvs(ipvs) => ipvs.carry_out(ops).is_ok_and(|failures| failures.is_empty()),
+            Self::Nftables(_) => false,
         }
     }
 

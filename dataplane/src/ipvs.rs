@@ -144,7 +144,7 @@ impl Ipvs {
         &mut self.client
     }
 
-    fn carry_out(&mut self, ops: &[Op]) -> Result<Failures, Error> {
+    pub(crate) fn carry_out(&mut self, ops: &[Op]) -> Result<Failures, Error> {
         if ops.is_empty() {
             return Ok(Failures::new());
         }

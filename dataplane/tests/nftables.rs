@@ -60,7 +60,7 @@ fn table(virtual_servers: Vec<VirtualServer>) -> Table {
         Instance { virtual_ipaddress: vec![vip("10.0.0.1")], ..Instance::new(1, "eth0") };
     let config = Config {
         instances: [("VI_1".to_owned(), instance)].into(),
-        virtual_servers,
+        virtual_servers: virtual_servers.into(),
         ..Config::default()
     };
     let group = GroupId(1);

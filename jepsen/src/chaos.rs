@@ -37,6 +37,9 @@ pub(super) struct Chaos {
     /// What directors keep their data on
     #[arg(long, value_enum, default_value = "layer")]
     disk: DiskKind,
+    /// So many more virtual servers, which every change rewrites
+    #[arg(long, default_value_t = 0)]
+    ballast: u16,
     /// Keep everything here, also where all is well
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
@@ -56,6 +59,7 @@ pub(super) fn run(asked: Chaos) -> Result<Sum, LabError> {
         witness: asked.witness,
         profile: asked.profile,
         kinds,
+        ballast: asked.ballast,
         disk: asked.disk,
         keep: asked.keep.clone(),
     };

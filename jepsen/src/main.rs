@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding, Site};
+use leasehold_jepsen::bench::writes::changes;
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, migration, quorum, removal, spread,
     steady, writes,
@@ -132,6 +133,13 @@ enum Bench {
         /// Virtual servers of three real servers each; one row each
         #[arg(long, value_delimiter = ',', default_values_t = [1000, 10_000])]
         services: Vec<usize>,
+    },
+    /// What one weight costs in a large configuration; memory and restart after many
+    Changes {
+        #[arg(long, value_delimiter = ',', default_values_t = [100, 1000, 10_000, 50_000])]
+        services: Vec<usize>,
+        #[arg(long, default_value_t = 1000)]
+        changes: usize,
     },
     /// CPU, memory and takeover time with 1, 100 and 1,000 VIPs held
     Steady,
@@ -298,11 +306,10 @@ fn run(bench: Bench) -> Result<bool, LabError> {
             table(binary, profile, runs, keepalived)
         }
         Bench::Crowd { instances, moves } => {
-            println!("{}", crowd::HEAD);
-            for count in instances {
-                println!("{}", crowd::run(binary.clone(), count, moves)?);
-            }
-            Ok(true)
+            rows(crowd::HEAD, instances, |count| crowd::run(binary.clone(), count, moves))
+        }
+        Bench::Changes { services, changes: count } => {
+            rows(changes::HEAD, services, |size| changes::run(binary.clone(), size, count))
         }
         Bench::Quorum { runs } => {
             let (mut silent, mut back, mut twice) = (Vec::new(), Vec::new(), 0);
@@ -477,4 +484,16 @@ fn table(
         println!("{row}");
     })?;
     Ok(good)
+}
+
+fn rows(
+    head: &str,
+    sizes: Vec<usize>,
+    row: impl Fn(usize) -> Result<String, LabError>,
+) -> Result<bool, LabError> {
+    println!("{head}");
+    for size in sizes {
+        println!("{}", row(size)?);
+    }
+    Ok(true)
 }

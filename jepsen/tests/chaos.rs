@@ -34,6 +34,7 @@ fn nothing_is_promised_that_half_a_minute_of_chaos_breaks() {
             Kind::Reboot,
         ],
         disk: DiskKind::Layer,
+        ballast: 40,
         keep: None,
     };
     let report = run(&settings, &AtomicBool::new(false), |line| println!("{line}"));

@@ -26,6 +26,27 @@ pub(crate) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
+/// A line on a terminal's stderr that is overwritten in place, and erased in the end.
+#[derive(Default)]
+pub(crate) struct StatusLine {
+    is_shown: bool,
+}
+
+impl StatusLine {
+    pub(crate) fn show(&mut self, text: &str) {
+        self.is_shown = true;
+        let _ = write!(std::io::stderr(), "\r{text}\x1b[K");
+    }
+}
+
+impl Drop for StatusLine {
+    fn drop(&mut self) {
+        if self.is_shown {
+            self.show("");
+        }
+    }
+}
+
 /// Prints the error and its causes on one line: what failed, why, and if known, what to do.
 pub(crate) fn fail(error: &anyhow::Error) -> ExitCode {
     let mut line = String::new();

@@ -4,12 +4,14 @@
 //! it acknowledged to whom, and moves leadership when it is asked to.
 
 mod acknowledged;
+mod compact;
 mod election;
 mod members;
 mod office;
 mod progress;
 mod propose;
 mod reach;
+mod revise;
 mod settings;
 mod status;
 
@@ -41,7 +43,7 @@ use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
 use crate::confirm::Confirmer;
-use crate::network::{Caller, Channels, Network, Peers, RaftService, Served};
+use crate::network::{Caller, Channels, Inbox, Network, Pace, Peers, RaftService, Served};
 use crate::types::Peer;
 
 /// The stores a group runs on.
@@ -51,6 +53,8 @@ pub struct Stores<LS, SM> {
     pub state_machine: SM,
     /// Published by the state machine after each batch it applied.
     pub state: watch::Receiver<Arc<State>>,
+    /// The index up to which the log has grown too large, and is to give way to a snapshot.
+    pub compact: watch::Receiver<u64>,
 }
 
 /// An election without others takes as long as the disk, which may be slow on a busy machine.
@@ -118,6 +122,7 @@ struct Inner<SM: RaftStateMachine<TypeConfig>> {
     acks: Arc<Acks>,
     confirmer: Confirmer,
     peers: Arc<Peers>,
+    inbox: Arc<Inbox>,
     /// The vote that was on disk when this process started.
     vote_at_start: Option<VoteOf<TypeConfig>>,
     votes_from: Instant,
@@ -149,7 +154,7 @@ where
         channels: Arc<dyn Channels>,
     ) -> Result<Self, GroupError> {
         let config = Arc::new(settings.config()?);
-        let Stores { mut log, state_machine, state } = stores.into();
+        let Stores { mut log, state_machine, state, compact } = stores.into();
         let vote_at_start =
             log.get_log_reader().await.read_vote().await.map_err(GroupError::Store)?;
         // Whatever was acknowledged before now counts as acknowledged now, and nothing is
@@ -164,6 +169,7 @@ where
             me: settings.node,
             peers: Arc::clone(&peers),
             append_limit: settings.election_max,
+            pace: Pace::new(settings.heartbeat),
         };
         let raft = Raft::new(settings.node.0, config, network, log, state_machine)
             .await
@@ -187,6 +193,7 @@ where
             tokio::spawn(watch_leadership).abort_handle(),
             tokio::spawn(watch_progress).abort_handle(),
             tokio::spawn(watch_reach).abort_handle(),
+            tokio::spawn(compact::run(raft.clone(), compact)).abort_handle(),
             tokio::spawn(serve_confirms).abort_handle(),
         ];
         Ok(Self {
@@ -200,6 +207,7 @@ where
                 acks,
                 confirmer,
                 peers,
+                inbox: Arc::default(),
                 vote_at_start,
                 votes_from,
                 tasks: Mutex::new(tasks),
@@ -216,6 +224,7 @@ where
             me: inner.settings.node,
             raft: inner.raft.clone(),
             acks: Arc::clone(&inner.acks),
+            inbox: Arc::clone(&inner.inbox),
             reach: Arc::clone(&inner.reach),
             votes_from: inner.votes_from,
             caller,
@@ -304,7 +313,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
 struct Round<SM: RaftStateMachine<TypeConfig>> {
     raft: Raft<TypeConfig, SM>,
     acks: Arc<Acks>,
-    stalled: watch::Receiver<bool>,
+    stalled: watch::Receiver<Option<progress::Stall>>,
     limit: Duration,
 }
 
@@ -360,10 +369,6 @@ impl<SM: RaftStateMachine<TypeConfig>> Round<SM> {
     }
 
     fn check_progress(&self) -> Result<(), NotLeader> {
-        if *self.stalled.borrow() {
-            let why = "the log has entries that are not applied for too long (a stalled disk?)";
-            return Err(NotLeader::Unproven(why.to_owned()));
-        }
-        Ok(())
+        self.stalled.borrow().map_or(Ok(()), |why| Err(NotLeader::Unproven(why.to_string())))
     }
 }

@@ -3,6 +3,7 @@
 pub use leasehold_raft_core::{hearing, lease, model, state};
 
 mod ack;
+mod blocking;
 pub mod clock;
 mod confirm;
 pub mod group;

@@ -52,6 +52,11 @@ impl Proposal {
     pub fn entry(&self) -> &state::Entry {
         &self.0.entry
     }
+
+    /// The entry's length as JSON.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.json.get().len()
+    }
 }
 
 impl PartialEq for Proposal {

@@ -32,7 +32,7 @@ pub(crate) fn config(servers: Vec<VirtualServer>) -> Config {
     };
     let instances = [("left", instance(1, "10.0.0.1")), ("right", instance(2, "10.0.0.2"))];
     let instances = instances.map(|(name, one)| (name.to_owned(), one));
-    Config { instances: instances.into(), virtual_servers: servers, ..Config::default() }
+    Config { instances: instances.into(), virtual_servers: servers.into(), ..Config::default() }
 }
 
 pub(crate) fn server(address: &str, real: &[&str]) -> VirtualServer {

@@ -43,6 +43,8 @@ pub struct Settings {
     pub profile: Profile,
     pub kinds: Vec<Kind>,
     pub disk: DiskKind,
+    /// The number of virtual servers that only make the configuration large.
+    pub ballast: u16,
     /// Where everything is kept, whatever the verdict.
     pub keep: Option<PathBuf>,
 }
@@ -61,6 +63,9 @@ impl Settings {
         );
         if self.witness {
             words += " --witness";
+        }
+        if self.ballast > 0 {
+            words += &format!(" --ballast {}", self.ballast);
         }
         if self.disk == DiskKind::Ext4 {
             words += " --disk ext4";

@@ -174,7 +174,7 @@ impl Stage {
             self._real.push((host, web));
         }
         self._back = Some(back);
-        cluster.apply("toml", &configuration())?;
+        cluster.apply("toml", &configuration(settings.ballast))?;
         for (name, ..) in INSTANCES {
             cluster.wait_for_holder(name)?;
         }
@@ -337,7 +337,7 @@ pub(super) fn address(text: &str) -> Result<IpAddr, LabError> {
     text.parse().map_err(|error| LabError::Argument(format!("{text}: {error}")))
 }
 
-fn configuration() -> String {
+fn configuration(ballast: u16) -> String {
     let mut text = String::new();
     for (nth, (name, vip, vrid)) in INSTANCES.iter().enumerate() {
         let more = if nth == 0 {
@@ -358,6 +358,7 @@ fn configuration() -> String {
          real_server = [{{ address = \"10.9.0.1:80\" }}, {{ address = \"10.9.0.2:80\" }}]\n",
         INSTANCES[0].1
     );
+    text.extend((1..=ballast).map(Document::ballast));
     let first = Document::parse(&text).map(|document| document.with_value(1).text());
     first.unwrap_or(text)
 }

@@ -14,6 +14,9 @@ use toml::{Table, Value};
 /// The instance that holds the number.
 const REGISTER: &str = "register";
 
+/// The setting in which each virtual server of the ballast repeats the number.
+const ECHO: &str = "virtualhost";
+
 /// Of the numbers, as addresses.
 const BASE: u32 = 0x0a00_0000;
 
@@ -55,7 +58,16 @@ impl Document {
         table.map(Document).map_err(|error| LabError::Argument(format!("exported: {error}")))
     }
 
-    /// The number in it; 0 where it has none.
+    /// A virtual server that no kernel gets. Its `virtualhost` repeats the document's number.
+    #[must_use]
+    pub fn ballast(port: u16) -> String {
+        format!(
+            "[[virtual_server]]\naddress = \"192.0.2.1:{port}\"\ninstance = \"{REGISTER}\"\n\
+             lb_algo = \"rr\"\n{ECHO} = \"0\"\nreal_server = [{{ address = \"192.0.2.2:80\" }}]\n"
+        )
+    }
+
+    /// The number in it; 0 where it has none. A mixture of two documents has one that nobody wrote.
     #[must_use]
     pub fn value(&self) -> u64 {
         let address = self.instance(REGISTER).and_then(|it| it.get("virtual_ipaddress"));
@@ -71,7 +83,10 @@ impl Document {
             | Value::Datetime(_)
             | Value::Array(_) => None,
         });
-        address.map_or(0, |address| u64::from(u32::from(address).wrapping_sub(BASE)))
+        let value = address.map_or(0, |address| u32::from(address).wrapping_sub(BASE));
+        let servers = self.0.get("virtual_server").and_then(Value::as_array).into_iter().flatten();
+        let mut echoes = servers.filter_map(|server| server.get(ECHO)?.as_str());
+        u64::from(if echoes.all(|echo| echo.parse() == Ok(value)) { value } else { u32::MAX })
     }
 
     /// Writes another number.
@@ -84,6 +99,10 @@ impl Document {
         let address = Value::String(Ipv4Addr::from(number).to_string());
         register.insert("virtual_ipaddress".to_owned(), Value::Array(vec![address]));
         self.instances_mut().insert(REGISTER.to_owned(), Value::Table(register));
+        let servers = self.0.get_mut("virtual_server").and_then(Value::as_array_mut);
+        for echo in servers.into_iter().flatten().filter_map(|server| server.get_mut(ECHO)) {
+            *echo = Value::String((number - BASE).to_string());
+        }
         self
     }
 
@@ -257,6 +276,16 @@ mod tests {
              [instance.VI_2]\nvirtual_ipaddress = [\"192.168.1.101/24\"]\n",
         )
         .expect("the sample is TOML")
+    }
+
+    #[test]
+    fn a_revision_that_was_applied_in_part_has_a_number_that_nobody_wrote() -> Result<(), LabError>
+    {
+        let whole = Document::parse(&[1, 2].map(Document::ballast).concat())?.with_value(7);
+        assert_eq!(whole.value(), 7);
+        let torn = Document::parse(&whole.text().replacen("\"7\"", "\"6\"", 1))?;
+        assert_eq!(torn.value(), u64::from(u32::MAX));
+        Ok(())
     }
 
     #[test]

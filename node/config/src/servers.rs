@@ -9,7 +9,9 @@ mod tests;
 
 use std::net::{IpAddr, SocketAddr};
 
-use leasehold_model::{Config, Family, Fwmark, Protocol, RealName, Service, VirtualServer};
+use leasehold_model::{
+    Config, Family, Fwmark, Protocol, RealName, ServerKey, Service, VirtualServer,
+};
 
 use crate::document::spelling::distance;
 
@@ -75,11 +77,10 @@ pub fn virtual_server_named<'a>(
     asked: &str,
 ) -> Result<&'a VirtualServer, NotThere> {
     let all = &config.virtual_servers;
-    if let Some(server) = all.iter().find(|one| one.name() == asked) {
-        return Ok(server);
-    }
     let read = Read::of(asked);
-    if let Some(server) = all.iter().find(|one| read.is(one)) {
+    // A group's name may itself look like a name with a protocol.
+    let by_name = || all.iter().find(|one| one.name() == asked);
+    if let Some(server) = all.get(&read.key()).or_else(by_name) {
         return Ok(server);
     }
     // The protocol is forgotten more often than the rest is wrong.
@@ -111,12 +112,12 @@ impl Read {
         Self { service, protocol: first.or(last) }
     }
 
-    fn is(&self, server: &VirtualServer) -> bool {
+    pub(crate) fn key(&self) -> ServerKey {
         let protocol = match self.service {
             Service::Fwmark(_) => Protocol::Tcp,
             Service::Address(_) | Service::Group(_) => self.protocol.unwrap_or_default(),
         };
-        server.key() == (self.service.clone(), protocol)
+        (self.service.clone(), protocol)
     }
 }
 

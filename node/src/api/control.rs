@@ -11,19 +11,22 @@ use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::control_server::Control;
 use leasehold_proto::control::{
     ApplyRequest, ApplyResponse, ChangeMemberRequest, CreateTokenRequest, CreateTokenResponse,
-    Done, DrainRequest, ExplainRequest, ExplainResponse, ExportRequest, ExportResponse,
-    HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse, MoveRequest,
-    OverrideRealServerRequest, RollbackRequest, StatusRequest, StatusResponse, WatchRequest,
+    Done, DrainRequest, EditRequest, ExplainRequest, ExplainResponse, ExportRequest,
+    ExportResponse, HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse,
+    MoveRequest, OverrideRealServerRequest, RollbackRequest, StatusRequest, StatusResponse,
+    WatchRequest,
 };
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Fingerprint, Token};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::Way;
 use leasehold_raft::state::{Command, State};
+use tokio::sync::RwLock;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::author::Authors;
+use super::commit::persist;
 use super::peers::Peers;
 use super::status::View;
 use super::{forwarded, heard, kernel_table, member_address, overrides, watch, written};
@@ -52,6 +55,8 @@ pub(crate) struct ControlService {
     pub(crate) authors: Authors,
     pub(crate) timing: Timing,
     pub(crate) watching: watch::Watching,
+    /// Taken by those who change the configuration; see [`super::commit`].
+    pub(crate) writers: Arc<RwLock<()>>,
 }
 
 #[tonic::async_trait]
@@ -102,6 +107,12 @@ impl Control for ControlService {
         self.replace(ApplyRequest { author, ..request }).await
     }
 
+    async fn edit(&self, request: Request<EditRequest>) -> Result<Response<ApplyResponse>, Status> {
+        let author = self.authors.of(&request, &request.get_ref().author).await?;
+        let request = EditRequest { author, ..request.into_inner() };
+        persist(|| self.edit_once(&request)).await
+    }
+
     async fn history(
         &self,
         request: Request<HistoryRequest>,
@@ -114,7 +125,8 @@ impl Control for ControlService {
         request: Request<RollbackRequest>,
     ) -> Result<Response<ApplyResponse>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
-        self.roll_back(RollbackRequest { author, ..request.into_inner() }).await
+        let request = RollbackRequest { author, ..request.into_inner() };
+        persist(|| self.roll_back(request.clone())).await
     }
 
     type WatchStream = watch::Events;

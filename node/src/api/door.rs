@@ -263,7 +263,7 @@ impl AsyncRead for Guest {
         if self.patience.is_some() && self.pass.is_strangers() {
             let Self { stream, turn, pass, .. } = &mut *self;
             ready!(stream.poll_read_ready(cx))?;
-            ready!(turn.poll(&pass.door.turns, cx));
+            ready!(turn.poll(&pass.door.turns, neighbourhood(pass.ends.1.ip()), cx));
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }

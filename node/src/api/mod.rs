@@ -5,15 +5,18 @@ pub(crate) mod admission;
 mod aside;
 pub(crate) mod author;
 pub(crate) mod backends;
+mod commit;
 pub(crate) mod control;
 mod disk_space;
 mod door;
+pub(crate) mod edit;
 mod forwarded;
 mod interfaces;
 mod kernel_table;
 mod member_address;
 mod overrides;
 pub(crate) mod peers;
+mod relay;
 mod revise;
 mod revisions;
 pub(crate) mod serve;
@@ -53,4 +56,18 @@ pub(crate) fn heard(
              you try again"
         ))),
     }
+}
+
+/// A refusal with a line for each fault, as far as they fit: the message travels in an HTTP header,
+/// and gRPC clients accept only 8 KiB of those.
+fn invalid(faults: &[String]) -> Status {
+    let mut bytes = 0;
+    let fitting = faults.iter().take_while(|fault| {
+        bytes += fault.len();
+        bytes < 4000
+    });
+    let (told, rest) = faults.split_at(fitting.count().max(1).min(faults.len()));
+    let more =
+        if rest.is_empty() { String::new() } else { format!("\nand {} more faults", rest.len()) };
+    Status::invalid_argument(told.join("\n") + &more)
 }

@@ -78,7 +78,7 @@ mod tests {
         let mut server = VirtualServer::new(service, Protocol::Tcp);
         server.real_servers =
             ["10.0.0.8:80", "10.0.0.9:80"].map(|real| RealServer::new(at(real))).into();
-        let config = Arc::new(Config { virtual_servers: vec![server], ..Config::default() });
+        let config = Arc::new(Config { virtual_servers: vec![server].into(), ..Config::default() });
         State { config, ..State::default() }
     }
 

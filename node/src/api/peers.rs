@@ -11,10 +11,7 @@ use leasehold_raft::network::{Channels, Connections, Way, tuned};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::serve::MESSAGE_LIMIT;
-
-/// What a leader needs for the longest of its answers.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(28);
+use super::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 
 /// A connection is given up after so long without a sign of life. Every call on it is in doubt then.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -30,7 +27,7 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(channels: Arc<dyn Channels>, connects_within: Duration) -> Arc<Self> {
         let connections = Connections::new(channels, move |endpoint| {
-            tuned(endpoint, SILENCE).connect_timeout(connects_within).timeout(ANSWERS_WITHIN)
+            tuned(endpoint, SILENCE).connect_timeout(connects_within).timeout(LONGEST_CALL)
         });
         Arc::new(Self { connections, connects_within })
     }

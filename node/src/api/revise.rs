@@ -9,30 +9,22 @@ use leasehold_node_core::leader::{Reports, Situation};
 use leasehold_node_core::plan::{self, Outlook, Plan};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, RollbackRequest};
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::state::{Command, Entry, MESSAGE_MAX, Note, Origin, Outcome, State};
+use leasehold_raft::state::{Command, Entry, MESSAGE_MAX, Origin, Outcome, State};
 use tonic::{Response, Status};
 
+use super::commit::{Attempt, Wanted, persist};
 use super::control::ControlService;
 use super::revisions::HISTORY_ELSE;
-use super::{addresses, backends, disk_space, forwarded, heard, interfaces, overrides};
+use super::{addresses, backends, forwarded, interfaces, overrides};
 use crate::utc::utc;
-
-/// A document that was found to be in order, and what is to be noted with it.
-struct Wanted {
-    config: Config,
-    if_revision: Option<Revision>,
-    author: String,
-    message: String,
-}
 
 impl ControlService {
     pub(super) async fn replace(
         &self,
-        request: ApplyRequest,
+        mut request: ApplyRequest,
     ) -> Result<Response<ApplyResponse>, Status> {
         check_message(&request.message)?;
-        let config: Config = serde_json::from_slice(&request.config)
-            .map_err(|error| Status::invalid_argument(format!("the configuration: {error}")))?;
+        let config = self.take_config(&mut request).await?;
         if let Some(fault) = fault(&config) {
             return Err(Status::invalid_argument(fault));
         }
@@ -45,38 +37,35 @@ impl ControlService {
                  meant, set allow_empty",
             ));
         }
-        // Only the leader hears what the directors' kernels have, and what they can hold; and what
-        // is foreseen by one that was cut off is of the past.
-        if request.dry_run || backends::needs_ipvs(&config) || self.follows() {
-            let leader = if request.dry_run {
-                self.proven_leader(HISTORY_ELSE).await?
-            } else {
-                self.leader().await?
-            };
-            if let Some(mut leader) = leader {
-                let looks = request.dry_run;
-                return forwarded::either(looks, leader.apply(request).await, "history");
-            }
-            self.check_backends(&config).map_err(Status::failed_precondition)?;
+        persist(|| self.replace_once(&request, &config)).await
+    }
+
+    async fn replace_once(&self, request: &ApplyRequest, config: &Config) -> Attempt {
+        // Only the leader hears what the directors' kernels have, and what they can hold. A leader
+        // that was cut off would base a dry run on the past.
+        let leader = if request.dry_run {
+            self.proven_leader(HISTORY_ELSE).await?
+        } else {
+            self.leader().await?
+        };
+        if let Some(leader) = leader {
+            return self.relay(leader, request, config).await.map(Some);
         }
-        if let Some(why) = addresses::refuse_by_name(&config, &self.state()).await {
+        if let Some(why) = self.refusal(config).await {
             return Err(Status::failed_precondition(why));
         }
-        let ApplyRequest { if_revision, author, message, dry_run, .. } = request;
+        let ApplyRequest { if_revision, author, message, dry_run, .. } = request.clone();
         let if_revision = if_revision.map(Revision);
-        let wanted = Wanted { config, if_revision, author, message };
+        let wanted = Wanted { config: config.clone(), if_revision, author, message };
         if dry_run { self.dry_run(wanted).await } else { self.put(wanted).await }
     }
 
-    pub(super) async fn roll_back(
-        &self,
-        request: RollbackRequest,
-    ) -> Result<Response<ApplyResponse>, Status> {
+    pub(super) async fn roll_back(&self, request: RollbackRequest) -> Attempt {
         check_message(&request.message)?;
         // This node may not have heard yet of the revision.
         if let Some(mut leader) = self.proven_leader(HISTORY_ELSE).await? {
             let looks = request.dry_run;
-            return forwarded::either(looks, leader.rollback(request).await, "history");
+            return forwarded::either(looks, leader.rollback(request).await, "history").map(Some);
         }
         let asked = Revision(request.revision);
         let state = self.state();
@@ -88,11 +77,7 @@ impl ControlService {
                  is meant, say --allow-empty"
             )));
         }
-        let refused = fault(&config)
-            .or_else(|| addresses::refuse(&config, &state))
-            .or(addresses::refuse_by_name(&config, &state).await)
-            .or_else(|| self.check_backends(&config).err());
-        if let Some(why) = refused {
+        if let Some(why) = fault(&config).or(self.refusal(&config).await) {
             return Err(Status::failed_precondition(format!(
                 "revision {asked} can't be served any more: {why}; `leasehold export --revision \
                  {asked}` prints it, to be changed and applied"
@@ -106,11 +91,12 @@ impl ControlService {
         if dry_run { self.dry_run(wanted).await } else { self.put(wanted).await }
     }
 
-    /// Whether another member is known to lead.
-    fn follows(&self) -> bool {
-        let leadership = self.group.leadership();
-        let now = leadership.borrow();
-        !now.is_leader && now.leader.is_some()
+    /// Why this cluster can't serve a configuration that is valid in itself.
+    pub(super) async fn refusal(&self, config: &Config) -> Option<String> {
+        let state = self.state();
+        let refused =
+            addresses::refuse(config, &state).or_else(|| self.check_backends(config).err());
+        refused.or(addresses::refuse_by_name(config, &state).await)
     }
 
     fn check_backends(&self, config: &Config) -> Result<(), String> {
@@ -121,26 +107,8 @@ impl ControlService {
         backends::refuse(config, &self.state(), &reports).map_or(Ok(()), Err)
     }
 
-    async fn put(&self, wanted: Wanted) -> Result<Response<ApplyResponse>, Status> {
-        let Wanted { config, if_revision, author, message } = wanted;
-        let reports = self.view.governor.reports();
-        let report = |node| reports.get(node).map(|one| &one.eligibility);
-        if let Some(why) = disk_space::refuse(&self.state(), report) {
-            return Err(Status::resource_exhausted(why));
-        }
-        let warnings = self.warnings(&config);
-        let note = Some(Note { author, message, bytes: length(&config)? });
-        let command = Command::Apply { config: Arc::new(config), if_revision, note };
-        let proposed = heard(self.group.propose(command).await)?;
-        let Outcome::Applied { revision, changed } = proposed.outcome else {
-            return Err(Status::internal("an apply was answered with something else"));
-        };
-        let revision = revision.0;
-        Ok(Response::new(ApplyResponse { revision, changed, warnings, ..Default::default() }))
-    }
-
     /// What [`put`](Self::put) would do, from what the leader knows now.
-    async fn dry_run(&self, wanted: Wanted) -> Result<Response<ApplyResponse>, Status> {
+    pub(super) async fn dry_run(&self, wanted: Wanted) -> Attempt {
         let Wanted { config, if_revision, .. } = wanted;
         let warnings = self.warnings(&config);
         let (state, reports) = (self.state(), self.view.governor.reports());
@@ -154,10 +122,12 @@ impl ControlService {
         let plan_json = serde_json::to_string(&plan)
             .map_err(|error| Status::internal(format!("encoding the plan: {error}")))?;
         let plan_text = plan.to_string();
-        Ok(Response::new(ApplyResponse { revision, changed, warnings, plan_json, plan_text }))
+        let summary = String::new();
+        let answer = ApplyResponse { revision, changed, warnings, plan_json, plan_text, summary };
+        Ok(Some(Response::new(answer)))
     }
 
-    fn warnings(&self, config: &Config) -> Vec<String> {
+    pub(super) fn warnings(&self, config: &Config) -> Vec<String> {
         let state = self.state();
         let names = state.members.values().map(|member| member.name.clone()).collect();
         let mut warnings: Vec<String> =
@@ -235,7 +205,7 @@ fn fault(config: &Config) -> Option<String> {
 }
 
 /// A message is shown on terminals: it must not be able to do anything there.
-fn check_message(message: &str) -> Result<(), Status> {
+pub(super) fn check_message(message: &str) -> Result<(), Status> {
     if message.len() > MESSAGE_MAX {
         return Err(Status::invalid_argument(format!(
             "the message has {} bytes: at most {MESSAGE_MAX} are kept with a revision",
@@ -251,15 +221,10 @@ fn check_message(message: &str) -> Result<(), Status> {
     }
 }
 
-/// Of the document as JSON, which is what a snapshot has of it.
-fn length(config: &Config) -> Result<u64, Status> {
-    let json = serde_json::to_vec(config)
-        .map_err(|error| Status::internal(format!("encoding the configuration: {error}")))?;
-    Ok(json.len() as u64)
-}
-
 #[cfg(test)]
 mod tests {
+    use leasehold_raft::state::Note;
+
     use super::*;
 
     #[test]

@@ -25,7 +25,9 @@ impl ControlService {
     ) -> Result<Response<ExportResponse>, Status> {
         if !request.local {
             let otherwise = "see what this node has with `leasehold export --local`";
-            if let Some(mut leader) = self.proven_leader(otherwise).await? {
+            if let Some(mut leader) = self.proven_leader(otherwise).await?
+                && !self.has_document(&mut leader, request.revision).await?
+            {
                 return forwarded::question(leader.export(request).await);
             }
         }
@@ -43,6 +45,24 @@ impl ControlService {
         }))
     }
 
+    /// Whether this follower has the revision, or else the one in force. Fetching a large document
+    /// from the leader would delay heartbeats on a narrow link.
+    async fn has_document(
+        &self,
+        leader: &mut ControlClient<Way>,
+        revision: Option<u64>,
+    ) -> Result<bool, Status> {
+        let latest = leader.history(HistoryRequest { local: false, limit: 1 }).await;
+        let latest = forwarded::question(latest)?.into_inner().revisions;
+        let latest = Revision(latest.first().map_or(0, |one| one.number));
+        let mut state = self.group.state();
+        let arrived = state.wait_for(|state| state.revision >= latest);
+        let Ok(Ok(state)) = tokio::time::timeout(self.timing.ttl, arrived).await else {
+            return Ok(false);
+        };
+        Ok(revision.is_none_or(|asked| state.revised(Revision(asked)).is_ok()))
+    }
+
     pub(super) async fn read_history(
         &self,
         request: HistoryRequest,
@@ -58,7 +78,12 @@ impl ControlService {
         };
         let state = self.state();
         let revisions = state.revisions().rev().take(limit).map(|one| told(&one)).collect();
-        Ok(Response::new(HistoryResponse { revisions, dropped: state.dropped().0 }))
+        let incoming_percent = state.draft.as_ref().map(|draft| draft.percent.into());
+        Ok(Response::new(HistoryResponse {
+            revisions,
+            dropped: state.dropped().0,
+            incoming_percent,
+        }))
     }
 
     /// The leader, where that is another node. None: this node leads, and has proved it. Another

@@ -1,6 +1,7 @@
 //! Where the services are reached: the node's TLS port and its unix socket.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_model::NodeId;
@@ -29,6 +30,9 @@ use super::standard;
 
 /// The largest message: a configuration of 16384 VIPs with room to spare.
 pub(crate) const MESSAGE_LIMIT: usize = 32 * 1024 * 1024;
+
+/// Enough to replicate the largest configuration over a narrow link.
+pub(crate) const LONGEST_CALL: Duration = Duration::from_secs(600);
 
 /// A join is a token, a name, an address and a request for a certificate.
 const JOIN_LIMIT: usize = 16 * 1024;

@@ -22,10 +22,9 @@ pub(super) fn read(request: ApplyRequest) -> Result<ApplyRequest, Status> {
     let errors = faults.iter().filter(|one| one.is_error()).map(ToString::to_string);
     let errors: Vec<String> = errors.collect();
     let Some(config) = config else {
-        return Err(Status::invalid_argument(errors.join("\n")));
+        return Err(super::invalid(&errors));
     };
-    let config = serde_json::to_vec(&config)
-        .map_err(|error| Status::internal(format!("encoding the configuration: {error}")))?;
+    let config = super::relay::json(&config)?;
     Ok(ApplyRequest { config, toml: String::new(), ..request })
 }
 
@@ -58,6 +57,9 @@ mod tests {
         let why = asked(b"", "[instance.a]\npriority = 999\n").unwrap_err();
         assert!(why.message().contains("toml:2:12: error: priority 999"), "{}", why.message());
         assert!(why.message().contains("virtual_router_id is missing"), "{}", why.message());
+        let many: String = (0..300).map(|nth| format!("[instance.a{nth}]\n")).collect();
+        let why = asked(b"", &many).unwrap_err();
+        assert!(why.message().len() < 5000 && why.message().ends_with("more faults"));
         assert!(asked(b"{}", "x = 1").unwrap_err().message().contains("exclude each other"));
     }
 }

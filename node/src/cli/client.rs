@@ -12,10 +12,12 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use super::args::Arguments;
-use crate::api::serve::MESSAGE_LIMIT;
+use crate::api::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 use crate::dial::cause;
 
+#[derive(Clone)]
 pub(super) struct Target {
+    patience: Duration,
     data_dir: PathBuf,
     connect: Option<(String, PathBuf)>,
 }
@@ -35,11 +37,16 @@ const ALIVE_WITHIN: Duration = Duration::from_secs(20);
 impl From<&Arguments> for Target {
     fn from(arguments: &Arguments) -> Self {
         let connect = arguments.connect.clone().zip(arguments.certificate.clone());
-        Self { data_dir: arguments.data_dir.clone(), connect }
+        Self { data_dir: arguments.data_dir.clone(), connect, patience: ANSWER_WITHIN }
     }
 }
 
 impl Target {
+    /// For a call that may have to replicate a large configuration.
+    pub(super) fn patient(&self) -> Self {
+        Self { patience: LONGEST_CALL, ..self.clone() }
+    }
+
     /// Runs one conversation with the daemon.
     pub(super) fn call<T>(
         &self,
@@ -69,7 +76,7 @@ impl Target {
             let text = std::fs::read_to_string(file)
                 .with_context(|| format!("reading the client certificate {}", file.display()))?;
             let endpoint = ClientCertificate::parse(&text)?.endpoint(address)?;
-            let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(ANSWER_WITHIN);
+            let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(self.patience);
             // A node that lost its power says nothing more, and a watch would wait for ever.
             let endpoint = endpoint
                 .http2_keep_alive_interval(ALIVE_EVERY)
@@ -80,7 +87,7 @@ impl Target {
         let path = Directory::control_socket(&self.data_dir)?;
         let shown = path.display().to_string();
         // The address is not used: the connector knows where to go.
-        let endpoint = Endpoint::from_static("http://localhost").timeout(ANSWER_WITHIN);
+        let endpoint = Endpoint::from_static("http://localhost").timeout(self.patience);
         let connect = service_fn(move |_| {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }

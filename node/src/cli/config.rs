@@ -8,10 +8,12 @@ use anyhow::{Context, bail};
 use leasehold_model::Config;
 use leasehold_node_config::{Diagnostic, document, keepalived, text};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
+use leasehold_raft::state::is_small;
 
 use super::args::{Apply, Export, Import};
 use super::client::Target;
 use super::include::Disk;
+use super::progress::during;
 use super::revisions;
 use crate::api::backends::BEYOND_NFTABLES;
 use crate::out;
@@ -54,6 +56,9 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         let lines = marked(&Vec::from_iter(&all), &[(&name, &text)]);
         bail!("{director}{BEYOND_NFTABLES}\n{}", lines.join("\n"))
     })?;
+    if !args.json && !answer.summary.is_empty() && !is_small(&config) {
+        out::note(&answer.summary);
+    }
     revisions::applied(&answer, &name, args.dry_run, args.json)
 }
 
@@ -71,7 +76,9 @@ pub(super) fn submit(
     request: ApplyRequest,
 ) -> anyhow::Result<ApplyResponse> {
     let request = ApplyRequest { config: serde_json::to_vec(config)?, ..request };
-    Ok(target.call(async |mut client| client.apply(request).await)?.into_inner())
+    let target = if is_small(config) { target } else { &target.patient() };
+    let answer = target.call(async |mut node| during(node.clone(), node.apply(request)).await)?;
+    Ok(answer.into_inner())
 }
 
 /// The configuration in force, and its revision.

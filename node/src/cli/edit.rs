@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use anyhow::bail;
 use leasehold_model::Config;
-use leasehold_node_config::edit::{Edit, Edited, Noun, Refused, list};
+use leasehold_node_config::edit::{Noun, Word, list};
 use leasehold_node_config::servers;
-use leasehold_proto::control::{ApplyRequest, ApplyResponse};
+use leasehold_proto::control::{ApplyRequest, ApplyResponse, EditRequest, edit_request};
 use tonic::Code;
 
 use super::args::{Global, Instance, Vs};
 use super::client::{Answer, Target};
 use super::config;
 use super::words::{Kind, Said, misused};
+use crate::api::edit::{edited, read, with_words};
 use crate::out;
 
 /// Each time another change came first. One of several that try at once always succeeds.
@@ -32,7 +33,7 @@ pub(super) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
             if !name.is_empty() {
                 let asked = name.join(" ");
                 let one = servers::virtual_server_named(&config, &asked)?.clone();
-                config.virtual_servers = vec![one];
+                config.virtual_servers = vec![one].into();
             }
             if *json {
                 return out::data(&serde_json::to_string(&config.virtual_servers)?);
@@ -89,35 +90,47 @@ fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
 
 /// Makes one change of the configuration in force, whoever else changes it meanwhile.
 pub(super) fn edit<K: Kind>(target: &Target, said: &Said<K>) -> anyhow::Result<()> {
-    let edit = Edit::of(K::NOUN, K::VERB, &said.words)
-        .unwrap_or_else(|why| misused(&K::NAME, &why.to_string()));
+    let word = |word| match word {
+        Word::Flag { long, value } => edit_request::Word { option: Some(long), value },
+        Word::Plain(text) => edit_request::Word { option: None, value: Some(text) },
+    };
+    let request = EditRequest {
+        command: K::NAME.join(" "),
+        words: said.words.iter().cloned().map(word).collect(),
+        message: said.message.clone(),
+        dry_run: said.dry_run,
+        allow_empty: said.allow_empty,
+        author: String::new(),
+    };
+    if let Err(why) = read(&request) {
+        misused(&K::NAME, why.message());
+    }
+    let answer = match target.call(async |mut client| client.edit(request.clone()).await) {
+        Err(error) if code(&error) == Some(Code::Unimplemented) => edit_here(target, &request),
+        answer => answer.map(tonic::Response::into_inner),
+    };
+    let answer = answer.map_err(one_by_one)?;
+    for warning in &answer.warnings {
+        out::note(warning);
+    }
+    out::data(&told(said.dry_run, &answer))
+}
+
+/// For a leader of version 0.1.0: fetches the configuration, edits it, and applies it.
+fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
     for _ in 0..TRIES {
         let (before, revision) = in_force(target)?;
-        let edited = edit.of_config(&before).map_err(one_by_one)?;
-        if edited.config.instances.is_empty() && !before.instances.is_empty() && !said.allow_empty {
-            bail!(
-                "it is the last instance, and every VIP would go: if that is meant, say \
-                 --allow-empty"
-            );
-        }
+        let edited = edited(request, &before).map_err(Answer)?;
         let request = ApplyRequest {
             if_revision: Some(revision),
-            dry_run: said.dry_run,
-            message: said.message.clone().unwrap_or_else(|| edited.done.clone()),
-            // Nothing goes where nothing was: services may come before their first instance.
-            allow_empty: said.allow_empty || before.instances.is_empty(),
+            dry_run: request.dry_run,
+            message: request.message.clone().unwrap_or_else(|| edited.done.clone()),
+            // `edited` has seen to that.
+            allow_empty: true,
             ..ApplyRequest::default()
         };
         match config::submit(target, &edited.config, request) {
-            Ok(answer) => {
-                for warning in &answer.warnings {
-                    out::note(warning);
-                }
-                for warning in &edited.warnings {
-                    out::note(&format!("warning: {warning}"));
-                }
-                return out::data(&told(&edited, said.dry_run, &answer));
-            }
+            Ok(answer) => return Ok(with_words(answer, edited)),
             Err(error) if is_refused(&error) => {
                 if in_force(target)?.1 == revision {
                     return Err(error);
@@ -140,9 +153,8 @@ fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
     config::in_force(target)
 }
 
-fn told(edited: &Edited, dry_run: bool, answer: &ApplyResponse) -> String {
-    let done = &edited.done;
-    let ApplyResponse { revision, changed, plan_text, .. } = answer;
+fn told(dry_run: bool, answer: &ApplyResponse) -> String {
+    let ApplyResponse { revision, changed, plan_text, summary: done, .. } = answer;
     match (dry_run, changed) {
         (true, true) => format!("{done}: it would replace revision {revision}\n{plan_text}"),
         (_, false) => format!("nothing changed: it is so at revision {revision}"),
@@ -151,13 +163,11 @@ fn told(edited: &Edited, dry_run: bool, answer: &ApplyResponse) -> String {
 }
 
 /// The last fault becomes the command's own line.
-fn one_by_one(refused: Refused) -> anyhow::Error {
-    let Refused(mut lines) = refused;
-    let last = lines.pop().unwrap_or_default();
-    for line in lines {
-        out::note(&line);
-    }
-    anyhow::anyhow!(last)
+fn one_by_one(error: anyhow::Error) -> anyhow::Error {
+    let text = error.to_string();
+    let Some((others, last)) = text.rsplit_once('\n') else { return error };
+    out::note(others);
+    anyhow::anyhow!("{last}")
 }
 
 /// The cluster did not do it, and knows that it did not.

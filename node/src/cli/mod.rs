@@ -14,6 +14,7 @@ mod ipvs;
 mod leave;
 mod member_address;
 mod members;
+mod progress;
 mod realserver;
 mod recover;
 mod revisions;

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::client::Target;
+use super::progress::during;
 use super::show::align;
 use crate::out;
 use crate::utc::utc;
@@ -146,7 +147,10 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
     let Rollback { revision, dry_run, if_revision, allow_empty, .. } = *args;
     let (message, author) = (args.message.clone(), String::new());
     let request = RollbackRequest { revision, if_revision, dry_run, message, author, allow_empty };
-    let answer = target.call(async |mut client| client.rollback(request).await)?.into_inner();
+    let answer = target
+        .patient()
+        .call(async |mut client| during(client.clone(), client.rollback(request)).await)?
+        .into_inner();
     applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
 }
 
@@ -157,7 +161,7 @@ pub(super) fn applied(
     dry_run: bool,
     json: bool,
 ) -> anyhow::Result<()> {
-    let ApplyResponse { revision, changed, warnings, plan_json, plan_text } = answer;
+    let ApplyResponse { revision, changed, warnings, plan_json, plan_text, .. } = answer;
     if json {
         let mut said = json!({"revision": revision, "changed": changed, "warnings": warnings});
         if dry_run {

@@ -291,6 +291,7 @@ impl Daemon {
             ca: identity.ca_fingerprint(),
             peers: Peers::new(dialer.clone(), group.silence()),
             authors: Authors::default(),
+            writers: Arc::default(),
             timing: self.timing,
         };
         let services = Services {

@@ -56,7 +56,7 @@ struct Running {
 }
 
 /// Virtual servers whose checks pause.
-type Suspended = Arc<BTreeSet<Name>>;
+type Suspended = BTreeSet<Name>;
 
 pub(super) struct Checks {
     running: BTreeMap<Place, Running>,
@@ -90,21 +90,21 @@ impl Checks {
         }
     }
 
-    /// Reconciles the running checks with the configuration.
-    pub(super) fn follow(&mut self, config: &Config) {
+    /// Reconciles the checks of the virtual servers `names` with `config`, their excerpt.
+    pub(super) fn follow(&mut self, names: &BTreeSet<Name>, config: &Config) {
         let wanted = wanted(config);
         let mut before: BTreeMap<(Name, SocketAddr), Vec<(Wanted, Said)>> = BTreeMap::new();
-        for ((name, address, _), one) in &self.running {
-            let said = before.entry((name.clone(), *address)).or_default();
-            said.push((one.wanted.clone(), one.said));
+        for name in names {
+            let (first, last) = RealName::all_of(name).into_inner();
+            let places =
+                (name.clone(), first.address, 0)..=(name.clone(), last.address, usize::MAX);
+            let outdated = self.running.extract_if(places, |place, one| {
+                let said = before.entry((name.clone(), place.1)).or_default();
+                said.push((one.wanted.clone(), one.said));
+                wanted.get(place) != Some(&one.wanted)
+            });
+            outdated.for_each(|(_, one)| one.task.abort());
         }
-        self.running.retain(|place, one| {
-            let stays = wanted.get(place) == Some(&one.wanted);
-            if !stays {
-                one.task.abort();
-            }
-            stays
-        });
         let mut begin_at = boot_now();
         for (place, wanted) in wanted {
             if self.running.contains_key(&place) {
@@ -141,10 +141,17 @@ impl Checks {
         self.running.insert(place, Running { wanted, number, said, task });
     }
 
-    pub(super) fn suspend(&self, names: BTreeSet<Name>) {
+    /// Among the virtual servers `names`, pauses the checks of `paused` and resumes the others.
+    pub(super) fn suspend(&self, names: &BTreeSet<Name>, paused: &BTreeSet<Name>) {
         self.suspended.send_if_modified(|known| {
-            let differs = **known != names;
-            *known = Arc::new(names);
+            let mut differs = false;
+            for name in names {
+                differs |= if paused.contains(name) {
+                    known.insert(name.clone())
+                } else {
+                    known.remove(name)
+                };
+            }
             differs
         });
     }

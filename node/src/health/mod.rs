@@ -19,7 +19,7 @@ use anyhow::Context;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Config, GroupId, Overrides, RealName};
+use leasehold_model::{Config, GroupId, Overrides, RealName, VirtualServer, overridden_since};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
@@ -104,45 +104,60 @@ struct Thread {
 
 impl Thread {
     fn handle_state(&mut self, state: &State) {
-        let (same_config, same_overrides) =
-            (Arc::ptr_eq(&self.config, &state.config), *self.overrides == *state.overrides);
-        let same_groups = self.groups == state.groups;
-        self.groups.clone_from(&state.groups);
-        self.overrides = state.overrides.clone();
-        if !same_config {
-            self.config = state.config.clone();
-            self.checks.follow(&self.config);
-            let findings = self.checks.findings(&self.config);
-            self.reasons.send_modify(|all| {
-                all.retain(|name, _| {
-                    let RealName { service, protocol, address } = name.clone();
-                    findings.contains_key(&((service, protocol), address))
-                });
-            });
-            self.health.send_modify(|health| {
-                health.handle_config(&self.config, &findings, &self.overrides, boot_now());
-            });
-        } else if !same_overrides {
-            self.health
-                .send_modify(|health| health.handle_overrides(&self.config, &self.overrides));
+        let overrides = std::mem::replace(&mut self.overrides, state.overrides.clone());
+        if !Arc::ptr_eq(&self.config, &state.config) {
+            self.handle_config(state);
         }
-        if !same_config || !same_groups {
-            self.telling.handle_config(&self.config, &self.groups);
+        if overrides != self.overrides {
+            let names: BTreeSet<_> = overridden_since(&self.overrides, &overrides).collect();
+            let excerpt = self.config.excerpt(&names);
+            self.health.send_modify(|health| health.handle_overrides(&excerpt, &self.overrides));
+            self.tell_of(&excerpt);
         }
-        if !same_config || !same_groups || !same_overrides {
-            self.tell(Telling::look);
+    }
+
+    /// Follows the virtual servers that a new configuration affects, and visits no others.
+    fn handle_config(&mut self, state: &State) {
+        let mut names = state.config.affected_since(&self.config);
+        if self.groups != state.groups {
+            names.extend(state.config.virtual_servers.iter().map(VirtualServer::key));
         }
-        self.suspend();
+        (self.config, self.groups) = (state.config.clone(), state.groups.clone());
+        let excerpt = self.config.excerpt(&names);
+        let removed = names.iter().filter(|name| excerpt.virtual_servers.get(name).is_none());
+        let removed = removed.cloned().collect();
+
+        self.checks.follow(&names, &excerpt);
+        let paused = suspended(&excerpt, &self.groups, &self.telling.open());
+        self.checks.suspend(&names, &paused);
+        let findings = self.checks.findings(&excerpt);
+        self.reasons.send_modify(|all| {
+            for name in &names {
+                let is_gone = |real: &RealName, _: &mut _| {
+                    !findings.contains_key(&(name.clone(), real.address))
+                };
+                all.extract_if(RealName::all_of(name), is_gone).for_each(drop);
+            }
+        });
+        self.health.send_modify(|health| {
+            health.handle_removed(&removed);
+            health.handle_config(&excerpt, &findings, &self.overrides, boot_now());
+        });
+        self.telling.handle_removed(&removed);
+        self.telling.handle_config(&excerpt, &self.groups);
+        self.tell_of(&excerpt);
     }
 
     fn handle_open(&mut self, open: &OpenLeases) {
         if self.tell(|telling, look| telling.handle_open(look, open)) {
-            self.suspend();
+            let pausing = self.config.virtual_servers.iter().filter(|one| one.ha_suspend);
+            let paused = suspended(&self.config, &self.groups, &self.telling.open());
+            self.checks.suspend(&pausing.map(VirtualServer::key).collect(), &paused);
         }
     }
 
-    fn suspend(&mut self) {
-        self.checks.suspend(suspended(&self.config, &self.groups, &self.telling.open()));
+    fn tell_of(&mut self, excerpt: &Config) {
+        self.tell(|telling, look| telling.look(Look { config: excerpt, ..look }));
     }
 
     fn tell<T>(&mut self, tell: impl FnOnce(&mut Telling, Look<'_>) -> T) -> T {
@@ -182,7 +197,7 @@ impl Thread {
             names = health.handle_timeout(&self.config, &self.overrides, boot_now());
             !names.is_empty()
         });
-        self.tell(|telling, look| telling.look_at(look, &names));
+        self.tell_of(&self.config.excerpt(&names));
     }
 }
 

@@ -3,7 +3,7 @@
 //! Each change of the report triggers a renewal, and every later renewal carries the report. So it
 //! names a limited number of real servers, and changes at most a few times a second.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,11 +31,21 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(mut inputs: Inputs) {
+    let (mut before, mut configured) = (Health::default(), Arc::default());
+    // The virtual servers that have a real server down.
+    let mut ailing = BTreeSet::new();
     // Report nothing before the health thread has first published its state.
     while inputs.health.changed().await.is_ok() {
         let health = inputs.health.borrow_and_update().clone();
         let config = inputs.state.borrow_and_update().config.clone();
-        let now = summary(&config, &health, |name| inputs.reasons.borrow().get(name).cloned());
+        ailing.extend(health.changed_since(&before).chain(config.affected_since(&configured)));
+        ailing.retain(|name| {
+            let server = config.virtual_servers.get(name);
+            server.is_some_and(|one| one.real_servers.iter().any(|real| !health.is_up(one, real)))
+        });
+        let why = |name: &RealName| inputs.reasons.borrow().get(name).cloned();
+        let now = summary(&config.excerpt(&ailing), &health, why);
+        (before, configured) = (health, config);
         inputs.down.send_if_modified(|said| {
             let differs = said.as_ref() != Some(&now);
             *said = Some(now.clone());

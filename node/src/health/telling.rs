@@ -48,16 +48,27 @@ impl Telling {
         }
     }
 
-    /// The configuration or the grouping of instances has changed.
+    /// Sends the last events of virtual servers that have left the configuration.
+    pub(super) fn handle_removed(&mut self, names: &BTreeSet<Name>) {
+        self.reporter.handle_removed(names);
+        self.tell(&Reasons::new());
+        for name in names {
+            self.homes.remove(name);
+            self.served.remove(name);
+            self.served_by.remove(name);
+        }
+    }
+
+    /// The virtual servers of this excerpt, or the groups of their instances, have changed.
     pub(super) fn handle_config(&mut self, config: &Config, groups: &BTreeMap<String, GroupId>) {
         let homes = config.homes();
-        self.homes.clear();
         for server in &config.virtual_servers {
             let mine = homes.of_server(server).into_iter().filter_map(|(_, home)| home);
             let mine = mine.filter_map(|home| groups.get(home)).copied().collect();
             self.homes.insert(server.key(), mine);
+            self.served.remove(&server.key());
         }
-        self.serve(config, groups);
+        self.served.extend(served(config, groups, &self.open()));
     }
 
     /// Sends the events that follow if the open leases or their epochs have changed. True if so.
@@ -85,13 +96,8 @@ impl Telling {
 
     fn follow_open(&mut self, look: Look<'_>, open: BTreeMap<GroupId, Epoch>) {
         self.open = open;
-        self.serve(look.config, look.groups);
+        self.served = served(look.config, look.groups, &self.open());
         self.look(look);
-    }
-
-    fn serve(&mut self, config: &Config, groups: &BTreeMap<String, GroupId>) {
-        let open = self.open.keys().copied().collect();
-        self.served = served(config, groups, &open);
     }
 
     /// The groups whose leases are open here.
@@ -99,21 +105,16 @@ impl Telling {
         self.open.keys().copied().collect()
     }
 
-    /// Sends an event for everything that has changed since the last events.
+    /// Sends an event for every change of the virtual servers of `look.config`.
     pub(super) fn look(&mut self, look: Look<'_>) {
         self.reporter.handle_facts(&facts(look, &self.served));
         self.tell(look.reasons);
-        let now = |name: &Name| Some((name.clone(), self.open_epoch(name)?));
-        self.served_by = self.homes.keys().filter_map(now).collect();
-    }
-
-    /// Like `look`, for these virtual servers only.
-    pub(super) fn look_at(&mut self, look: Look<'_>, names: &BTreeSet<Name>) {
-        let servers = look.config.virtual_servers.iter();
-        for server in servers.filter(|server| names.contains(&server.key())) {
-            self.reporter.handle_server(&facts(look, &self.served), server);
+        for name in look.config.virtual_servers.iter().map(VirtualServer::key) {
+            match self.open_epoch(&name) {
+                Some(epoch) => self.served_by.insert(name, epoch),
+                None => self.served_by.remove(&name),
+            };
         }
-        self.tell(look.reasons);
     }
 
     /// Like `look`, for one real server and its virtual server's quorum.

@@ -27,7 +27,7 @@ fn config() -> Config {
     let service = Service::Address("192.168.1.100:80".parse().unwrap());
     let mut server = VirtualServer::new(service, Protocol::Tcp);
     server.real_servers.push(RealServer::new("10.0.0.1:80".parse().unwrap()));
-    config.virtual_servers.push(server);
+    config.virtual_servers.insert(server);
     config
 }
 

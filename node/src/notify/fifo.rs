@@ -4,7 +4,7 @@
 //! and what has to go is counted and said: nothing is lost silently. A reader that is started
 //! from here is told how everything stands whenever it is started anew.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::fs::File;
 use std::io;
@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::news::{Field, Key, Lasting, News, is_known};
+use super::news::{Field, Key, Keys, Lasting, News, is_known};
 use crate::script::{self, Ended, Job, RunAs};
 use crate::wake;
 
@@ -146,7 +146,7 @@ impl Settings {
 pub(super) struct States {
     lines: BTreeMap<Key, String>,
     /// Nothing is remembered of others. None: all that there is.
-    keys: Option<Arc<BTreeSet<Key>>>,
+    keys: Option<Arc<Keys>>,
 }
 
 impl States {
@@ -161,8 +161,10 @@ impl States {
     }
 
     /// Forgets what there can be no more news of.
-    pub(super) fn retain(&mut self, keys: &Arc<BTreeSet<Key>>) {
-        self.lines.retain(|key, _| keys.contains(key));
+    pub(super) fn retain(&mut self, keys: &Arc<Keys>) {
+        for key in &keys.gone {
+            self.lines.remove(key);
+        }
         self.keys = Some(keys.clone());
     }
 
@@ -186,7 +188,7 @@ impl States {
 pub(super) enum ToPipe {
     News(Arc<News>),
     /// The configuration is another: this is all that there can be news of.
-    Keys(Arc<BTreeSet<Key>>),
+    Keys(Arc<Keys>),
     /// Who scripts run as is another, and nothing else of it. For a pipe without a reader of ours.
     Settings(Settings),
     /// Another takes its place: the reader is ended, and what waits is not told.

@@ -1,6 +1,6 @@
 //! Mail, with keepalived's subjects, by way of a relay that is spoken to in plain SMTP.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
 use tokio::time::Instant;
 
-use super::news::{Field, Key, Lasting, Letter, News, is_known};
+use super::news::{Field, Key, Keys, Lasting, Letter, News, is_known};
 use super::queue::Queue;
 
 /// As with keepalived, where `smtp_connect_timeout` says nothing.
@@ -62,7 +62,7 @@ enum MailError {
 pub(super) struct Mailed {
     last: BTreeMap<Key, &'static str>,
     /// Nothing is remembered of others. None: all that there is.
-    keys: Option<Arc<BTreeSet<Key>>>,
+    keys: Option<Arc<Keys>>,
 }
 
 impl Mailed {
@@ -113,8 +113,10 @@ impl Mailed {
     }
 
     /// Forgets what there can be no more news of.
-    pub(super) fn retain(&mut self, keys: &Arc<BTreeSet<Key>>) {
-        self.last.retain(|key, _| keys.contains(key));
+    pub(super) fn retain(&mut self, keys: &Arc<Keys>) {
+        for key in &keys.gone {
+            self.last.remove(key);
+        }
         self.keys = Some(keys.clone());
     }
 }

@@ -172,7 +172,7 @@ impl Teller {
         let report = self.inputs.eligibility.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.config, state.config.clone());
         if !Arc::ptr_eq(&before, &self.config) {
-            self.ways.follow(&self.config).await;
+            self.ways.follow(&self.config, &before).await;
         }
         let held = |name: &str| {
             let group = state.groups.get(name)?;

@@ -4,6 +4,7 @@
 //! becomes this before anybody is told of it: no way of telling knows what there is to tell of.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use leasehold_dataplane::checker::{Name, Subject};
 use leasehold_model::{Config, Script};
@@ -79,8 +80,25 @@ impl Key {
     }
 }
 
-/// Everything that there can be news of.
-pub(super) fn keys(config: &Config) -> BTreeSet<Key> {
+/// What there can be news of under a configuration.
+#[derive(Debug)]
+pub(super) struct Keys {
+    config: Arc<Config>,
+    /// What the previous configuration had, and this one lacks.
+    pub(super) gone: Vec<Key>,
+}
+
+impl Keys {
+    pub(super) fn new(config: &Arc<Config>, before: &Config) -> Self {
+        let changed = config.virtual_servers.since(&before.virtual_servers);
+        let changed: Vec<_> =
+            changed.filter(|one| one.before.is_some()).map(|one| one.key).collect();
+        let gone = &keys(&before.excerpt(&changed)) - &keys(&config.excerpt(&changed));
+        Self { config: config.clone(), gone: gone.into_iter().collect() }
+    }
+}
+
+fn keys(config: &Config) -> BTreeSet<Key> {
     let instances = config.instances.keys().cloned().map(Key::Instance);
     let groups = config.sync_groups.keys().cloned().map(Key::Group);
     let servers = config.virtual_servers.iter().flat_map(|server| {
@@ -91,8 +109,17 @@ pub(super) fn keys(config: &Config) -> BTreeSet<Key> {
 }
 
 /// Whether there can be more news of it, as far as the configuration is known.
-pub(super) fn is_known(keys: Option<&BTreeSet<Key>>, key: &Key) -> bool {
-    keys.is_none_or(|keys| keys.contains(key))
+pub(super) fn is_known(keys: Option<&Keys>, key: &Key) -> bool {
+    let Some(Keys { config, .. }) = keys else { return true };
+    match key {
+        Key::Instance(name) => config.instances.contains_key(name),
+        Key::Group(name) => config.sync_groups.contains_key(name),
+        Key::Server(name, Subject::VirtualServer) => config.virtual_servers.get(name).is_some(),
+        Key::Server(name, Subject::RealServer(address)) => {
+            let server = config.virtual_servers.get(name);
+            server.is_some_and(|one| one.real_servers.iter().any(|real| real.address == *address))
+        }
+    }
 }
 
 /// What a script's environment has of ours.

@@ -1,6 +1,6 @@
 //! Every way of telling, as the configuration has them, and who is told by which.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::fifo::{self, Fifo, States, ToPipe, Which};
 use super::mail::{self, Mail, Mailed};
-use super::news::{Field, Key, News, keys};
+use super::news::{Field, Keys, News};
 use super::queue::Queue;
 use super::scripts::{PARALLEL, Scripts};
 use super::webhook;
@@ -96,8 +96,8 @@ impl Ways {
     }
 
     /// Begins and ends ways of telling as the configuration says, and forgets what left it.
-    pub(super) async fn follow(&mut self, config: &Config) {
-        let (alerts, keys) = (&config.global.alerts, Arc::new(keys(config)));
+    pub(super) async fn follow(&mut self, config: &Arc<Config>, before: &Config) {
+        let (alerts, keys) = (&config.global.alerts, Arc::new(Keys::new(config, before)));
         self.states.retain(&keys);
         self.vrrp.follow(alerts, &keys, &mut self.tasks);
         self.lvs.follow(alerts, &keys, &mut self.tasks);
@@ -173,7 +173,7 @@ impl Apart {
         }
     }
 
-    fn follow(&mut self, alerts: &Alerts, keys: &Arc<BTreeSet<Key>>, tasks: &mut JoinSet<()>) {
+    fn follow(&mut self, alerts: &Alerts, keys: &Arc<Keys>, tasks: &mut JoinSet<()>) {
         self.mailed.retain(keys);
         self.webhooks.retain(|url, queue| {
             let stays = alerts.webhook.contains(url);

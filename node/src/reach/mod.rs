@@ -125,7 +125,8 @@ struct Reach {
 
 impl Reach {
     async fn round(&mut self) -> Result<(), DataplaneError> {
-        self.follow().await?;
+        // Go on greeting after an error, or the other directors would count this one as lost.
+        let followed = self.follow().await;
         let links = links::list(self.addresses.handle()).await?;
         // Once a round, or a burst of writes would be a burst of reports.
         self.ways.revision = self.revision;
@@ -151,7 +152,7 @@ impl Reach {
         self.ways.looking &=
             !(waited.is_some() && answered && self.ears.values().all(Ear::has_heard));
         self.greet(&links)?;
-        if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { Ok(()) }
+        if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { followed }
     }
 
     /// Checks at once the links, addresses and routes that a new configuration needs here.

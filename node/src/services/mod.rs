@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use rehearsals::Rehearsals;
+use virtual_servers::Facts;
 
 pub(crate) use virtual_servers::{Loads, VirtualServers};
 
@@ -40,7 +41,7 @@ pub(crate) struct Inputs {
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(inputs: Inputs) {
     let mut thread = Services {
-        serial: 0,
+        followed: Facts::default(),
         retired: true,
         health_at: Instant::now(),
         rehearsals: Rehearsals::default(),
@@ -53,9 +54,9 @@ pub(crate) async fn run(inputs: Inputs) {
 struct Services {
     inputs: Inputs,
     rehearsals: Rehearsals,
-    /// The last serial of `desired` whose services were programmed.
-    serial: u64,
-    /// The services that this serial no longer has were removed too.
+    /// What the services were last programmed from.
+    followed: Facts,
+    /// The services that `followed` no longer has were removed too.
     retired: bool,
     /// The earliest time at which a change of health alone triggers a reconcile.
     health_at: Instant,
@@ -91,19 +92,27 @@ impl Services {
         let begun = Instant::now();
         let desired = self.inputs.desired.borrow_and_update().clone();
         let health = self.inputs.health.borrow_and_update().clone();
-        self.inputs.servers.put(&desired, &health);
-        self.serial = desired.serial;
-        self.retired = false;
-        self.inputs.services_ready.send_replace(self.serial);
-        self.rehearsals.follow(&desired.state);
-        self.report_impaired(&desired);
+        let before = std::mem::replace(&mut self.followed, (desired, health));
+        let (desired, health) = &self.followed;
+        let servers = &mut self.inputs.servers;
+        let is_full =
+            !servers.amend(&self.followed, &before) || begun.into_std() >= servers.look_at();
+        if is_full {
+            servers.put(desired, health);
+            self.retired = false;
+        }
+        self.inputs.services_ready.send_replace(desired.serial);
+        if is_full {
+            self.rehearsals.follow(&desired.state);
+            self.report_impaired(desired);
+        }
         self.retire();
         self.health_at = Instant::now() + LOOK_APART.max(begun.elapsed() * LOOK_SHARE);
     }
 
     /// Removes obsolete services, once the kernel thread has unbound their addresses.
     fn retire(&mut self) {
-        if !self.retired && *self.inputs.programmed.borrow_and_update() >= self.serial {
+        if !self.retired && *self.inputs.programmed.borrow_and_update() >= self.followed.0.serial {
             self.inputs.servers.retire();
             self.retired = true;
         }

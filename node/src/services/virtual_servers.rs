@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Existing, Health, Key, Table};
 use leasehold_dataplane::{Balancer, BalancerError, Done, Failures, Journal, Wishes, returning};
-use leasehold_model::{Config, Dataplane, GroupId, NodeId};
+use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
 
@@ -17,6 +17,9 @@ use super::forwarding::Forwarding;
 
 /// The services that the kernel had when it was last read, with their counters.
 pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
+
+/// What the services are computed from.
+pub(super) type Facts = (Desired, Health);
 
 /// How often to reconcile anyway: outside changes, as by `ipvsadm`, cause no event.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -69,6 +72,43 @@ impl VirtualServers {
     /// When the next periodic reconcile is due.
     pub(crate) fn look_at(&self) -> Instant {
         self.look_at
+    }
+
+    /// Programs what has changed since `before`, if that is only real servers, without a pass over
+    /// the other services. False if [`put`](Self::put) has to follow.
+    pub(crate) fn amend(
+        &mut self,
+        (desired, health): &Facts,
+        (before, health_before): &Facts,
+    ) -> bool {
+        let (state, old) = (&desired.state, &before.state);
+        let served = served_here(self.node, desired);
+        let mut names = BTreeSet::new();
+        let only_real_servers =
+            state.config.virtual_servers.since(&old.config.virtual_servers).all(|one| {
+                names.insert(one.key);
+                one.before.map(VirtualServer::settings) == one.after.map(VirtualServer::settings)
+            });
+        if !only_real_servers
+            || !state.config.has_surroundings_of(&old.config)
+            || (&state.groups, &desired.open) != (&old.groups, &before.open)
+            || served != served_here(self.node, before)
+            || self.complaints.list().next().is_some()
+        {
+            return false;
+        }
+        names.extend(health.changed_since(health_before));
+        names.extend(overridden_since(&state.overrides, &old.overrides));
+        let excerpt = state.config.excerpt(&names);
+        let mut table =
+            service::desired(&excerpt, &state.groups, &served, health, &state.overrides);
+        table.retain(|key, service| self.table.get(key) != Some(service));
+        let is_done = table.is_empty()
+            || service::amend(&table, &self.table)
+                .zip(self.balancer.as_mut())
+                .is_some_and(|(ops, (_, balancer))| balancer.amend(&ops));
+        self.table.extend(table);
+        is_done
     }
 
     /// Adds and repairs the services of the open groups. Call it before their addresses are bound.

@@ -461,7 +461,7 @@ async fn the_number_that_a_check_goes_by_is_told() {
     let service = Service::Address("192.0.2.9:80".parse().unwrap());
     let mut server = VirtualServer::new(service, Protocol::Tcp);
     server.real_servers = vec![real];
-    world.config.virtual_servers = vec![server];
+    world.config.virtual_servers = vec![server].into();
     world.apply();
     let told = async |world: &mut World, wanted: Option<i64>| {
         let fits = |numbers: &Numbers| numbers.get("load").copied() == wanted;
@@ -479,7 +479,7 @@ async fn the_number_that_a_check_goes_by_is_told() {
     fs::remove_file(&path).unwrap();
     told(&mut world, Some(0)).await;
     world.expect(0, None).await;
-    world.config.virtual_servers.clear();
+    world.config.virtual_servers = Vec::new().into();
     world.apply();
     told(&mut world, None).await;
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::load::{Dataplane, LvsTimeouts, SyncDaemon};
 use crate::notify::{Alerts, Notify};
 use crate::route::{Route, Rule};
+use crate::sorted::Sorted;
 use crate::track::{SyncGroup, TrackFile, TrackProcess, TrackScript, Tracking};
 use crate::virtual_server::{Family, VirtualServer, VirtualServerGroup};
 use crate::vrrp::{Adverts, Garp, Vmac, VrrpVersion};
@@ -37,8 +38,8 @@ pub struct Config {
     #[serde(rename = "virtual_server_group", skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, VirtualServerGroup>,
     /// Sorted by [`VirtualServer::key`], which is unique.
-    #[serde(rename = "virtual_server", skip_serializing_if = "Vec::is_empty")]
-    pub virtual_servers: Vec<VirtualServer>,
+    #[serde(rename = "virtual_server", skip_serializing_if = "Sorted::is_empty")]
+    pub virtual_servers: Sorted<VirtualServer>,
 }
 
 /// Cluster-wide settings.

@@ -3,6 +3,7 @@
 //! Nothing here does I/O, reads a clock or knows how anything is encoded on the wire.
 
 mod cause;
+mod change;
 mod check;
 mod config;
 mod entrance;
@@ -13,6 +14,7 @@ mod notify;
 mod overriding;
 pub mod pairs;
 mod route;
+mod sorted;
 mod time;
 mod track;
 mod virtual_server;
@@ -21,6 +23,7 @@ mod ways;
 mod zoned;
 
 pub use cause::Cause;
+pub use change::Change;
 pub use check::{
     Check, CheckKind, Digest, DnsCheck, FileCheck, HttpCheck, HttpVersion, MiscCheck, Pattern,
     RecordType, SmtpCheck, SmtpHost, Sni, Source, TlsCheck, Trust, UdpCheck, UdpReply, Url,
@@ -31,13 +34,14 @@ pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
 pub use member::{Down, Eligibility, Foreigner, Role};
 pub use notify::{Alerts, Notify, SmtpServer};
-pub use overriding::{Override, Overrides, RealName};
+pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use route::{Network, Route, RouteKind, Rule};
+pub use sorted::{Difference, Keyed, Sorted};
 pub use time::BootNanos;
 pub use track::{ParamMatch, SyncGroup, TrackFile, TrackProcess, TrackScript, Tracking, Weight};
 pub use virtual_server::{
     Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
-    SchedulerFlags, Script, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
+    SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
     VirtualServer, VirtualServerGroup,
 };
 pub use vrrp::{Adverts, ForeignMaster, Garp, OWNER, Vmac, VrrpVersion};

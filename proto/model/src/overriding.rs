@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, SocketAddrV6};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
 use crate::check::FileCheck;
 use crate::config::Config;
-use crate::virtual_server::{Protocol, RealServer, Service, VirtualServer};
+use crate::virtual_server::{Protocol, RealServer, ServerKey, Service, VirtualServer};
 
 /// Identifies one real server of one virtual server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,7 +35,30 @@ pub enum Override {
 /// The active overrides, by real server.
 pub type Overrides = BTreeMap<RealName, Override>;
 
+/// The virtual servers whose overrides differ between `before` and `now`. May repeat one.
+pub fn overridden_since<'a>(
+    now: &'a Overrides,
+    before: &'a Overrides,
+) -> impl Iterator<Item = ServerKey> {
+    let all = before.keys().chain(now.keys());
+    all.filter(|name| before.get(name) != now.get(name)).map(RealName::server)
+}
+
 impl RealName {
+    /// The range of a sorted map in which the real servers of one virtual server lie.
+    #[must_use]
+    pub fn all_of((service, protocol): &ServerKey) -> RangeInclusive<Self> {
+        let at = |address| Self { service: service.clone(), protocol: *protocol, address };
+        let last = SocketAddrV6::new(u128::MAX.into(), u16::MAX, u32::MAX, u32::MAX);
+        at(([0_u8; 4], 0).into())..=at(last.into())
+    }
+
+    /// The key of the virtual server.
+    #[must_use]
+    pub fn server(&self) -> ServerKey {
+        (self.service.clone(), self.protocol)
+    }
+
     #[must_use]
     pub fn new(server: &VirtualServer, address: SocketAddr) -> Self {
         let (service, protocol) = server.key();
@@ -61,15 +85,16 @@ impl VirtualServer {
 impl Config {
     /// The `FILE_CHECK`s of all real servers.
     pub fn file_checks(&self) -> impl Iterator<Item = &FileCheck> {
-        let reals = self.virtual_servers.iter().flat_map(|server| &server.real_servers);
+        // Each names a tracked file, so without files there is nothing to search for.
+        let servers = self.virtual_servers.iter().take_while(|_| !self.files.is_empty());
+        let reals = servers.flat_map(|server| &server.real_servers);
         reals.flat_map(|real| &real.checks).filter_map(|check| check.kind.file())
     }
 
     /// Looks up a real server and its virtual server.
     #[must_use]
     pub fn real_server(&self, name: &RealName) -> Option<(&VirtualServer, &RealServer)> {
-        let is = |one: &&VirtualServer| one.service == name.service && one.key().1 == name.protocol;
-        let server = self.virtual_servers.iter().find(is)?;
+        let server = self.virtual_servers.get(&name.server())?;
         let real = server.real_servers.iter().find(|one| one.address == name.address)?;
         Some((server, real))
     }

@@ -3,9 +3,13 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::check::Check;
+use crate::sorted::Keyed;
+
+/// Identifies a virtual server; see [`VirtualServer::key`].
+pub type ServerKey = (Service, Protocol);
 
 /// A service that clients reach under a VIP, and the real servers behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +70,7 @@ pub struct VirtualServer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sorry_server: Option<SorryServer>,
     /// In the order of the file, which is the order they are given to the kernel in.
-    #[serde(rename = "real_server")]
+    #[serde(rename = "real_server", deserialize_with = "exact")]
     pub real_servers: Vec<RealServer>,
 }
 
@@ -274,6 +278,7 @@ pub struct RealServer {
     pub smtp_alert: Option<bool>,
     /// The server is up if all checks pass, or if it has none.
     #[serde(default, rename = "check", skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "exact")]
     pub checks: Vec<Check>,
 }
 
@@ -397,12 +402,26 @@ impl VirtualServer {
     /// The unique key of a virtual server. A firewall mark has no protocol and always uses TCP
     /// here.
     #[must_use]
-    pub fn key(&self) -> (Service, Protocol) {
+    pub fn key(&self) -> ServerKey {
         let protocol = match self.service {
             Service::Fwmark(_) => Protocol::Tcp,
             Service::Address(_) | Service::Group(_) => self.protocol,
         };
         (self.service.clone(), protocol)
+    }
+
+    /// This virtual server without its real servers.
+    #[must_use]
+    pub fn settings(&self) -> Self {
+        Self { real_servers: Vec::new(), ..self.clone() }
+    }
+}
+
+impl Keyed for VirtualServer {
+    type Key = ServerKey;
+
+    fn key(&self) -> ServerKey {
+        self.key()
     }
 }
 
@@ -418,6 +437,11 @@ impl fmt::Display for Service {
             Self::Group(name) => write!(f, "group {name}"),
         }
     }
+}
+
+/// A list without spare capacity. Most have one or two large items, and would get room for four.
+fn exact<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+    Box::<[T]>::deserialize(from).map(Vec::from)
 }
 
 pub(crate) fn one() -> u32 {

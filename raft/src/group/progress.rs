@@ -17,6 +17,17 @@ use tokio::time::Instant;
 use super::GroupSettings;
 use crate::TypeConfig;
 
+/// Where the oldest entry is held up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Stall {
+    #[error("its disk has not written an entry in time")]
+    Disk,
+    #[error("no majority has stored an entry in time: look at the links and at the other members")]
+    Peers,
+    #[error("it has not applied a committed entry in time: is the machine overloaded?")]
+    Applying,
+}
+
 /// The oldest entry that is known to wait for being written and applied.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Oldest(Option<(u64, Instant)>);
@@ -38,6 +49,14 @@ impl Oldest {
         self.0.map(|(_, since)| since + limit)
     }
 
+    fn cause(&self, on_disk: Option<u64>, committed: Option<u64>) -> Stall {
+        match self.0.map(|(index, _)| index) {
+            waiting if on_disk < waiting => Stall::Disk,
+            waiting if committed < waiting => Stall::Peers,
+            _ => Stall::Applying,
+        }
+    }
+
     fn is_overdue(&self, limit: Duration, now: Instant) -> bool {
         self.deadline(limit).is_some_and(|deadline| now >= deadline)
     }
@@ -47,15 +66,15 @@ impl Oldest {
 pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
     raft: &Raft<TypeConfig, SM>,
     settings: &GroupSettings,
-) -> (watch::Receiver<bool>, impl Future<Output = ()> + Send + 'static + use<SM>) {
-    let (stalled, seen) = watch::channel(false);
+) -> (watch::Receiver<Option<Stall>>, impl Future<Output = ()> + Send + 'static + use<SM>) {
+    let (stalled, seen) = watch::channel(None);
     (seen, follow(raft.clone(), settings.election_max, stalled))
 }
 
 async fn follow<SM: RaftStateMachine<TypeConfig>>(
     raft: Raft<TypeConfig, SM>,
     limit: Duration,
-    stalled: watch::Sender<bool>,
+    stalled: watch::Sender<Option<Stall>>,
 ) {
     let mut metrics = raft.data_metrics();
     let mut written = raft.watch_log_progress();
@@ -64,9 +83,10 @@ async fn follow<SM: RaftStateMachine<TypeConfig>>(
     let mut offered: Option<Instant> = None;
     let mut led = None;
     loop {
-        let (last, applied) = {
+        let [last, committed, applied] = {
             let metrics = metrics.borrow_and_update();
-            (metrics.last_log.map(|id| id.index), metrics.last_applied.map(|id| id.index))
+            [metrics.last_log, metrics.local_committed, metrics.last_applied]
+                .map(|id| Some(id?.index))
         };
         // A vote that was written alone tells nothing about the log.
         if let Some(id) = written.get().and_then(|point| point.last_log_id) {
@@ -84,10 +104,13 @@ async fn follow<SM: RaftStateMachine<TypeConfig>>(
             oldest.handle_progress(last, applied.min(on_disk), now);
         }
         let overdue = oldest.is_overdue(limit, now);
-        stalled.send_if_modified(|is| std::mem::replace(is, overdue) != overdue);
-        if overdue && offered.is_none_or(|at| now >= at + limit) {
+        let stall = overdue.then(|| oldest.cause(on_disk, committed));
+        stalled.send_if_modified(|is| std::mem::replace(is, stall) != stall);
+        if let Some(why) = stall
+            && offered.is_none_or(|at| now >= at + limit)
+        {
             offered = Some(now);
-            step_down(&raft, limit).await;
+            step_down(&raft, limit, why).await;
         }
         let wake = if overdue { Some(now + limit) } else { oldest.deadline(limit) };
         tokio::select! {
@@ -118,6 +141,7 @@ async fn at(instant: Option<Instant>) {
 async fn step_down<SM: RaftStateMachine<TypeConfig>>(
     raft: &Raft<TypeConfig, SM>,
     recent: Duration,
+    why: Stall,
 ) {
     let metrics = raft.metrics().borrow_watched().clone();
     if metrics.current_leader != Some(metrics.id) {
@@ -133,7 +157,7 @@ async fn step_down<SM: RaftStateMachine<TypeConfig>>(
         .max_by_key(|(_, matched)| matched.as_ref().map(|id| id.index));
     match target {
         Some((to, _)) if heard => {
-            tracing::error!(to, "the log of this leader is stalled (a disk?): stepping down");
+            tracing::error!(to, "the log of this leader is stalled, so it steps down: {why}");
             if let Err(error) = raft.trigger().transfer_leader(*to).await {
                 tracing::error!(%error, "could not step down");
             }
@@ -179,6 +203,14 @@ mod tests {
         oldest.handle_progress(Some(9), Some(5), start);
         oldest.handle_progress(Some(6), Some(6), start + LIMIT);
         assert!(!oldest.is_overdue(LIMIT, start + LIMIT * 2));
+    }
+
+    #[test]
+    fn the_disk_is_blamed_only_for_what_it_has_not_written() {
+        let oldest = Oldest(Some((6, Instant::now())));
+        assert_eq!(oldest.cause(Some(5), Some(6)), Stall::Disk);
+        assert_eq!(oldest.cause(Some(6), Some(5)), Stall::Peers);
+        assert_eq!(oldest.cause(Some(6), Some(6)), Stall::Applying);
     }
 
     #[test]

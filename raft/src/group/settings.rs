@@ -5,7 +5,9 @@ use std::time::Duration;
 use leasehold_model::NodeId;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
-/// Entries between two snapshots. The state is small and the log short.
+use crate::network::Pace;
+
+/// The most entries between two snapshots. Large entries bring the next one forward.
 const SNAPSHOT_EVERY: u64 = 2000;
 /// Entries kept behind a snapshot, for a peer that was away for a while.
 const ENTRIES_KEPT: u64 = 1000;
@@ -60,6 +62,11 @@ impl GroupSettings {
         }
         .validate()
         .map_err(|error| SettingsError(error.to_string()))
+    }
+
+    /// The size of one part of a revision. Compressed, it takes two or three pieces of a parcel.
+    pub(super) fn part_bytes(&self) -> u64 {
+        (Pace::new(self.heartbeat).unpaced() as u64 * 4).min(64 << 10)
     }
 
     /// How long one proof of leadership may take.

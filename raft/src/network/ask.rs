@@ -33,7 +33,7 @@ pub(crate) async fn whom_do_you_follow(
 ) -> Option<Place> {
     let channel = peers.channel(peer, address, Lane::Urgent).ok()?;
     let question = VoteRequest::<TypeConfig>::new(VoteOf::<TypeConfig>::new(0, me.0), None);
-    let message = RaftMessage { to: peer.0, payload: wire::encode(&question) };
+    let message = RaftMessage { to: peer.0, payload: wire::encode(&question), parcel: None };
     let mut service = RaftClient::new(channel);
     let answer = match tokio::time::timeout(limit, service.pre_vote(message)).await.ok()? {
         Ok(answer) => answer.into_inner(),

@@ -93,6 +93,7 @@ pub(crate) enum Lane {
     /// Heartbeats and votes.
     Urgent,
     Log,
+    /// Snapshots, and configurations on their way to the leader.
     Snapshot,
     /// Proposals and questions.
     Lease,

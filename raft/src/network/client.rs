@@ -20,8 +20,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Response, Status};
 
-use super::wire::{self, APPEND_LIMIT, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
-use super::{Lane, Peers, Way};
+use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
+use super::{Lane, Pace, Parcel, Peers, Way};
 use crate::TypeConfig;
 use crate::types::Peer;
 
@@ -36,6 +36,7 @@ pub(crate) struct Network {
     /// disk at the other end exceeds: to give up there is to send the same entries again while
     /// the peer is writing them.
     pub(crate) append_limit: Duration,
+    pub(crate) pace: Pace,
 }
 
 impl Network {
@@ -47,6 +48,7 @@ impl Network {
             lane,
             peers: Arc::clone(&self.peers),
             append_limit: self.append_limit,
+            pace: self.pace,
         }
     }
 }
@@ -76,21 +78,37 @@ pub(crate) struct Client {
     lane: Lane,
     peers: Arc<Peers>,
     append_limit: Duration,
+    pace: Pace,
 }
 
 impl Client {
+    fn way(&self, lane: Lane) -> Result<Way, RpcError> {
+        let way = self.peers.channel(self.target, &self.address, lane);
+        way.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
+    }
+
     fn service(&self, lane: Lane) -> Result<RaftClient<Way>, RpcError> {
-        let channel = self
-            .peers
-            .channel(self.target, &self.address, lane)
-            .map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
-        Ok(RaftClient::new(channel)
+        Ok(RaftClient::new(self.way(lane)?)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT))
     }
 
     fn message(&self, payload: Vec<u8>) -> RaftMessage {
-        RaftMessage { to: self.target.0, payload }
+        RaftMessage { to: self.target.0, payload, parcel: None }
+    }
+
+    /// A message that carries `payload`, or names the parcel in which it was sent ahead.
+    async fn carry(&self, action: RPCTypes, payload: Vec<u8>) -> Result<RaftMessage, RpcError> {
+        if payload.len() <= self.pace.unpaced() {
+            return Ok(self.message(payload));
+        }
+        let failed = |status| self.refusal(action, self.append_limit, &status);
+        let (parcel, payload) = Parcel::of(payload, 0).await.map_err(failed)?;
+        let upload = parcel.upload(self.way(self.lane)?, self.pace, self.append_limit);
+        Ok(match upload.await.map_err(failed)? {
+            None => self.message(payload),
+            parcel => RaftMessage { parcel, ..self.message(Vec::new()) },
+        })
     }
 
     /// Awaits `call` for at most `limit` and reads its answer.
@@ -152,17 +170,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Lane::Log => option.hard_ttl().max(self.append_limit),
             Lane::Urgent | Lane::Snapshot | Lane::Lease => option.hard_ttl(),
         };
-        let (payload, cut_at) = fit(rpc);
+        let message = self.carry(RPCTypes::AppendEntries, wire::encode(&rpc)).await?;
         let mut service = self.service(self.lane)?;
-        let request = Request::new(self.message(payload));
-        let call = service.append_entries(request);
-        let answer = self.answer(RPCTypes::AppendEntries, limit, call).await?;
-        Ok(match (answer, cut_at) {
-            (AppendEntriesResponse::Success, Some(last)) => {
-                AppendEntriesResponse::PartialSuccess(last)
-            }
-            (answer, _) => answer,
-        })
+        self.answer(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
     }
 
     async fn vote(
@@ -205,35 +215,18 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let bytes = snapshot.snapshot;
         let length = u64::try_from(bytes.len()).expect("usize fits in u64");
         let head = wire::encode(&SnapshotHead { vote, meta: snapshot.meta, length });
-        let pieces: Vec<RaftMessage> = std::iter::once(self.message(head))
-            .chain(bytes.chunks(SNAPSHOT_CHUNK).map(|piece| self.message(piece.to_vec())))
-            .collect();
-        drop(bytes);
-        let mut service = self.service(Lane::Snapshot)?;
-        let call = service.snapshot(stream::iter(pieces));
+        let send = async {
+            let body = self.carry(RPCTypes::InstallSnapshot, bytes).await?;
+            let mut all = vec![self.message(head)];
+            all.extend(body.payload.chunks(SNAPSHOT_CHUNK).map(|one| self.message(one.to_vec())));
+            all.extend(Some(body).filter(|body| body.parcel.is_some()));
+            let mut service = self.service(Lane::Snapshot)?;
+            let call = service.snapshot(stream::iter(all));
+            self.answer(RPCTypes::InstallSnapshot, option.hard_ttl(), call).await
+        };
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            answer = self.answer(RPCTypes::InstallSnapshot, option.hard_ttl(), call) => {
-                Ok(answer?)
-            }
+            answer = send => Ok(answer?),
         }
-    }
-}
-
-/// Encodes as many of the request's entries as go into one message. Where that is not all of
-/// them, also tells the last one that does.
-fn fit(
-    mut rpc: AppendEntriesRequest<TypeConfig>,
-) -> (Vec<u8>, Option<Option<openraft::type_config::alias::LogIdOf<TypeConfig>>>) {
-    let mut cut = false;
-    loop {
-        let payload = wire::encode(&rpc);
-        if payload.len() <= APPEND_LIMIT || rpc.entries.len() <= 1 {
-            let last = rpc.entries.last().map(|entry| entry.log_id);
-            return (payload, cut.then_some(last));
-        }
-        let half = rpc.entries.len() / 2;
-        rpc.entries.truncate(half);
-        cut = true;
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
-use leasehold_proto::peer::RaftMessage;
 use leasehold_proto::peer::raft_server::{Raft as RaftRpc, RaftServer};
+use leasehold_proto::peer::{Piece, RaftMessage, Received};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tonic::transport::Server;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
+use super::Inbox;
 use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_LIMIT, SnapshotHead};
 use crate::TypeConfig;
 use crate::ack::Acks;
@@ -51,6 +52,7 @@ pub struct Served<SM: RaftStateMachine<TypeConfig>> {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft<TypeConfig, SM>,
     pub(crate) acks: Arc<Acks>,
+    pub(crate) inbox: Arc<Inbox>,
     pub(crate) reach: Arc<Reach>,
     /// Before this no vote is given but in a transfer: openraft forgets at a restart that it
     /// acknowledged a leader a moment ago, and would vote it out of office.
@@ -72,6 +74,14 @@ where
         RaftServer::new(self)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT)
+    }
+
+    /// Fills in the payload of a message that names a parcel.
+    async fn unwrap_parcel(&self, message: &mut RaftMessage) -> Result<(), Status> {
+        if let Some(parcel) = message.parcel {
+            message.payload = self.inbox.collect(parcel).await?;
+        }
+        Ok(())
     }
 
     fn read<T: DeserializeOwned>(&self, message: &RaftMessage) -> Result<T, Status> {
@@ -109,7 +119,7 @@ where
     }
 
     fn answer<T: Serialize>(&self, message: &T) -> Response<RaftMessage> {
-        Response::new(RaftMessage { to: 0, payload: wire::encode(message) })
+        Response::new(RaftMessage { to: 0, payload: wire::encode(message), parcel: None })
     }
 }
 
@@ -122,10 +132,19 @@ impl<SM> RaftRpc for Served<SM>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>,
 {
+    async fn upload(&self, request: Request<Piece>) -> Result<Response<Received>, Status> {
+        if let Some(caller) = &self.caller {
+            caller(request.extensions())?;
+        }
+        let bytes = self.inbox.receive(request.get_ref(), Instant::now())?;
+        Ok(Response::new(Received { bytes }))
+    }
+
     async fn append_entries(
         &self,
-        request: Request<RaftMessage>,
+        mut request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
+        self.unwrap_parcel(request.get_mut()).await?;
         let rpc: AppendEntriesRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
@@ -187,7 +206,8 @@ where
             return Err(Status::resource_exhausted("a snapshot beyond any size of ours"));
         }
         let mut bytes = Vec::new();
-        while let Some(piece) = pieces.message().await? {
+        while let Some(mut piece) = pieces.message().await? {
+            self.unwrap_parcel(&mut piece).await?;
             bytes.extend_from_slice(&piece.payload);
             if bytes.len() as u64 > head.length {
                 return Err(Status::invalid_argument("a snapshot longer than its head says"));

@@ -8,9 +8,7 @@ use crate::TypeConfig;
 
 /// The largest gRPC message either side takes.
 pub(super) const MESSAGE_LIMIT: usize = 64 << 20;
-/// What one append carries at most, unless a single entry is larger.
-pub(super) const APPEND_LIMIT: usize = 4 << 20;
-/// A snapshot travels in pieces of this size.
+/// To a peer that takes no parcels, a snapshot travels in messages of this size.
 pub(super) const SNAPSHOT_CHUNK: usize = 1 << 20;
 /// A snapshot beyond this size is not one of ours.
 pub(super) const SNAPSHOT_LIMIT: u64 = 4 << 30;

@@ -42,6 +42,13 @@ pub(super) fn seal(frame: &mut [u8]) {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, Broken> {
+    verify(frame)?;
+    serde_json::from_slice(&frame[HEADER..])
+        .map_err(|error| Broken::Damaged(format!("its content does not parse: {error}")))
+}
+
+/// Checks length, checksum and format.
+pub(super) fn verify(frame: &[u8]) -> Result<(), Broken> {
     let whole = total(frame)?;
     if frame.len() != whole {
         return Err(Broken::Damaged(format!("{} bytes long instead of {whole}", frame.len())));
@@ -53,8 +60,7 @@ pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, Broken> {
     if !(FIRST..=state::FORMAT).contains(&frame[0]) {
         return Err(Broken::Version(frame[0]));
     }
-    serde_json::from_slice(&frame[HEADER..])
-        .map_err(|error| Broken::Damaged(format!("its content does not parse: {error}")))
+    Ok(())
 }
 
 /// The length of the whole frame, as its first bytes tell.

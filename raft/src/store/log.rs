@@ -28,9 +28,9 @@ use crate::{Entry, LogId, TypeConfig, Vote};
 
 const TAIL_ENTRIES: usize = 1024;
 /// Of their records; each has its entry beside it.
-const TAIL_BYTES: usize = 8 << 20;
+const TAIL_BYTES: usize = 1 << 20;
 /// How much of the log one replication message may carry, beyond its first entry.
-const READ_ENTRIES: u64 = 256;
+const READ_BYTES: usize = 64 << 10;
 
 /// The Raft log, the vote and how far the log is known to be committed.
 pub struct LogStore {
@@ -61,6 +61,8 @@ pub(super) struct Known {
     pub(super) last: Option<LogId>,
     /// How many batches had been written when the store was opened.
     pub(super) written: u64,
+    /// The size of each record, by index.
+    pub(super) sizes: BTreeMap<u64, usize>,
     pub(super) tail: Tail,
 }
 
@@ -176,6 +178,22 @@ impl Drop for Shared {
     }
 }
 
+impl Known {
+    /// The first entry that does not fit into a message that begins at `start`.
+    fn end_of_batch(&self, start: u64) -> Option<u64> {
+        let mut bytes = 0;
+        self.sizes.range(start..).skip(1).find_map(|(index, size)| {
+            bytes += size;
+            (bytes > READ_BYTES).then_some(*index)
+        })
+    }
+
+    fn keep(&mut self, keep: impl Fn(u64) -> bool) {
+        self.sizes.retain(|index, _| keep(*index));
+        self.tail.keep(keep);
+    }
+}
+
 impl Tail {
     fn push(&mut self, size: usize, entry: Entry) {
         self.bytes += size;
@@ -225,7 +243,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.shared.read(start, end.min(start.saturating_add(READ_ENTRIES))).await
+        let full = self.shared.known().end_of_batch(start);
+        self.shared.read(start, full.map_or(end, |full| full.min(end))).await
     }
 }
 
@@ -293,6 +312,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut known = self.shared.known();
             known.last = last;
             for (size, entry) in added {
+                known.sizes.insert(entry.log_id.index, size);
                 known.tail.push(size, entry);
             }
         }
@@ -303,7 +323,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
         self.write(vec![Op::TruncateFrom(from)], |known| {
-            known.tail.keep(|index| index < from);
+            known.keep(|index| index < from);
             if known.last.is_some_and(|end| end.index >= from) {
                 known.last = last.max(known.purged);
             }
@@ -314,7 +334,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let ops = vec![Op::PurgeUpTo(upto.index), Op::Put(Meta::Purged, encode(&upto)?)];
         self.write(ops, |known| {
-            known.tail.keep(|index| index > upto.index);
+            known.keep(|index| index > upto.index);
             known.purged = known.purged.max(Some(upto));
             known.last = known.last.max(Some(upto));
         })

@@ -10,10 +10,10 @@ use futures::{Stream, StreamExt};
 use leasehold_raft_core::state::State;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
-use tokio::runtime::RuntimeFlavor;
 use tokio::sync::watch;
 
 use super::snapshot::{Content, SnapshotFile};
+use crate::blocking::blocking;
 use crate::clock::boot_now;
 use crate::{
     Answer, CommittedLeaderId, Entry, LogId, Peer, SnapshotMeta, StoredMembership, TypeConfig,
@@ -25,12 +25,18 @@ pub type StoredSnapshot = Snapshot<CommittedLeaderId, u64, Peer, Vec<u8>>;
 /// What tells of every grant, by each member that applies it.
 const GRANTS: &str = "leasehold::grants";
 
+/// So many bytes of entries are replaced by a snapshot, which bounds what a start must replay.
+const LOG_BYTES: usize = 4 << 20;
+
 /// Applies the committed log.
 pub struct StateMachine {
     last_applied: Option<LogId>,
     last_membership: StoredMembership,
     state: Arc<State>,
     publish: watch::Sender<Arc<State>>,
+    /// The bytes of the entries applied since the start, or since `compact` was last set.
+    grown: usize,
+    compact: watch::Sender<u64>,
     file: Arc<Mutex<SnapshotFile>>,
 }
 
@@ -55,9 +61,16 @@ impl StateMachine {
             last_membership: meta.last_membership,
             state,
             publish,
+            grown: 0,
+            compact: watch::Sender::default(),
             file: Arc::new(Mutex::new(file)),
         };
         (machine, watcher)
+    }
+
+    /// See [`Stores::compact`](crate::group::Stores::compact).
+    pub(super) fn compactions(&self) -> watch::Receiver<u64> {
+        self.compact.subscribe()
     }
 
     fn apply_one(&mut self, entry: &Entry) -> Answer {
@@ -67,6 +80,14 @@ impl StateMachine {
         tell_grants(state, entry.log_id.index);
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.last_membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+        }
+        if let EntryPayload::Normal(proposal) = &entry.payload {
+            self.grown += proposal.bytes();
+        }
+        // A snapshot in the middle of a large revision would be outdated at once.
+        if self.grown >= LOG_BYTES && state.draft.is_none() {
+            self.grown = 0;
+            self.compact.send_replace(entry.log_id.index);
         }
         self.last_applied = Some(entry.log_id);
         answer
@@ -129,7 +150,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 ));
             }
             content.meta = meta;
-            lock(&file).replace(&content)?;
+            let frame = content.encode()?;
+            lock(&file).replace(&content.meta, &frame)?;
             Ok(content)
         })
         .await?;
@@ -154,9 +176,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let (meta, file) = (self.meta.clone(), Arc::clone(&self.file));
         let content = Content { meta: meta.clone(), state: State::clone(&self.state) };
         blocking(move || {
+            let snapshot = content.encode()?;
             let mut file = lock(&file);
-            match file.replace(&content) {
-                Ok(snapshot) => Ok(StoredSnapshot { meta, snapshot }),
+            match file.replace(&meta, &snapshot) {
+                Ok(()) => Ok(StoredSnapshot { meta, snapshot }),
                 // The log stays longer than it might be, until the disk has room again.
                 Err(error) if is_full(&error) => {
                     tracing::warn!("{error}; the log is kept whole meanwhile");
@@ -174,15 +197,15 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 pub(super) fn follow(state: &mut State, entry: &Entry) -> Answer {
     let index = entry.log_id.index;
     match &entry.payload {
-        EntryPayload::Normal(proposal) => Answer(Some(state.apply(index, proposal.entry()))),
-        EntryPayload::Blank | EntryPayload::Membership(_) => {
-            // Nothing comes before entry 0, which `applied: 0` stands for already.
-            if index > 0 {
-                state.skip(index);
-            }
-            Answer(None)
+        EntryPayload::Normal(proposal) => {
+            return Answer(Some(state.apply(index, proposal.entry())));
         }
+        // Nothing comes before entry 0, which `applied: 0` stands for already.
+        EntryPayload::Blank | EntryPayload::Membership(_) if index == 0 => {}
+        EntryPayload::Blank => state.begin_term(index),
+        EntryPayload::Membership(_) => state.skip(index),
     }
+    Answer(None)
 }
 
 /// For whoever must know of every grant and its end: watchers see the last of a batch.
@@ -203,16 +226,6 @@ fn tell_grants(state: &State, index: u64) {
 
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-async fn blocking<T: Send + 'static>(
-    call: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    // A runtime of one thread has nobody else to hold up.
-    if tokio::runtime::Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return call();
-    }
-    tokio::task::spawn_blocking(call).await.map_err(io::Error::other)?
 }
 
 fn lock(file: &Mutex<SnapshotFile>) -> MutexGuard<'_, SnapshotFile> {

@@ -1,5 +1,6 @@
 //! Opening a store, and refusing one that can't be trusted.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -26,7 +27,7 @@ pub(super) const SUBDIRECTORY: &str = "raft";
 /// Where an older version kept the log, if sled was chosen for it.
 const SLED: &str = "log.sled";
 /// How many entries are checked at a time.
-const CHECK: u64 = 256;
+const CHECK: u64 = 16;
 
 /// A store, ready for openraft.
 pub struct Opened {
@@ -39,7 +40,7 @@ pub struct Opened {
 impl From<Opened> for Stores<LogStore, StateMachine> {
     fn from(opened: Opened) -> Self {
         let Opened { log, state_machine, state } = opened;
-        Self { log, state_machine, state }
+        Self { log, compact: state_machine.compactions(), state_machine, state }
     }
 }
 
@@ -222,11 +223,13 @@ fn check(engine: &dyn Engine, path: &Path, content: Option<&Content>) -> Result<
         return Err(StoreError::damaged(path, "the format record is gone"));
     };
     let purged = checked.meta(Meta::Purged)?;
+    let mut sizes = BTreeMap::new();
     let known = Known {
         vote: checked.meta(Meta::Vote)?,
         committed: checked.meta::<Option<LogId>>(Meta::Committed)?.flatten(),
         purged,
-        last: checked.log(purged)?,
+        last: checked.log(purged, &mut sizes)?,
+        sizes,
         written: checked.meta(Meta::Batch)?.unwrap_or(0),
         tail: Tail::default(),
     };
@@ -286,8 +289,12 @@ impl Checked<'_> {
         record.map(|record| self.decode(&record, || format!("the {name} record"))).transpose()
     }
 
-    /// Checks that the log is whole, and returns its last entry's id.
-    fn log(&self, purged: Option<LogId>) -> Result<Option<LogId>, StoreError> {
+    /// Checks that the log is whole, notes its records' sizes, and returns its last entry's id.
+    fn log(
+        &self,
+        purged: Option<LogId>,
+        sizes: &mut BTreeMap<u64, usize>,
+    ) -> Result<Option<LogId>, StoreError> {
         let action = "read the Raft log";
         let engine = |error| StoreError::engine(self.path, action)(error);
         let mut last = purged;
@@ -309,6 +316,7 @@ impl Checked<'_> {
                     let id = show(Some(entry.log_id));
                     return Err(self.damaged(format!("entry {index} calls itself {id}")));
                 }
+                sizes.insert(index, record.len());
                 last = Some(entry.log_id);
             }
             from = to;

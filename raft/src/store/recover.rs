@@ -81,7 +81,8 @@ pub fn transplant(
     };
     let written = |source| StoreError::io(&root, "write the snapshot")(source);
     let (mut file, _) = SnapshotFile::open(&root)?;
-    file.replace(&Content { meta, state }).map_err(written)?;
+    let content = Content { meta, state };
+    content.encode().and_then(|frame| file.replace(&content.meta, &frame)).map_err(written)?;
 
     // The next term must be a later one than that of any entry.
     let vote = Vote::new(last.leader_id.term, node.0);

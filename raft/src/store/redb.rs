@@ -15,7 +15,7 @@ use super::writer::guarded;
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// The log of a Raft group that compacts is small; what is read often is cached above.
-const CACHE_BYTES: usize = 16 << 20;
+const CACHE_BYTES: usize = 2 << 20;
 
 pub struct RedbEngine {
     database: Database,

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::StoreError;
 use super::frame::{self, Broken};
@@ -19,19 +20,48 @@ const NAME: &str = "snapshot";
 const UNFINISHED: &str = "snapshot.new";
 
 /// What a snapshot holds.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(try_from = "Stored")]
 pub(super) struct Content {
     pub(super) meta: SnapshotMeta,
     pub(super) state: State,
 }
 
+/// [`Content`] as JSON has it.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    meta: SnapshotMeta,
+    state: State,
+    /// See [`State::pack`]. Each list is parsed when its turn comes, which saves memory.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    changes: Vec<Box<RawValue>>,
+}
+
+impl TryFrom<Stored> for Content {
+    type Error = &'static str;
+
+    fn try_from(Stored { meta, state, changes }: Stored) -> Result<Self, Self::Error> {
+        let changes = changes.into_iter().map(|list| serde_json::from_str(list.get()).ok());
+        let state = state.unpack(changes).ok_or("the history does not fit the configuration")?;
+        Ok(Self { meta, state })
+    }
+}
+
 impl Content {
+    pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
+        let Self { meta, mut state } = self.clone();
+        let changes = state.pack().map(|list| to_raw_value(&list)).collect::<Result<_, _>>()?;
+        Ok(frame::encode_as(self.state.format(), &Stored { meta, state, changes })?)
+    }
+
     /// Opens a snapshot that came from elsewhere.
     pub(super) fn decode(frame: &[u8]) -> io::Result<Self> {
-        frame::decode(frame).map_err(|broken| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("the snapshot: {broken}"))
-        })
+        frame::decode(frame).map_err(|broken| invalid(&broken))
     }
+}
+
+fn invalid(broken: &Broken) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the snapshot: {broken}"))
 }
 
 /// The snapshot file of one store.
@@ -65,22 +95,21 @@ impl SnapshotFile {
         Ok((file, Some(content)))
     }
 
-    /// Puts `content` in the place of what is there, unless that is newer: a build that was
-    /// overtaken by an installation must not undo it. Returns what `content` is as a file.
-    pub(super) fn replace(&mut self, content: &Content) -> io::Result<Vec<u8>> {
-        let frame = frame::encode_as(content.state.format(), content)?;
+    /// Puts `frame` in the place of what is there, unless that is newer: a build that was
+    /// overtaken by an installation must not undo it.
+    pub(super) fn replace(&mut self, meta: &SnapshotMeta, frame: &[u8]) -> io::Result<()> {
         let newest = self.meta.as_ref().and_then(|meta| meta.last_log_id);
-        if content.meta.last_log_id < newest {
-            return Ok(frame);
+        if meta.last_log_id < newest {
+            return Ok(());
         }
-        self.write(&frame).map_err(|error| {
+        self.write(frame).map_err(|error| {
             // The room that it takes is needed by others; the error is what matters.
             let _ = remove(&self.dir.join(UNFINISHED));
             let path = Self::path_in(&self.dir);
             io::Error::new(error.kind(), format!("{}: cannot write: {error}", path.display()))
         })?;
-        self.meta = Some(content.meta.clone());
-        Ok(frame)
+        self.meta = Some(meta.clone());
+        Ok(())
     }
 
     fn write(&self, frame: &[u8]) -> io::Result<()> {
@@ -96,7 +125,8 @@ impl SnapshotFile {
     pub(super) fn read(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         let Some(meta) = &self.meta else { return Ok(None) };
         let frame = fs::read(Self::path_in(&self.dir))?;
-        Content::decode(&frame)?;
+        // Not parsed: no entry is applied while openraft waits for this.
+        frame::verify(&frame).map_err(|broken| invalid(&broken))?;
         Ok(Some((meta.clone(), frame)))
     }
 }

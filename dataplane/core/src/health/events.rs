@@ -75,7 +75,7 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Told {
     up: bool,
-    on_down: Option<Script>,
+    on_down: Option<Box<Script>>,
     smtp_alert: Option<bool>,
 }
 
@@ -94,14 +94,16 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Takes in how everything is now.
-    pub fn handle_facts(&mut self, facts: &Facts<'_>) {
-        let names: BTreeSet<Name> =
-            facts.config.virtual_servers.iter().map(VirtualServer::key).collect();
-        let gone: Vec<_> = self.told.extract_if(.., |name, _| !names.contains(name)).collect();
-        for (name, mut page) in gone {
-            self.close(&name, &mut page, Cause::Removed);
+    /// These virtual servers have left the configuration.
+    pub fn handle_removed(&mut self, names: &BTreeSet<Name>) {
+        for name in names {
+            let mut page = self.told.remove(name).unwrap_or_default();
+            self.close(name, &mut page, Cause::Removed);
         }
+    }
+
+    /// Takes in how the virtual servers of `facts.config`, which may be an excerpt, are now.
+    pub fn handle_facts(&mut self, facts: &Facts<'_>) {
         for server in &facts.config.virtual_servers {
             self.handle_server(facts, server);
         }
@@ -177,7 +179,7 @@ impl Reporter {
                 smtp_alert: real.smtp_alert,
             });
         }
-        let (on_down, smtp_alert) = (real.notify_down.clone(), real.smtp_alert);
+        let (on_down, smtp_alert) = (real.notify_down.clone().map(Box::new), real.smtp_alert);
         page.real.insert(real.address, Told { up, on_down, smtp_alert });
     }
 
@@ -201,7 +203,7 @@ impl Reporter {
                 smtp_alert: server.smtp_alert,
             });
         }
-        let (on_down, smtp_alert) = (server.quorum_down.clone(), server.smtp_alert);
+        let (on_down, smtp_alert) = (server.quorum_down.clone().map(Box::new), server.smtp_alert);
         page.quorum = Some(Told { up, on_down, smtp_alert });
     }
 
@@ -216,7 +218,7 @@ impl Reporter {
                     subject,
                     up: false,
                     cause,
-                    script: told.on_down.clone(),
+                    script: told.on_down.as_deref().cloned(),
                     smtp_alert: told.smtp_alert,
                 });
             }

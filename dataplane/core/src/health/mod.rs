@@ -18,7 +18,7 @@ pub mod wire;
 #[cfg(test)]
 mod tests;
 
-use leasehold_model::{Check, Protocol, RealServer, Service, VirtualServer};
+use leasehold_model::{Check, RealServer, ServerKey, VirtualServer};
 
 pub use answer::{Adjustment, Answer, Effect};
 pub use checker::Checker;
@@ -30,7 +30,7 @@ pub use suspend::{served, suspended};
 pub use view::Health;
 
 /// A virtual server, as the configuration tells it from others.
-pub type Name = (Service, Protocol);
+pub type Name = ServerKey;
 
 /// What a check, or all checks of one real server, say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

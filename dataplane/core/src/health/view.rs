@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use leasehold_model::{BootNanos, Config, Overrides, RealServer, VirtualServer};
+use leasehold_model::{BootNanos, Config, Keyed, Overrides, RealServer, Sorted, VirtualServer};
 
 use super::standing::said;
 use super::{Damper, Effective, Finding, Findings, Name, Verdict, has_alpha};
@@ -20,7 +20,7 @@ use super::{Damper, Effective, Finding, Findings, Name, Verdict, has_alpha};
 /// which the kernel's table may have newer ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    pub(super) servers: BTreeMap<Name, View>,
+    pub(super) servers: Sorted<View>,
     /// When real servers that are held are held no more.
     pub(super) holds: BTreeSet<(BootNanos, Name, SocketAddr)>,
 }
@@ -28,7 +28,9 @@ pub struct Health {
 /// Of one virtual server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct View {
-    pub(super) real: BTreeMap<SocketAddr, Known>,
+    name: Name,
+    /// Boxed, because even a map of one has room for eleven.
+    pub(super) real: BTreeMap<SocketAddr, Box<Known>>,
     /// The sum of what real servers count for.
     live: u64,
     /// The sum of the configured weights of those who are not on trial.
@@ -49,6 +51,14 @@ pub(super) struct Known {
     pub(super) damper: Option<Damper>,
     /// What it adds to `live`.
     counted: u64,
+}
+
+impl Keyed for View {
+    type Key = Name;
+
+    fn key(&self) -> Name {
+        self.name.clone()
+    }
 }
 
 impl Known {
@@ -89,10 +99,11 @@ impl View {
     fn new(
         server: &VirtualServer,
         before: Option<bool>,
-        real: BTreeMap<SocketAddr, Known>,
+        real: BTreeMap<SocketAddr, Box<Known>>,
         overrides: &Overrides,
     ) -> Self {
-        let mut view = Self { real, live: 0, total: 0, trials: 0, quorum: before.unwrap_or(true) };
+        let (name, quorum) = (server.key(), before.unwrap_or(true));
+        let mut view = Self { name, real, live: 0, total: 0, trials: 0, quorum };
         view.count_all(server, overrides);
         view
     }
@@ -170,7 +181,19 @@ impl View {
 }
 
 impl Health {
-    /// Another configuration, and what those of its checks say that go on.
+    /// The virtual servers whose health differs from `before`.
+    pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Name> {
+        self.servers.since(&before.servers).map(|one| one.key)
+    }
+
+    /// These virtual servers have left the configuration.
+    pub fn handle_removed(&mut self, names: &BTreeSet<Name>) {
+        names.iter().for_each(|name| self.servers.remove(name));
+        self.holds.retain(|(_, name, _)| !names.contains(name));
+    }
+
+    /// The virtual servers of `config`, which may be an excerpt, are new or changed. `findings` are
+    /// the results of their checks that go on.
     pub fn handle_config(
         &mut self,
         config: &Config,
@@ -178,11 +201,10 @@ impl Health {
         overrides: &Overrides,
         now: BootNanos,
     ) {
-        let mut before = std::mem::take(&mut self.servers);
-        self.holds.clear();
+        self.holds.retain(|(_, name, _)| config.virtual_servers.get(name).is_none());
         for server in &config.virtual_servers {
             let name = server.key();
-            let before = before.remove(&name);
+            let before = self.servers.get(&name).cloned();
             let others_serve = before.as_ref().is_some_and(|view| view.is_served(server));
             let (mut known, quorum) = match before {
                 Some(view) => (view.real, Some(view.quorum)),
@@ -191,18 +213,19 @@ impl Health {
             let mut all = BTreeMap::new();
             for real in &server.real_servers {
                 let before = known.remove(&real.address);
-                let mut one = before.unwrap_or_else(|| Known::new(server, real, others_serve));
+                let mut one =
+                    before.unwrap_or_else(|| Known::new(server, real, others_serve).into());
                 let place = (name.clone(), real.address);
                 one.find(server, real, findings.get(&place).copied().unwrap_or_default());
                 one.damper = damper(server, &one, now);
                 self.holds.extend(one.hold().map(|until| (until, place.0, place.1)));
                 all.insert(real.address, one);
             }
-            self.servers.insert(name, View::new(server, quorum, all, overrides));
+            self.servers.put(View::new(server, quorum, all, overrides));
         }
     }
 
-    /// Operators said something else. Counts every quorum again.
+    /// Operators said something else. Counts the quorums of `config` again.
     pub fn handle_overrides(&mut self, config: &Config, overrides: &Overrides) {
         for server in &config.virtual_servers {
             if let Some(view) = self.servers.get_mut(&server.key()) {
@@ -271,7 +294,7 @@ impl Health {
             if let Some(damper) = view.real.get_mut(&address).and_then(|one| one.damper.as_mut()) {
                 damper.handle_timeout(now);
             }
-            let server = config.virtual_servers.iter().find(|one| one.key() == name);
+            let server = config.virtual_servers.get(&name);
             let of = |one: &&RealServer| one.address == address;
             let found = server.and_then(|one| Some((one, one.real_servers.iter().find(of)?)));
             if let Some((server, real)) = found

@@ -24,6 +24,9 @@ pub fn desired(
     overrides: &Overrides,
 ) -> Table {
     let mut table = Table::new();
+    if open.is_empty() {
+        return table;
+    }
     let homes = config.homes();
     for server in &config.virtual_servers {
         let servers = servers(server, health, overrides);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
-use super::drain::Drains;
+use super::drain::{Drains, Load};
 use super::{Existing, ExistingServer, Key, Server, Service, Settings, Table};
 
 /// Whether something is new to the kernel.
@@ -67,7 +67,7 @@ pub fn diff(
                     service.failed.contains(&one.address)
                         || drains.is_over(*key, one.address, one.load, now, drain_for)
                 };
-                servers(*key, service, existing, &mut leaves, &mut ops);
+                servers(*key, service, &existing.servers, &mut leaves, &mut ops);
             }
         }
     }
@@ -77,17 +77,38 @@ pub fn diff(
     ops
 }
 
+/// The requests that give services the real servers of `desired`, without reading the kernel: it is
+/// taken to have `programmed`. `None` if a service is new or differs in more than its real servers.
+///
+/// A real server that left the configuration only gets weight 0. The next [`diff`] drains it.
+#[must_use]
+pub fn amend(desired: &Table, programmed: &Table) -> Option<Vec<Op>> {
+    let mut ops = Vec::new();
+    for (key, service) in desired {
+        let was = programmed.get(key);
+        let was =
+            was.filter(|was| (was.group, &was.settings) == (service.group, &service.settings))?;
+        let existing = |&Server { address, forward, weight, upper, lower }| {
+            let (forward, load) = (Some(forward), Load::default());
+            ExistingServer { address, forward, weight, upper, lower, load }
+        };
+        let there: Vec<_> = was.servers.iter().map(existing).collect();
+        servers(*key, service, &there, &mut |one| service.failed.contains(&one.address), &mut ops);
+    }
+    Some(ops)
+}
+
 /// What is new comes before what is taken away: a service is never without a real server that it
 /// could have.
 fn servers(
     key: Key,
     service: &Service,
-    existing: &Existing,
+    existing: &[ExistingServer],
     leaves: &mut impl FnMut(&ExistingServer) -> bool,
     ops: &mut Vec<Op>,
 ) {
     let there: BTreeMap<SocketAddr, &ExistingServer> =
-        existing.servers.iter().map(|one| (one.address, one)).collect();
+        existing.iter().map(|one| (one.address, one)).collect();
     let mut wanted = BTreeSet::new();
     for one in &service.servers {
         wanted.insert(one.address);
@@ -97,7 +118,7 @@ fn servers(
             Some(_) => ops.push(Op::Server(Put::Changed, key, *one)),
         }
     }
-    for one in existing.servers.iter().filter(|one| !wanted.contains(&one.address)) {
+    for one in existing.iter().filter(|one| !wanted.contains(&one.address)) {
         if leaves(one) {
             ops.push(Op::RemoveServer(key, one.address));
         } else if one.weight != 0

@@ -1,13 +1,12 @@
 //! What a daemon proposes by itself at its start, and what an operator asks of it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Config, GroupId, NodeId, Role};
 use leasehold_raft::Peer;
 use leasehold_raft::group::Proposed;
-use leasehold_raft::state::{Command, FORMAT, Outcome, State};
+use leasehold_raft::state::{Command, FORMAT, Note, Outcome, Part, State};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -157,16 +156,27 @@ pub(crate) fn changes(state: &State) -> u64 {
     counter.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
+/// Proposes each change as an entry of its own, so that faults and other writers come between them.
+async fn in_parts(group: &Group, base: &State, config: &Config) -> Result<Proposed, String> {
+    let mut last: Option<Proposed> = None;
+    for part in base.parts(config, Note::default(), 1) {
+        let follows = last.map(|last| last.index);
+        last = Some(propose(group, Command::Revise(Part { follows, ..part })).await?);
+    }
+    last.ok_or_else(|| "a revision without parts".to_owned())
+}
+
 /// Counts up, and moves an address between groups on the way.
 async fn configure(parts: &Parts, group: &Group) -> Result<(), String> {
-    let (number, revision) = {
-        let state = group.state().borrow().clone();
-        (changes(&state) + 1, state.revision)
-    };
+    let state = group.state().borrow().clone();
+    let number = changes(&state) + 1;
     let floor = highest(parts);
-    let config = Arc::new(document(number)?);
-    let command = Command::Apply { config, if_revision: Some(revision), note: None };
-    let done = propose(group, command).await?;
+    let config = document(number)?;
+    let done = if number.is_multiple_of(3) {
+        in_parts(group, &state, &config).await?
+    } else {
+        propose(group, Command::whole(config, Some(state.revision), Note::default())).await?
+    };
     let Outcome::Applied { revision, changed: true } = done.outcome else {
         return Err(format!("{:?}", done.outcome));
     };

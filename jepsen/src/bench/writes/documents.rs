@@ -1,4 +1,4 @@
-//! Large documents by the command line: what applying one takes, and what it leaves in the log.
+//! Large documents by the command line: what applying one takes.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ const VIRTUAL_SERVERS_MAX: usize = 65_000;
 pub struct Document {
     pub virtual_servers: usize,
     toml_bytes: usize,
-    entry_bytes: usize,
+    json_bytes: usize,
     /// From the command's start to its end.
     dry_run: Duration,
     apply: Duration,
@@ -28,7 +28,7 @@ pub struct Document {
 }
 
 impl Document {
-    pub const HEAD: &'static str = "| virtual servers | TOML kB | log entry kB | dry run ms | \
+    pub const HEAD: &'static str = "| virtual servers | TOML kB | JSON kB | dry run ms | \
         apply ms | on all members ms | export ms |\n| --- | --- | --- | --- | --- | --- | --- |";
 }
 
@@ -41,7 +41,7 @@ impl std::fmt::Display for Document {
             "| {} | {:.0} | {:.0} | {:.0} | {:.0} | {:.0} | {:.0} |",
             self.virtual_servers,
             kb(self.toml_bytes),
-            kb(self.entry_bytes),
+            kb(self.json_bytes),
             ms(self.dry_run),
             ms(self.apply),
             ms(self.everywhere),
@@ -74,7 +74,7 @@ pub fn documents(
 
 fn measure(cluster: &Cluster, virtual_servers: usize) -> Result<Document> {
     let toml = toml(virtual_servers, REAL_SERVERS);
-    let entry_bytes = encoded(&config(&toml)?)?.len();
+    let json_bytes = encoded(&config(&toml)?)?.len();
     let (dry_run, _) = timed(|| cluster.apply_with("toml", &toml, &["--dry-run"]))?;
     let begun = Instant::now();
     let (apply, _) = timed(|| cluster.apply("toml", &toml))?;
@@ -91,7 +91,7 @@ fn measure(cluster: &Cluster, virtual_servers: usize) -> Result<Document> {
     Ok(Document {
         virtual_servers,
         toml_bytes: toml.len(),
-        entry_bytes,
+        json_bytes,
         dry_run,
         apply,
         everywhere,

@@ -42,7 +42,7 @@ impl Document {
 
     fn numbered(&self, number: u64) -> Result<Vec<u8>> {
         let mut config = self.config.clone();
-        let real = config.virtual_servers.iter_mut().flat_map(|one| &mut one.real_servers);
+        let real = config.virtual_servers[0].real_servers.iter_mut();
         for (one, shift) in real.zip([0, 16]) {
             one.weight = (number >> shift & 0xffff) as u16;
         }
@@ -95,19 +95,22 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) async fn connect(data_dir: &Path, document: Document) -> Result<Client> {
-        let path = data_dir.join("control.sock");
-        let shown = path.display().to_string();
-        let connect = tower::service_fn(move |_| {
-            let path = path.clone();
-            async move { UnixStream::connect(path).await.map(TokioIo::new) }
-        });
-        let channel = Endpoint::from_static("http://localhost")
-            .connect_with_connector(connect)
-            .await
-            .map_err(|error| LabError::Argument(format!("{shown}: {error}")))?;
-        let control = ControlClient::new(channel).max_encoding_message_size(MESSAGE_LIMIT);
-        Ok(Client { control, document })
+        Ok(Client { control: connect(data_dir).await?, document })
     }
+}
+
+pub(super) async fn connect(data_dir: &Path) -> Result<ControlClient<Channel>> {
+    let path = data_dir.join("control.sock");
+    let shown = path.display().to_string();
+    let connect = tower::service_fn(move |_| {
+        let path = path.clone();
+        async move { UnixStream::connect(path).await.map(TokioIo::new) }
+    });
+    let channel = Endpoint::from_static("http://localhost")
+        .connect_with_connector(connect)
+        .await
+        .map_err(|error| LabError::Argument(format!("{shown}: {error}")))?;
+    Ok(ControlClient::new(channel).max_encoding_message_size(MESSAGE_LIMIT))
 }
 
 impl Store for Client {

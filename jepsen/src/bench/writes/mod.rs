@@ -4,6 +4,7 @@
 //! etcd, in the same run, on the same disk: without TLS between its members, and with it, as it is
 //! here always. Each is asked of the leader, over one HTTP/2 connection that all writers share.
 
+pub mod changes;
 mod documents;
 mod etcd;
 mod leasehold;

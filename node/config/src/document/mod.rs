@@ -27,7 +27,7 @@ use leasehold_model::Config;
 
 use crate::diagnostic::{Diagnostic, Place, Places};
 
-pub(crate) use check::{Fault, Syntax, entrances, faults, located_nftables_errors};
+pub(crate) use check::{Fault, Syntax, entrances, faults, has_room, located_nftables_errors};
 pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
     check_directors, validate,

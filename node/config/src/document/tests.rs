@@ -69,7 +69,7 @@ fn any_config() -> impl Strategy<Value = Config> {
                 drain_timeout_ms: rest.drain_timeout_ms,
                 ..vrrp
             };
-            Config { global, instances, groups, virtual_servers, ..tracked }
+            Config { global, instances, groups, virtual_servers: virtual_servers.into(), ..tracked }
         },
     )
 }

@@ -58,10 +58,10 @@ impl Out {
         true
     }
 
-    pub(super) fn list<V>(
+    pub(super) fn list<'v, V: 'v>(
         &mut self,
         layout: Layout,
-        items: &[V],
+        items: impl IntoIterator<Item = &'v V>,
         write: impl Fn(&V, &mut Self, Layout) -> bool,
     ) -> bool {
         let (open, mut before, between, after, close) = match layout {

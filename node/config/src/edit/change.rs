@@ -10,7 +10,7 @@ use super::schema::{self, Table};
 use super::tree::{self, Node, Value};
 use super::{Edit, Edited, Names, Refused, Verb, name};
 use crate::document::{self, Reading};
-use crate::servers::{find, virtual_server_named};
+use crate::servers::{Read, find, virtual_server_named};
 
 /// The part of the configuration that an edit replaces.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +22,40 @@ pub(super) enum Part<'a> {
 }
 
 pub(super) fn change(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
+    change_alone(edit, config).map_or_else(|| change_whole(edit, config), Ok)
+}
+
+/// Edits and checks one virtual server without a pass over the others. `None` if there is anything
+/// to say, since a message may depend on them, or if the server could collide with one.
+fn change_alone(edit: &Edit, config: &Config) -> Option<Edited> {
+    let key = match &edit.names {
+        Names::Real { server, .. } => Read::of(server.trim()).key(),
+        Names::Server { server, .. } if config.groups.is_empty() => Read::of(server.trim()).key(),
+        Names::Server { .. } | Names::Instance { .. } | Names::Global => return None,
+    };
+    let mut before = config.excerpt([&key]);
+    // Each file that only other servers check would get a warning that nothing tracks it.
+    let tracking = config.instances.values().map(|one| &one.tracking);
+    let tracking = tracking.chain(config.sync_groups.values().map(|one| &one.tracking));
+    let used = tracking
+        .flat_map(|one| one.files.keys())
+        .chain(before.file_checks().map(|one| &one.track_file));
+    before.files =
+        used.filter_map(|name| Some((name.clone(), config.files.get(name)?.clone()))).collect();
+    let edited = change_whole(edit, &before).ok().filter(|edited| edited.warnings.is_empty())?;
+    let now = config.with(&edited.config.changes_since(&before))?;
+    let size = |excerpt: &Config| {
+        excerpt
+            .virtual_servers
+            .get(&key)
+            .map(|one| one.real_servers.len() + usize::from(one.sorry_server.is_some()))
+    };
+    let is_sound = edited.config.virtual_servers.iter().all(|one| one.key() == key)
+        && (size(&edited.config) <= size(&before) || document::has_room(&now));
+    is_sound.then_some(Edited { config: now, ..edited })
+}
+
+fn change_whole(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
     match &edit.names {
         Names::Server { server, word } => change_server(edit, config, server, *word),
         Names::Real { server, word, real, real_word } => {
@@ -99,7 +133,7 @@ fn change_server(
             name::service(config, asked).map_err(|why| edit.refuse(word, &why))?;
         let new = VirtualServer::new(service, protocol);
         let name = new.name();
-        if config.virtual_servers.iter().any(|one| one.key() == new.key()) {
+        if config.virtual_servers.get(&new.key()).is_some() {
             let why = format!("{name} is there already: `leasehold vs set` changes it");
             return Err(Refused(vec![why]));
         }
@@ -111,7 +145,7 @@ fn change_server(
     let name = server.name();
     if edit.verb == Verb::Rm {
         let mut now = config.clone();
-        now.virtual_servers.remove(at);
+        now.virtual_servers.remove(&server.key());
         return edit.without(config, now, format!("{name} is removed"));
     }
     let mut tree = server_tree(server.clone())?;
@@ -238,7 +272,7 @@ fn server_of<'a>(config: &'a Config, asked: &str) -> Result<(usize, &'a VirtualS
 }
 
 fn server_tree(server: VirtualServer) -> Result<Node, Refused> {
-    let alone = Config { virtual_servers: vec![server], ..Config::default() };
+    let alone = Config { virtual_servers: vec![server].into(), ..Config::default() };
     let mut all = part(&alone, "virtual_server")?;
     let first = all.as_mut().and_then(Node::items_mut).and_then(Vec::pop);
     Ok(first.unwrap_or_else(Node::empty))
@@ -256,16 +290,15 @@ fn spliced(config: &Config, part: Part<'_>, reading: &mut Reading) -> (Config, V
     match part {
         Part::Server(at) => {
             if let Some(at) = at {
-                now.virtual_servers.remove(at);
+                now.virtual_servers.remove(&config.virtual_servers[at].key());
             }
-            let new = reading.config.virtual_servers.pop();
+            let new = reading.config.virtual_servers.iter().next().cloned();
             let unread = || {
                 let any = Service::Group(String::new());
                 VirtualServer::new(any, Protocol::default())
             };
             let new = new.unwrap_or_else(unread);
-            let at = now.virtual_servers.partition_point(|one| one.key() <= new.key());
-            now.virtual_servers.insert(at, new);
+            let at = now.virtual_servers.insert(new);
             // The server was read at index 0: move its places to its real index.
             let mut order = vec![usize::MAX; at];
             order.push(0);

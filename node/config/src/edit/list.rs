@@ -46,7 +46,7 @@ pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
 }
 
 fn server(one: &VirtualServer) -> Listed {
-    let alone = Config { virtual_servers: vec![one.clone()], ..Config::default() };
+    let alone = Config { virtual_servers: vec![one.clone()].into(), ..Config::default() };
     let mut all = part(&alone, "virtual_server");
     let node = all.as_mut().and_then(Node::items_mut).and_then(Vec::pop);
     let mut node = node.unwrap_or_else(Node::empty);

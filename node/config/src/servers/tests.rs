@@ -30,7 +30,7 @@ fn config() -> Config {
         server(Service::Group("dns".to_owned()), Protocol::Udp, &["10.0.0.9:53"]),
         server(address("192.168.1.101:80"), Protocol::Tcp, &[]),
     ];
-    Config { virtual_servers, ..Config::default() }
+    Config { virtual_servers: virtual_servers.into(), ..Config::default() }
 }
 
 fn found(server: &str, real: &str) -> String {

@@ -28,7 +28,9 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
         self::process(process);
     }
     let groups = config.groups.clone();
-    config.virtual_servers.iter_mut().for_each(|server| port_of_each_packet(server, &groups));
+    for index in 0..config.virtual_servers.len() {
+        port_of_each_packet(&mut config.virtual_servers[index], &groups);
+    }
     let reversed = reversed(&config);
     let of_instances = config.instances.values_mut().map(|one| &mut one.tracking);
     let all = of_instances.chain(config.sync_groups.values_mut().map(|one| &mut one.tracking));

@@ -69,9 +69,8 @@ pub(super) fn servers(draw: &mut Draw, config: &mut Config) {
     }
     for (number, (service, instance)) in (1u8..).zip(services) {
         let one = server(draw, config, service, instance, number);
-        config.virtual_servers.push(one);
+        config.virtual_servers.insert(one);
     }
-    config.virtual_servers.sort_by_key(VirtualServer::key);
 }
 
 fn family_of(config: &Config, service: &Service) -> Family {

@@ -36,6 +36,8 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
 /// Both configurations without the sections that are equal, so that a small change to a large
 /// configuration serializes little.
 fn differing(before: &Config, after: &Config) -> (Config, Config) {
+    let servers = after.virtual_servers.since(&before.virtual_servers);
+    let servers: Vec<_> = servers.map(|one| one.key).collect();
     let of = |one: &Config, other: &Config| Config {
         global: if one.global == other.global { Global::default() } else { one.global.clone() },
         instances: unlike(&one.instances, &other.instances),
@@ -44,12 +46,7 @@ fn differing(before: &Config, after: &Config) -> (Config, Config) {
         processes: unlike(&one.processes, &other.processes),
         files: unlike(&one.files, &other.files),
         groups: unlike(&one.groups, &other.groups),
-        virtual_servers: {
-            let others: BTreeMap<_, _> =
-                other.virtual_servers.iter().map(|server| (server.key(), server)).collect();
-            let differs = |server: &&VirtualServer| others.get(&server.key()) != Some(server);
-            one.virtual_servers.iter().filter(differs).cloned().collect()
-        },
+        virtual_servers: one.virtual_servers.only(&servers),
     };
     (of(before, after), of(after, before))
 }

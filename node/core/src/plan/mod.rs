@@ -7,6 +7,7 @@
 mod compare;
 mod interfaces;
 mod moves;
+mod summary;
 mod text;
 
 #[cfg(test)]
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 pub use compare::changes;
 pub use interfaces::missing_interfaces;
 pub use moves::{Outlook, moves};
+pub use summary::summary;
 
 /// The result of a dry run. [`std::fmt::Display`] formats it for the terminal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

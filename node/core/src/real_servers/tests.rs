@@ -25,7 +25,8 @@ fn site() -> Config {
         virtual_servers: vec![
             server(address("192.168.1.100:80"), Protocol::Tcp, &["10.0.0.9:80", "10.0.0.8:80"]),
             server(address("192.168.1.101:80"), Protocol::Tcp, &["10.0.0.9:80"]),
-        ],
+        ]
+        .into(),
         ..Config::default()
     };
     for (name, vip) in [("web", "192.168.1.100"), ("mail", "192.168.1.101")] {

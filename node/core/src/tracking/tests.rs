@@ -441,7 +441,7 @@ fn a_file_that_a_check_goes_by_is_followed_and_weighs_nothing_for_instances() {
     let mut server = VirtualServer::new(service, Protocol::Tcp);
     server.real_servers = vec![real];
     let mut config = config(Tracking::default());
-    config.virtual_servers = vec![server];
+    config.virtual_servers = vec![server].into();
     assert_eq!(followed(&config).files.into_keys().collect::<Vec<_>>(), ["load"]);
     let facts = Facts { files: one("load", -300), ..Facts::default() };
     assert_eq!(verdict(&config, &facts), (0, false));

@@ -41,7 +41,7 @@ fn config(omega: bool) -> Config {
     let mut server = VirtualServer::new(service, Protocol::Tcp);
     server.omega = omega;
     server.real_servers.push(RealServer::new(real()));
-    config.virtual_servers.push(server);
+    config.virtual_servers.insert(server);
     config
 }
 
@@ -150,7 +150,9 @@ async fn what_is_given_up_or_removed_has_the_epoch_that_it_had() {
     world.hold(&[(1, 14)], 3);
     assert_eq!(world.told().await.len(), 2);
     let mut without = world.config.clone();
-    without.virtual_servers.clear();
+    let name = without.virtual_servers[0].key();
+    without.virtual_servers.remove(&name);
+    world.telling.handle_removed(&[name].into());
     world.configure(without);
     assert_eq!(world.told().await, all(14, "it left the configuration"));
     assert!(world.telling.homes.is_empty());

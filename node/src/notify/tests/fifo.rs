@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::bench::{LONG, Sink, lines_of, news, next, open_folder, user};
 use super::{bench, server};
 use crate::notify::fifo::{BACKLOG, Fifo, Settings, States, ToPipe, Which};
-use crate::notify::news::{Key, News};
+use crate::notify::news::{Keys, News};
 use crate::notify::ways::Ways;
 
 fn settings(path: &Path, script: Option<Script>) -> Settings {
@@ -48,6 +48,15 @@ async fn made(path: &Path) {
         }
     };
     timeout(LONG, waiting).await.expect("no pipe was made");
+}
+
+/// Tells a pipe that a configuration of the instances `now` has replaced one of `before`.
+fn instances(now: &[&str], before: &[&str]) -> ToPipe {
+    let config = |names: &[&str]| {
+        let all = names.iter().map(|name| ((*name).to_owned(), Instance::new(1, "eth0")));
+        Config { instances: all.collect(), ..Config::default() }
+    };
+    ToPipe::Keys(Arc::new(Keys::new(&config(now).into(), &config(before))))
 }
 
 #[tokio::test]
@@ -114,8 +123,7 @@ async fn a_full_pipe_keeps_a_backlog_and_a_new_one_is_told_how_everything_stands
     let (events, task) = start(settings(&path, None), states);
     made(&path).await;
     // Those that come now are of none of these, and none that a new reader is told of.
-    let known = ["VI_1", "VI_2"].map(|name| Key::Instance(name.to_owned()));
-    events.send(ToPipe::Keys(Arc::new(known.into()))).await.unwrap();
+    events.send(instances(&["VI_1", "VI_2"], &[])).await.unwrap();
     // Each line has 36 bytes: the pipe's sixteen pages take 1800 of them.
     let total = 1800 + 2 * BACKLOG;
     for number in 0..total {
@@ -181,7 +189,7 @@ async fn a_reader_that_starts_anew_hears_nothing_of_what_left_the_configuration(
     let script = Script { command, user: None, group: None };
     let (events, _task) = start(settings(&path, Some(script)), States::default());
     events.send(ToPipe::News(change("VI_1", State::Fault))).await.unwrap();
-    events.send(ToPipe::Keys(Arc::new([Key::Instance("VI_2".to_owned())].into()))).await.unwrap();
+    events.send(instances(&["VI_2"], &["VI_1"])).await.unwrap();
     assert_eq!(sink.next().await, "INSTANCE \"VI_1\" FAULT 100");
     events.send(ToPipe::News(change("VI_2", State::Backup))).await.unwrap();
     // The second start is told what waited, the third how everything stands.
@@ -196,7 +204,7 @@ async fn follow(ways: &mut Ways, alerts: Alerts) -> Global {
         instances: [("VI_1".to_owned(), Instance::new(1, "eth0"))].into(),
         ..Config::default()
     };
-    ways.follow(&config).await;
+    ways.follow(&config.clone().into(), &Config::default()).await;
     config.global
 }
 
@@ -272,7 +280,7 @@ async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
             ..Alerts::default()
         };
         let config = Config { global: Global { alerts, ..Global::default() }, ..Config::default() };
-        ways.follow(&config).await;
+        ways.follow(&config.clone().into(), &Config::default()).await;
         config.global
     };
     let real = |number| server::change(number, false).news("c1", "ds1", &Alerts::default());

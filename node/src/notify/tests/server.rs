@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::bench::{LONG, Sink, news, open_folder, shell, user};
 use crate::notify::fifo::{States, Which};
 use crate::notify::mail::Mailed;
-use crate::notify::news::{Field, Key, Lasting, News, keys};
+use crate::notify::news::{Field, Key, Keys, Lasting, News};
 use crate::notify::scripts::{PARALLEL, Scripts};
 use crate::notify::server::{ServerChange, WAITING, server_changes};
 use crate::notify::ways::Ways;
@@ -174,7 +174,7 @@ fn a_way_back_that_nobody_wanted_mailed_and_a_stranger_swallow_no_mail() {
     assert!(!is_mailed(&mut mailed, true, false));
     assert!(is_mailed(&mut mailed, false, true), "it came back in between");
     // One that was down when it left the configuration is down again where it comes back so.
-    mailed.retain(&Arc::default());
+    mailed.retain(&Arc::new(Keys::new(&Arc::default(), &Config::default())));
     assert!(is_mailed(&mut mailed, false, true));
     assert!(is_mailed(&mut mailed, false, true));
 }
@@ -201,8 +201,10 @@ fn what_left_the_configuration_is_forgotten_and_pipes_have_what_is_theirs() {
     config.instances.insert("VI_1".to_owned(), Instance::new(1, "eth0"));
     let mut server = VirtualServer::new(service(), Protocol::Tcp);
     server.real_servers.push(RealServer::new("10.0.0.2:80".parse().unwrap()));
-    config.virtual_servers.push(server);
-    states.retain(&Arc::new(keys(&config)));
+    config.virtual_servers.insert(server);
+    let mut before = config.clone();
+    before.virtual_servers[0].real_servers.push(RealServer::new("10.0.0.1:80".parse().unwrap()));
+    states.retain(&Arc::new(Keys::new(&config.into(), &before)));
     assert_eq!(lines(&states, Which::All), [instance.clone(), rs(2), vs]);
     // Nor is what was seen of it before, and is told after it has left.
     states.handle_news(&down(1));

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use leasehold_model::{
-    Config, Epoch, GroupId, NodeId, Override, RealName, Revision, Role, VirtualServer, Zoned,
-};
+use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revision, Role, Zoned};
 
 use super::{
     Cause, Command, Entry, FIRST, Lease, Member, Note, Outcome, Retiring, Revised, State, Token,
@@ -22,8 +20,13 @@ impl State {
     fn change(&mut self, index: u64, at: u64, command: &Command) -> Outcome {
         match command {
             Command::Found { cluster, name, address } => self.found(cluster, name, address),
-            Command::Apply { config, if_revision, note } => {
-                self.apply_config(index, at, config, *if_revision, note.as_ref())
+            Command::Apply { config, if_revision, note } => self
+                .conflict(*if_revision)
+                .unwrap_or_else(|| self.apply_config(index, at, config, note.as_ref(), None)),
+            Command::Revise(part) => self.apply_part(index, at, part),
+            Command::Discard => {
+                self.draft = None;
+                Outcome::Done
             }
             Command::Grant { group, holder, replaces, cause } => {
                 self.grant(index, at, *group, *holder, *replaces, *cause)
@@ -63,10 +66,16 @@ impl State {
         }
     }
 
-    /// Records that the log went on without a command (a blank or membership entry).
+    /// Records that the log went on without a command (a membership entry).
     pub fn skip(&mut self, index: u64) {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
+    }
+
+    /// Records the blank entry with which a leader begins. Nobody completes its predecessor's draft.
+    pub fn begin_term(&mut self, index: u64) {
+        self.skip(index);
+        self.draft = None;
     }
 
     fn found(&mut self, cluster: &str, name: &str, address: &str) -> Outcome {
@@ -89,20 +98,21 @@ impl State {
         Outcome::Done
     }
 
-    fn apply_config(
+    /// The refusal of a change that expects another revision than the one in force.
+    pub(super) fn conflict(&self, expected: Option<Revision>) -> Option<Outcome> {
+        let Revised { revision: in_force, origin, .. } = self.in_force();
+        let expected = expected.filter(|expected| *expected != in_force)?;
+        Some(Outcome::Conflict { expected, in_force, origin: origin.cloned() })
+    }
+
+    pub(super) fn apply_config(
         &mut self,
         index: u64,
         at: u64,
         config: &Arc<Config>,
-        if_revision: Option<Revision>,
         note: Option<&Note>,
+        unshared_bytes: Option<u64>,
     ) -> Outcome {
-        if let Some(expected) = if_revision
-            && expected != self.revision
-        {
-            let Revised { revision: in_force, origin, .. } = self.in_force();
-            return Outcome::Conflict { expected, in_force, origin: origin.cloned() };
-        }
         if *config == self.config {
             return Outcome::Applied { revision: self.revision, changed: false };
         }
@@ -117,7 +127,8 @@ impl State {
             self.leases.entry(group).or_insert_with(new);
         }
         self.forget_overrides_of_removed(config);
-        self.revise(index, at, config, note);
+        self.draft = None;
+        self.revise(index, at, config, note, unshared_bytes);
         Outcome::Applied { revision: self.revision, changed: true }
     }
 
@@ -172,15 +183,7 @@ impl State {
 
     /// A real server that comes back later is another one: nobody has said anything of it.
     fn forget_overrides_of_removed(&mut self, next: &Config) {
-        if self.overrides.is_empty() {
-            return;
-        }
-        let servers: BTreeMap<_, &VirtualServer> =
-            next.virtual_servers.iter().map(|one| (one.key(), one)).collect();
-        let stays = |name: &RealName| {
-            let server = servers.get(&(name.service.clone(), name.protocol));
-            server.is_some_and(|one| one.real_servers.iter().any(|it| it.address == name.address))
-        };
+        let stays = |name: &RealName| next.real_server(name).is_some();
         if !self.overrides.keys().all(stays) {
             Arc::make_mut(&mut self.overrides).retain(|name, _| stays(name));
         }

@@ -6,7 +6,7 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
-use super::{Cause, Note, Origin, Retiring};
+use super::{Cause, Note, Origin, Part, Retiring};
 
 /// A [`Command`] and when its proposer's wall clock said it was. The time is for people to read
 /// and for tokens to expire by; no lease depends on it.
@@ -35,6 +35,10 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         note: Option<Note>,
     },
+    /// Change items of the configuration. Since format 3.
+    Revise(Part),
+    /// Drop the parts of a revision that will not be completed. Since format 3.
+    Discard,
     /// Give the group to `holder`. A no-op unless `replaces` is still the group's epoch: the
     /// proposer judged that epoch over, and no other.
     Grant {
@@ -148,7 +152,7 @@ pub enum Outcome {
     },
     /// Of each change of a [`Command::Leases`], in their order.
     Each(Vec<Outcome>),
-    /// It was about an epoch that had passed. Nothing changed.
+    /// It was about an epoch that had passed, or a draft that was dropped. Nothing changed.
     Stale,
     /// Nothing changed, and the proposer should hear why.
     Refused(String),

@@ -15,8 +15,12 @@ use super::{Command, Member, State};
 ///
 /// 1. the first release;
 /// 2. [`Command::Leases`], [`Command::Address`], [`Command::Unpin`], one address on several links,
-///    and `track_gateway`.
-pub const FORMAT: u8 = 2;
+///    and `track_gateway`;
+/// 3. [`Command::Revise`], [`Command::Discard`], and [packed](State::pack) snapshots.
+pub const FORMAT: u8 = 3;
+
+/// The first format in which a revision is stored as its changes.
+pub const CHANGES: u8 = 3;
 
 /// What members read that never said so.
 pub const FIRST: u8 = 1;
@@ -36,6 +40,7 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Revise(_) | Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
             Self::Apply { config, .. } => format_of(config),
             Self::Found { .. }
@@ -91,6 +96,9 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.draft.is_some() || self.history.is_shared() {
+            return CHANGES;
+        }
         let past = self.history.documents().map(format_of);
         past.fold(format_of(&self.config), u8::max)
     }

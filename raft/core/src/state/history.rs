@@ -1,7 +1,7 @@
 //! How the configuration came to be what it is: who changed it, and what it was before.
 //!
-//! Whole documents are kept, so that any of them can be put in force again without the log. They
-//! are shared, as the one in force is: a copy of the state copies none of them. What is dropped,
+//! Whole documents are kept, so that any of them can be put in force again without the log. Each
+//! shares its unchanged virtual servers with the next, and counts only for the rest. What is dropped,
 //! and when, follows from the entries alone, and so is the same on every member.
 
 use std::collections::VecDeque;
@@ -53,6 +53,9 @@ struct Past {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
     config: Arc<Config>,
+    /// The bytes that it does not share with the next. Absent if that came as a whole document.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unshared_bytes: Option<u64>,
 }
 
 /// The past, as far as it is kept. Where nothing was ever noted it is empty, and is left out of a
@@ -121,12 +124,26 @@ impl History {
         self.past.iter().map(|past| &*past.config)
     }
 
+    pub(super) fn documents_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Arc<Config>> {
+        self.past.iter_mut().map(|past| &mut Arc::make_mut(past).config)
+    }
+
+    /// Whether a document is kept on the strength of what it shares with the next.
+    pub(super) fn is_shared(&self) -> bool {
+        self.past.iter().any(|past| past.unshared_bytes.is_some())
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// `replaced`, the document in force until now, gives way to one that `origin` tells of.
-    fn push(&mut self, (revision, config): (Revision, Arc<Config>), origin: Option<Origin>) {
+    fn push(
+        &mut self,
+        (revision, config): (Revision, Arc<Config>),
+        origin: Option<Origin>,
+        unshared_bytes: Option<u64>,
+    ) {
         // Of times when nothing was noted, members know as much as their snapshots happen to
         // say: nothing is kept of them but the last document, whoever's snapshot it comes from.
         let noted = self.latest.is_some() || !self.past.is_empty();
@@ -144,7 +161,7 @@ impl History {
         if replaced.is_none() {
             self.drop_to_uncounted();
         }
-        self.past.push_back(Arc::new(Past { revision, origin: replaced, config }));
+        self.past.push_back(Arc::new(Past { revision, origin: replaced, config, unshared_bytes }));
         self.trim();
     }
 
@@ -157,7 +174,8 @@ impl History {
     }
 
     fn trim(&mut self) {
-        let bytes = |one: &Arc<Past>| one.origin.as_ref().map_or(0, |origin| origin.note.bytes);
+        let whole = |one: &Past| one.origin.as_ref().map_or(0, |origin| origin.note.bytes);
+        let bytes = |one: &Arc<Past>| one.unshared_bytes.unwrap_or_else(|| whole(one));
         let mut total = self.past.iter().map(bytes).fold(0, u64::saturating_add);
         while self.past.len() > REVISIONS_KEPT || total > BYTES_KEPT {
             let Some(oldest) = self.past.pop_front() else { return };
@@ -175,12 +193,13 @@ impl State {
         at_unix_ms: u64,
         config: &Arc<Config>,
         note: Option<&Note>,
+        unshared_bytes: Option<u64>,
     ) {
         let origin = note.map(|note| Origin { at_unix_ms, note: note.clone() });
         let replaced = std::mem::replace(&mut self.config, Arc::clone(config));
         let replaced = (self.revision, replaced);
         self.revision = Revision(index);
-        Arc::make_mut(&mut self.history).push(replaced, origin);
+        Arc::make_mut(&mut self.history).push(replaced, origin, unshared_bytes);
     }
 
     /// The revision in force. Number 0, where no document was ever applied, is the empty one.

@@ -6,9 +6,11 @@
 mod address;
 mod apply;
 mod command;
+mod draft;
 mod format;
 mod history;
 mod lease;
+mod packed;
 mod recover;
 mod view;
 
@@ -22,7 +24,8 @@ use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, pairs}
 use serde::{Deserialize, Serialize};
 
 pub use command::{Command, Entry, Outcome};
-pub use format::{FIRST, FORMAT};
+pub use draft::{Draft, Part, Then, is_small};
+pub use format::{CHANGES, FIRST, FORMAT};
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, NotKept, Note, Origin, REVISIONS_KEPT, Revised,
 };
@@ -46,6 +49,9 @@ pub struct State {
     /// those can read this.
     #[serde(default, skip_serializing_if = "nothing_noted")]
     pub history: Arc<History>,
+    /// The revision that is being sent, if it needs several entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub draft: Option<Draft>,
     /// The group of each instance in `config`; those of a sync group share one.
     pub groups: Arc<BTreeMap<String, GroupId>>,
     /// Numbers of groups are not reused: a late packet of an old group must not meet a new one.

@@ -40,6 +40,7 @@ impl State {
             *lease = Lease { since_unix_ms, epoch, holder, ..Lease::default() };
         }
         self.retiring.clear();
+        self.draft = None;
         self.pins.clear();
         self.tokens.clear();
         Some(self)

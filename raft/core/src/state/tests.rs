@@ -11,6 +11,7 @@ use super::recover::LOST;
 use super::{Cause, Command, Entry, FIRST, FORMAT, Outcome, RECOVERY_GAP, Retiring, State};
 
 mod address;
+mod draft;
 mod format;
 mod history;
 mod overrides;

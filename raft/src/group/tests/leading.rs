@@ -171,9 +171,9 @@ async fn a_message_for_another_node_is_refused() {
     let cluster = Cluster::of(1).await;
     let address = &cluster.nodes[&NodeId(1)].peer.address;
     let mut client = RaftClient::connect(format!("http://{address}")).await.unwrap();
-    let status = client.vote(RaftMessage { to: 7, payload: Vec::new() }).await.unwrap_err();
+    let status = client.vote(RaftMessage { to: 7, ..RaftMessage::default() }).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    let status = client.vote(RaftMessage { to: 1, payload: Vec::new() }).await.unwrap_err();
+    let status = client.vote(RaftMessage { to: 1, ..RaftMessage::default() }).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
 }
 

@@ -64,7 +64,7 @@ impl Memory {
         let state: Arc<State> = Arc::new(state);
         let (publish, seen) = watch::channel(Arc::clone(&state));
         let state_machine = Machine { disk: Arc::clone(&self.disk), meta, state, publish };
-        Stores { log: self.clone(), state_machine, state: seen }
+        Stores { log: self.clone(), state_machine, state: seen, compact: watch::channel(0).1 }
     }
 }
 

@@ -4,6 +4,7 @@ mod committed;
 mod conformance;
 mod damage;
 mod failure;
+mod formats;
 mod persistence;
 mod recover;
 mod synced;

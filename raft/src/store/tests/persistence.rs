@@ -193,3 +193,16 @@ fn a_crash_while_the_store_is_made_leaves_nothing_in_the_way() {
         drop(open(dir).unwrap());
     });
 }
+
+#[test]
+fn a_batch_for_a_peer_is_bounded_in_bytes_also_after_a_restart() {
+    in_a_directory(async |dir| {
+        let mut opened = open(dir).unwrap();
+        append(&mut opened, (0..10).map(|index| long(1, index, 30_000))).await;
+        for _ in 0..2 {
+            let batch = opened.log.get_log_reader().await.limited_get_log_entries(2, 10).await;
+            assert_eq!(batch.unwrap().len(), 3);
+            opened = reopen(opened, dir);
+        }
+    });
+}

@@ -229,7 +229,7 @@ impl Day {
         assert!(self.reporter.told.values().all(|page| page.real.len() == EACH));
         assert_eq!(self.health.servers.len(), SERVERS);
         assert!(self.health.holds.len() <= SERVERS * EACH / 2);
-        for (view, server) in self.health.servers.values().zip(&self.config.virtual_servers) {
+        for (view, server) in self.health.servers.iter().zip(&self.config.virtual_servers) {
             assert_eq!(view.real.len(), EACH);
             let dampers: Vec<_> =
                 view.real.values().filter_map(|one| one.damper.as_ref()).collect();

@@ -183,7 +183,8 @@ fn what_leaves_the_configuration_goes_down_with_the_script_that_it_had() {
     let [event] = &told.events()[..] else { panic!("the second was down before") };
     assert_eq!(event.to_string(), rs(1, "DOWN"));
     assert_eq!((&event.script, event.cause), (&Some(script), Cause::Removed));
-    told.configure(|config| config.virtual_servers.clear());
+    told.reporter.handle_removed(&[told.world.server().key()].into());
+    told.configure(|config| config.virtual_servers = Vec::new().into());
     assert_eq!(told.look(), [rs(3, "DOWN"), rs(4, "DOWN"), vs("DOWN")]);
     assert!(told.reporter.told.is_empty());
     told.configure(|config| *config = four());

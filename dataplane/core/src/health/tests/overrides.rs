@@ -84,7 +84,7 @@ fn one_that_is_drained_stays_beside_the_sorry_server() {
 #[test]
 fn a_word_is_for_one_virtual_server() {
     let mut config = four();
-    config.virtual_servers.push(server("10.0.0.1:443", &["10.1.0.1:80"]));
+    config.virtual_servers.insert(server("10.0.0.1:443", &["10.1.0.1:80"]));
     let mut world = World::new(config);
     world.say(0, Some(Override::Disable));
     let other = &world.config.virtual_servers[1];

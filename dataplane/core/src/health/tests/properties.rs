@@ -122,7 +122,7 @@ proptest! {
         let mut world = World::new(config);
         for step in &steps {
             world.step(step);
-            let real = world.health.servers.values().flat_map(|view| view.real.values());
+            let real = world.health.servers.iter().flat_map(|view| view.real.values());
             let dampers = real.filter_map(|one| one.damper.as_ref()?.poll_timeout());
             let mut due: Vec<_> = dampers.collect();
             due.sort_unstable();

@@ -15,14 +15,14 @@ impl World {
     /// The first `count` of four, each with a check, and what the checks know of them.
     fn add(&mut self, count: usize) {
         let mut four = one();
-        let all = super::four().virtual_servers.remove(0).real_servers.into_iter();
+        let all = super::four().virtual_servers[0].clone().real_servers.into_iter();
         let checked = all.map(|real| RealServer { checks: vec![tcp()], ..real });
         four.virtual_servers[0].real_servers = checked.take(count).collect();
         let before = &self.config.virtual_servers[0];
         let VirtualServer { sorry_server, quorum, damping, .. } = before.clone();
         let server =
-            VirtualServer { sorry_server, quorum, damping, ..four.virtual_servers.remove(0) };
-        self.config.virtual_servers = vec![server];
+            VirtualServer { sorry_server, quorum, damping, ..four.virtual_servers[0].clone() };
+        self.config.virtual_servers = vec![server].into();
         self.follow();
     }
 

@@ -154,9 +154,11 @@ fn what_the_configuration_does_not_have_is_not_kept() {
         .map(|one| ((server.key(), one.address), Verdict::Down.into()))
         .collect();
     world.health.handle_config(&other, &findings, &world.overrides, seconds(1));
-    assert_eq!(world.health.servers[&world.server().key()].real.len(), 1);
+    assert_eq!(world.health.servers[0].real.len(), 1);
     assert!(!world.down(1), "of one that is gone");
-    assert_eq!(world.health.servers[&world.server().key()].real.len(), 1);
+    assert_eq!(world.health.servers[0].real.len(), 1);
+    world.health.handle_removed(&[world.server().key()].into());
+    assert_eq!(world.health, Health::default());
 }
 
 #[test]

@@ -114,3 +114,23 @@ fn parameters_that_differ_are_corrected() {
     service.servers[0].forward = None;
     assert_eq!(kernel.converge(&table(&config, &[1]), &BTreeSet::new()), 2);
 }
+
+#[test]
+fn real_servers_are_amended_without_reading_the_kernel() {
+    let mut config = config(vec![server("10.0.0.1:80", &["10.1.0.1:80", "10.1.0.2:80"])]);
+    let (before, mut kernel) = (table(&config, &[1]), Kernel::default());
+    kernel.converge(&before, &BTreeSet::new());
+    let amend = |config: &_| crate::service::amend(&table(config, &[1]), &before);
+    config.virtual_servers[0].real_servers[0].weight = 5;
+    assert_eq!(amend(&config).map(|ops| ops.len()), Some(1));
+
+    config.virtual_servers[0].real_servers[1].address.set_port(81);
+    kernel.carry_out(&amend(&config).expect("only real servers differ"));
+    let servers = kernel.services[&key("-t 10.0.0.1:80")].servers.iter();
+    let weights: BTreeSet<_> =
+        servers.map(|one| format!("{} {}", one.address, one.weight)).collect();
+    assert!(weights.iter().eq(["10.1.0.1:80 5", "10.1.0.2:80 0", "10.1.0.2:81 1"]), "{weights:?}");
+
+    config.virtual_servers[0].ops = true;
+    assert_eq!(amend(&config), None);
+}

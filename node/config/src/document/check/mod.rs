@@ -23,8 +23,8 @@ use crate::diagnostic::{
 
 pub use backend::check_backend;
 pub(crate) use backend::located_nftables_errors;
-pub(crate) use service::entrances;
 pub use service::{MAX_DESTINATIONS, MAX_RANGE, MAX_SERVICES};
+pub(crate) use service::{entrances, has_room};
 
 /// A lease is one slot of the fence's map and one line of every renewal.
 pub const MAX_INSTANCES: usize = 4096;
@@ -64,7 +64,7 @@ impl Fault {
         if let [list, index, rest @ ..] = self.path.as_slice()
             && list == "virtual_server"
             && let Some(server) =
-                index.parse().ok().and_then(|at: usize| config.virtual_servers.get(at))
+                index.parse().ok().and_then(|at: usize| config.virtual_servers.iter().nth(at))
         {
             let (service, protocol) = (&server.service, server.protocol.name());
             let mut steps = vec![format!("virtual_server {service} {protocol}")];

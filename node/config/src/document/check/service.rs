@@ -309,6 +309,11 @@ impl Check {
     }
 }
 
+/// Whether the numbers of services and real servers are within their limits.
+pub(crate) fn has_room(config: &Config) -> bool {
+    Check::default().count(config)
+}
+
 /// Whether several instances have the address, as they may if it is link-local.
 fn is_shared(config: &Config, address: IpAddr) -> bool {
     let has = |one: &&Instance| one.vips().any(|vip| vip.address == address);

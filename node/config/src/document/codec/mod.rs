@@ -15,7 +15,7 @@ pub(crate) use shape::{Key, Presence, Shape, Short, Table, Usage};
 pub(super) use table::{Dependent, Settings, Variant, settings, variants};
 pub(super) use value::{
     boolean, choice, custom_text, either, formatted, from_str, list, named, nonzero, number,
-    parsed, set, text,
+    parsed, set, sorted, text,
 };
 
 /// What the closures of a codec must be to live in a static.

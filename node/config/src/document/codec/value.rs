@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use leasehold_model::{Keyed, Sorted};
+
 use super::{At, Codec, Layout, Out, Shape, Shared, Value};
 
 pub(crate) fn boolean() -> Codec<bool> {
@@ -112,19 +114,35 @@ pub(crate) fn either<V: Value>(short: Codec<V>, long: Codec<V>) -> Codec<V> {
 }
 
 pub(crate) fn list<V: Value>(item: Codec<V>) -> Codec<Vec<V>> {
-    sequence(item, |at, read| {
-        let values = at.array()?;
-        // Most lists are short, and a growing vector starts with room for four large items.
-        let mut items = Vec::with_capacity(values.len().min(4));
-        for (index, value) in values.iter().enumerate().take_while(|_| at.goes_on()) {
-            match read(&at.child(&index.to_string(), value)) {
-                Some(item) => items.push(item),
-                // Later items move up, so their faults would be reported at the wrong places.
-                None => at.mark_unread(),
-            }
+    sequence(item, read_list)
+}
+
+fn read_list<V>(at: &At<'_>, read: &super::Read<V>) -> Option<Vec<V>> {
+    let values = at.array()?;
+    // Most lists are short, and a growing vector starts with room for four large items.
+    let mut items = Vec::with_capacity(values.len().min(4));
+    for (index, value) in values.iter().enumerate().take_while(|_| at.goes_on()) {
+        match read(&at.child(&index.to_string(), value)) {
+            Some(item) => items.push(item),
+            // Later items move up, so their faults would be reported at the wrong places.
+            None => at.mark_unread(),
         }
-        Some(items)
-    })
+    }
+    Some(items)
+}
+
+/// A top-level list that is sorted by key. Faults name an item by its position in the sorted list, so
+/// the places move along.
+pub(crate) fn sorted<V: Value + Keyed>(item: Codec<V>) -> Codec<Sorted<V>> {
+    let read = move |at: &At<'_>| {
+        let items = read_list(at, &item.read)?;
+        let mut order: Vec<usize> = (0..items.len()).collect();
+        order.sort_by_key(|position| items[*position].key());
+        at.reorder(at.name, &order);
+        Some(Sorted::from(items))
+    };
+    let shape = Shape::List(Box::new(item.shape));
+    Codec::new(shape, read, move |items, out, layout| out.list(layout, items, &item.write))
 }
 
 /// A list of strings, sorted and without duplicates. Paths name an item by its text.

@@ -33,7 +33,6 @@ use std::sync::LazyLock;
 use leasehold_model::Config;
 
 use super::codec::*;
-use super::read::At;
 use super::write::Layout::{Section, Sections};
 
 pub(super) static DOCUMENT: LazyLock<Codec<Config>> = LazyLock::new(document);
@@ -61,20 +60,9 @@ fn document() -> Codec<Config> {
         groups as "virtual_server_group": named(virtual_server::group()).layout(Sections),
         /// Load-balanced services.
         virtual_servers as "virtual_server":
-            list(virtual_server::virtual_server().table("a virtual server")).layout(Sections),
+            sorted(virtual_server::virtual_server().table("a virtual server")).layout(Sections),
     }
-    .finish(sort_virtual_servers)
     .table("the document")
-}
-
-/// Faults name a virtual server by its index in the sorted list, so the places move along.
-fn sort_virtual_servers(config: &mut Config, at: &At<'_>) {
-    let servers = &mut config.virtual_servers;
-    let mut order = Vec::from_iter(0..servers.len());
-    order.sort_by_key(|index| servers[*index].key());
-    // Unlike the other stable sorts, this one makes no copy of the servers.
-    servers.sort_by_cached_key(|server| server.key());
-    at.reorder("virtual_server", &order);
 }
 
 fn ip() -> Codec<IpAddr> {

@@ -130,7 +130,8 @@ fn read(check: &str) -> (Option<Check>, Vec<String>) {
     let told = told.iter().map(|one| one.message.clone());
     let mut config = config;
     let check = config.as_mut().and_then(|config| {
-        let server = config.virtual_servers.first_mut()?;
+        let server = config.virtual_servers.iter().next()?.key();
+        let server = config.virtual_servers.get_mut(&server)?;
         server.real_servers.first_mut()?.checks.pop()
     });
     (check, told.filter(|line| !line.starts_with("nothing tracks")).collect())

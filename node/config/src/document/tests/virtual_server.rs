@@ -180,8 +180,8 @@ fn read(text: &str) -> VirtualServer {
     let instance = "instance.a = { virtual_router_id = 1, interface = \"e\", virtual_ipaddress = [\"10.0.0.1\"] }\n";
     let (config, told) =
         super::parse_toml("a.toml", &format!("{instance}[[virtual_server]]\n{text}"));
-    let mut config = config.unwrap_or_else(|| panic!("{told:?}"));
-    config.virtual_servers.remove(0)
+    let config = config.unwrap_or_else(|| panic!("{told:?}"));
+    config.virtual_servers[0].clone()
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_dataplane_is_checked_when_asked_for() {
     let mut server =
         VirtualServer::new(Service::Address(([10, 0, 0, 1], 80).into()), Protocol::Tcp);
     server.real_servers.push(RealServer::new(([10, 0, 0, 9], 80).into()));
-    config.virtual_servers.push(server);
+    config.virtual_servers.insert(server);
     assert_eq!(super::validate(&config), vec![]);
     assert_eq!(check_backend(&config, Dataplane::Ipvs), vec![]);
     let told = check_backend(&config, Dataplane::Nftables);
@@ -248,7 +248,7 @@ fn what_would_be_too_much_is_refused_before_it_is_written_out() {
     config.groups.insert("all".to_owned(), group);
     config
         .virtual_servers
-        .push(VirtualServer::new(Service::Group("all".to_owned()), Protocol::Tcp));
+        .insert(VirtualServer::new(Service::Group("all".to_owned()), Protocol::Tcp));
     let told = super::validate(&config);
     assert_eq!(told.iter().filter(|one| one.message.contains("1024 is the limit")).count(), 900);
     assert_eq!(told.iter().filter(|one| one.message.contains("65536 is the limit")).count(), 1);

@@ -340,7 +340,7 @@ fn nothing_else_changes() {
     for line in ["vs add 192.168.1.100:81", "rs add 192.168.1.100:80 10.0.0.7:80"] {
         let now = edited(&base, line).config;
         assert_eq!(difference(&base, &now).1, [""; 0], "{line}");
-        assert_eq!(now.virtual_servers.last().unwrap().service, {
+        assert_eq!(now.virtual_servers.iter().next_back().unwrap().service, {
             let mut all: Vec<_> =
                 now.virtual_servers.iter().map(|one| one.service.clone()).collect();
             all.sort();

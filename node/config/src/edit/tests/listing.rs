@@ -21,7 +21,7 @@ fn line(command: &str, one: &Listed, name: &str) -> String {
 /// Takes a virtual server away and makes it again; how many commands that took.
 fn server_again(whole: &Config, nth: usize, one: &Listed) -> usize {
     let mut now = whole.clone();
-    now.virtual_servers.remove(nth);
+    now.virtual_servers.remove(&now.virtual_servers[nth].key());
     let add = line("vs add", one, &one.name);
     let bare = edited(&now, &add);
     now = bare.config;

@@ -65,7 +65,7 @@ impl Merge<'_> {
             }
             let Some(mut server) = values.into_iter().next() else { continue };
             self.choose_instance(first, &mut server);
-            self.config.virtual_servers.push(server);
+            self.config.virtual_servers.insert(server);
         }
     }
 

@@ -26,7 +26,7 @@ fn name(server: &VirtualServer, real: &str) -> RealName {
 impl Log {
     fn serve(&mut self, servers: &[VirtualServer]) {
         let mut config = config(&[("a-web", &["192.0.2.1"])]);
-        config.virtual_servers = servers.to_vec();
+        config.virtual_servers = servers.to_vec().into();
         assert!(matches!(self.set(config), Outcome::Applied { .. }));
     }
 

@@ -1,0 +1,113 @@
+//! Commits a configuration that has passed its checks.
+//!
+//! A large one is logged as its changes from the one in force, so writers take turns. A small one is
+//! logged whole, which depends on nothing: any number of those share a write to the disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{Config, Revision};
+use leasehold_node_core::plan;
+use leasehold_proto::control::ApplyResponse;
+use leasehold_raft::state::{Command, Note, Outcome, State, is_small};
+use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
+use tonic::{Response, Status};
+
+use super::control::ControlService;
+use super::revise::conflict;
+use super::{disk_space, heard};
+
+const ATTEMPTS: usize = 5;
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The answer to a change. `None` if nothing was changed and another attempt may succeed.
+pub(super) type Attempt = Result<Option<Response<ApplyResponse>>, Status>;
+
+/// A document that was found to be in order, and what is to be noted with it.
+pub(super) struct Wanted {
+    pub(super) config: Config,
+    pub(super) if_revision: Option<Revision>,
+    pub(super) author: String,
+    pub(super) message: String,
+}
+
+/// The sole right to change the configuration through this node, and the state in force.
+pub(super) struct Turn {
+    pub(super) base: Arc<State>,
+    alone: OwnedRwLockWriteGuard<()>,
+}
+
+/// Repeats a change that a new leader interrupted.
+pub(super) async fn persist<F: Future<Output = Attempt>>(
+    attempt: impl Fn() -> F,
+) -> Result<Response<ApplyResponse>, Status> {
+    for _ in 0..ATTEMPTS {
+        if let Some(answer) = attempt().await? {
+            return Ok(answer);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(Status::unavailable(
+        "not done, nothing changed: no leader kept its majority for long enough; is a majority of \
+         the members up? `leasehold status` tells",
+    ))
+}
+
+impl ControlService {
+    /// Waits for other writers. `None` if this node can't prove that it leads.
+    pub(super) async fn turn(&self) -> Option<Turn> {
+        let alone = self.writers.clone().write_owned().await;
+        self.group.confirm().await.ok()?;
+        Some(Turn { base: self.state(), alone })
+    }
+
+    pub(super) async fn put(&self, wanted: Wanted) -> Attempt {
+        if !is_small(&wanted.config) {
+            let Some(turn) = self.turn().await else { return Ok(None) };
+            return self.put_in(turn, wanted).await;
+        }
+        let Wanted { config, if_revision, author, message } = wanted;
+        let _shared = self.writers.read().await;
+        let answer = self.prepare(&config)?;
+        let command = Command::whole(config, if_revision, Note { author, message, bytes: 0 });
+        complete(answer, &heard(self.group.propose(command).await)?.outcome)
+    }
+
+    pub(super) async fn put_in(&self, Turn { base, alone }: Turn, wanted: Wanted) -> Attempt {
+        let Wanted { config, if_revision, author, message } = wanted;
+        if let Some(expected) = if_revision.filter(|expected| *expected != base.revision) {
+            return Err(conflict(expected, base.revision, base.in_force().origin));
+        }
+        let answer = self.prepare(&config)?;
+        let (group, (tell, told)) = (self.group.clone(), oneshot::channel());
+        // A task of its own, so that it cleans up after a caller who goes away.
+        tokio::spawn(async move {
+            let note = Note { author, message, bytes: 0 };
+            let proposed = group.revise(base, config, note, || !tell.is_closed()).await;
+            drop(alone);
+            drop(tell.send(proposed));
+        });
+        match told.await.map_err(|_| Status::unknown("this node stopped during the call"))? {
+            Ok(one) if matches!(one.outcome, Outcome::Stale | Outcome::Conflict { .. }) => Ok(None),
+            proposed => complete(answer, &heard(proposed)?.outcome),
+        }
+    }
+
+    /// The part of the answer that is about the state before the change.
+    fn prepare(&self, config: &Config) -> Result<ApplyResponse, Status> {
+        let (state, reports) = (self.state(), self.view.governor.reports());
+        let report = |node| reports.get(node).map(|one| &one.eligibility);
+        if let Some(why) = disk_space::refuse(&state, report) {
+            return Err(Status::resource_exhausted(why));
+        }
+        let summary = plan::summary(&state.config, config);
+        Ok(ApplyResponse { warnings: self.warnings(config), summary, ..ApplyResponse::default() })
+    }
+}
+
+fn complete(answer: ApplyResponse, outcome: &Outcome) -> Attempt {
+    let &Outcome::Applied { revision, changed } = outcome else {
+        return Err(Status::internal("an apply was answered with something else"));
+    };
+    Ok(Some(Response::new(ApplyResponse { revision: revision.0, changed, ..answer })))
+}

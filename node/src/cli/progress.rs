@@ -1,0 +1,35 @@
+//! Shows on a terminal how far a long `apply` or `rollback` has come.
+
+use std::convert::Infallible;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use leasehold_proto::control::HistoryRequest;
+use leasehold_proto::control::control_client::ControlClient;
+use tonic::transport::Channel;
+
+use crate::out::StatusLine;
+
+/// A change that is quicker than this shows nothing.
+const EVERY: Duration = Duration::from_millis(200);
+
+/// Awaits `change`, asking `node` for its progress meanwhile.
+pub(super) async fn during<T>(node: ControlClient<Channel>, change: impl Future<Output = T>) -> T {
+    tokio::select! {
+        done = change => done,
+        never = show(node), if std::io::stderr().is_terminal() => match never {},
+    }
+}
+
+async fn show(mut node: ControlClient<Channel>) -> Infallible {
+    let (begun, mut line) = (Instant::now(), StatusLine::default());
+    let mut step = "checking".to_owned();
+    loop {
+        tokio::time::sleep(EVERY).await;
+        let answer = node.history(HistoryRequest { local: true, limit: 1 }).await;
+        if let Some(percent) = answer.ok().and_then(|one| one.get_ref().incoming_percent) {
+            step = format!("replicating: {percent} %");
+        }
+        line.show(&format!("{step} ({} s)", begun.elapsed().as_secs()));
+    }
+}

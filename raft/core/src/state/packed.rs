@@ -1,0 +1,43 @@
+//! The state as a snapshot stores it.
+//!
+//! In memory, past documents and the draft share most of their items with the document in force.
+//! Written out whole, they would be a hundred times its size, and share nothing when read again.
+//! So format 3 stores each as its changes from the document before it in `documents_mut`.
+
+use std::sync::Arc;
+
+use leasehold_model::{Change, Config};
+
+use super::{CHANGES, State};
+
+impl State {
+    /// Empties each of the other documents, and yields the changes that restore it. A state of an
+    /// earlier format stays as it is.
+    pub fn pack(&mut self) -> impl Iterator<Item = Vec<Change>> {
+        let is_packed = self.format() >= CHANGES;
+        let mut previous = self.config.clone();
+        let pack = move |document: &mut Arc<Config>| {
+            let changes = document.changes_since(&previous);
+            previous = std::mem::take(document);
+            changes
+        };
+        self.documents_mut().take_while(move |_| is_packed).map(pack)
+    }
+
+    /// Undoes [`pack`](Self::pack). `None` if the changes are not this state's.
+    #[must_use]
+    pub fn unpack(mut self, packed: impl IntoIterator<Item = Option<Vec<Change>>>) -> Option<Self> {
+        let mut previous = self.config.clone();
+        for (document, changes) in self.documents_mut().zip(packed) {
+            previous = Arc::new(previous.with(&changes?)?);
+            document.clone_from(&previous);
+        }
+        Some(self)
+    }
+
+    /// The past documents from the newest to the oldest, and then the draft.
+    fn documents_mut(&mut self) -> impl Iterator<Item = &mut Arc<Config>> {
+        let draft = self.draft.iter_mut().map(|draft| &mut draft.config);
+        Arc::make_mut(&mut self.history).documents_mut().rev().chain(draft)
+    }
+}

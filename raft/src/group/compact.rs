@@ -1,0 +1,53 @@
+//! Replaces a log that has grown large by a snapshot. openraft itself counts only entries.
+
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::error::Fatal;
+use openraft::storage::RaftStateMachine;
+use openraft::{Instant as _, Raft};
+use tokio::sync::watch;
+
+use crate::TypeConfig;
+
+/// Time for the snapshot to be written, and for members that lag a little to fetch the entries.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The most pauses for a member that lags more.
+const WAITS: usize = 30;
+
+/// `due` is the index up to which the state machine wants the log gone.
+pub(super) async fn run<SM: RaftStateMachine<TypeConfig>>(
+    raft: Raft<TypeConfig, SM>,
+    mut due: watch::Receiver<u64>,
+) -> Result<(), Fatal<TypeConfig>> {
+    let covered = || raft.data_metrics().borrow_watched().snapshot.map(|id| id.index);
+    while due.changed().await.is_ok() {
+        let index = *due.borrow_and_update();
+        // The trigger does nothing while an older snapshot is being built, or the disk is full.
+        let mut pause = PAUSE;
+        while covered() < Some(index) {
+            raft.trigger().snapshot().await?;
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE * 32);
+        }
+        // A member on a narrow link would need longer for the snapshot than for the rest of the log.
+        for _ in (0..WAITS).take_while(|_| is_being_fetched(&raft, index)) {
+            tokio::time::sleep(PAUSE).await;
+        }
+        raft.trigger().purge_log(index).await?;
+    }
+    Ok(())
+}
+
+/// Whether this node leads a member that answers, and lacks the entry at `index`.
+fn is_being_fetched<SM: RaftStateMachine<TypeConfig>>(
+    raft: &Raft<TypeConfig, SM>,
+    index: u64,
+) -> bool {
+    let metrics = raft.data_metrics().borrow_watched().clone();
+    let heard = |node| metrics.heartbeat.as_ref()?.get(node).copied()?;
+    metrics.replication.iter().flatten().any(|(node, matched)| {
+        matched.map(|id| id.index) < Some(index)
+            && heard(node).is_some_and(|at| at.into_inner().elapsed() < PAUSE)
+    })
+}
