@@ -35,6 +35,7 @@ mod paced;
 mod paths;
 mod priority;
 mod remainders;
+mod sys;
 mod utc;
 mod wake;
 

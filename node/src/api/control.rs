@@ -62,7 +62,8 @@ pub(crate) struct ControlService {
 #[tonic::async_trait]
 impl Control for ControlService {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        Ok(Response::new(StatusResponse { json: self.view.status().to_string() }))
+        let json = self.view.status().map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(StatusResponse { json }))
     }
 
     async fn kernel_table(

@@ -41,8 +41,15 @@ pub(crate) struct View {
     pub(crate) address: address::Handle,
 }
 
+#[derive(serde::Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    rest: Value,
+    virtual_servers: virtual_servers::Facts<'a>,
+}
+
 impl View {
-    pub(crate) fn status(&self) -> Value {
+    pub(crate) fn status(&self) -> serde_json::Result<String> {
         let state = self.group.state().borrow().clone();
         let leadership = self.group.leadership().borrow().clone();
         let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
@@ -86,16 +93,16 @@ impl View {
             .collect();
         let health = self.health.borrow().clone();
         let loads = self.loads.borrow().clone();
-        let servers = virtual_servers::describe(&virtual_servers::Facts {
+        let virtual_servers = virtual_servers::Facts {
             config: &state.config,
             overrides: &state.overrides,
             health: &health,
             loads: &loads,
             witnesses: &witnesses,
-        });
+        };
         let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
         let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
-        json!({
+        let rest = json!({
             "cluster": {
                 "id": state.cluster, "leader": last_leader.filter(|_| self.group.has_leader()),
                 "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
@@ -108,9 +115,10 @@ impl View {
                 "notice": self.address.notice(), "disk_full": full,
                 "lacks": ways.map(|ways| placement::complaints(&ways, name)),
             },
-            "nodes": nodes, "instances": instances, "virtual_servers": servers,
+            "nodes": nodes, "instances": instances,
             "vrrp_unknown": by_reason(&vrrp.unknown),
-        })
+        });
+        serde_json::to_string(&Document { rest, virtual_servers })
     }
 
     /// The faults and remarks of tracking, by instance and director. Only the leader hears the others.

@@ -5,6 +5,7 @@ use leasehold_model::{
     Config, Forward, Homes, Overrides, RealName, RealServer, Service, TunnelKind, VirtualServer,
 };
 use leasehold_node_core::real_servers::{Sight, Witness, sight};
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::services::Loads;
@@ -20,9 +21,13 @@ pub(super) struct Facts<'a> {
     pub(super) witnesses: &'a [Witness<'a>],
 }
 
-pub(super) fn describe(facts: &Facts<'_>) -> Vec<Value> {
-    let homes = facts.config.homes();
-    facts.config.virtual_servers.iter().map(|one| server(facts, &homes, one)).collect()
+/// Writes one virtual server at a time: a tree of all would take ten times the memory of its text.
+impl Serialize for Facts<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let homes = self.config.homes();
+        serializer
+            .collect_seq(self.config.virtual_servers.iter().map(|one| server(self, &homes, one)))
+    }
 }
 
 fn server(facts: &Facts<'_>, homes: &Homes<'_>, server: &VirtualServer) -> Value {
@@ -35,7 +40,7 @@ fn server(facts: &Facts<'_>, homes: &Homes<'_>, server: &VirtualServer) -> Value
         Service::Fwmark(_) => "fwmark",
         Service::Address(_) | Service::Group(_) => server.protocol.name(),
     };
-    json!({
+    let mut described = json!({
         "name": server.name(),
         "address": address(&server.service),
         "protocol": protocol,
@@ -46,8 +51,9 @@ fn server(facts: &Facts<'_>, homes: &Homes<'_>, server: &VirtualServer) -> Value
         "sorry_server": server.sorry_server.as_ref().map(|one| json!({
             "address": one.address.to_string(), "serves": !quorum,
         })),
-        "real_servers": server.real_servers.iter().map(real).collect::<Vec<_>>(),
-    })
+    });
+    described["real_servers"] = server.real_servers.iter().map(real).collect();
+    described
 }
 
 fn real_server(

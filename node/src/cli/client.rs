@@ -30,6 +30,9 @@ pub(super) struct Answer(pub(super) tonic::Status);
 /// Longer than any wait at the other end.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
+/// The status of the largest configuration is several times as long as its document.
+const ANSWER_LIMIT: usize = 8 * MESSAGE_LIMIT;
+
 const ALIVE_EVERY: Duration = Duration::from_secs(5);
 /// On a slow line a sign of life waits behind the file that is being sent.
 const ALIVE_WITHIN: Duration = Duration::from_secs(20);
@@ -56,7 +59,7 @@ impl Target {
         runtime.block_on(async {
             let client = ControlClient::new(self.channel().await?);
             let client = client
-                .max_decoding_message_size(MESSAGE_LIMIT)
+                .max_decoding_message_size(ANSWER_LIMIT)
                 .max_encoding_message_size(MESSAGE_LIMIT);
             work(client).await.map_err(|status| Answer(status).into())
         })

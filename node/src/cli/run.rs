@@ -15,6 +15,7 @@ const OPERATOR_THREADS: usize = 2;
 pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     log()?;
     priority::raise();
+    crate::sys::free_eagerly();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let operators = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(OPERATOR_THREADS)

@@ -15,11 +15,10 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn status(target: &Target, args: &Status) -> anyhow::Result<()> {
     loop {
-        let status = fetch(target)?;
         if args.json {
-            out::data(&status.to_string())?;
+            out::data(&fetch_text(target)?)?;
         } else {
-            out::data(&table(&status))?;
+            out::data(&table(&fetch(target)?))?;
         }
         if !args.watch {
             return Ok(());
@@ -40,8 +39,12 @@ pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
 }
 
 fn fetch(target: &Target) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&fetch_text(target)?)?)
+}
+
+fn fetch_text(target: &Target) -> anyhow::Result<String> {
     let answer = target.call(async |mut client| client.status(StatusRequest {}).await)?;
-    Ok(serde_json::from_str(&answer.into_inner().json)?)
+    Ok(answer.into_inner().json)
 }
 
 /// The one that leads; where none does, the last one that was known.

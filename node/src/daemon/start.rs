@@ -68,6 +68,8 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         (Role::Witness, _) => Fencing::Nothing,
     };
     let fence = (fencing == Fencing::Program).then(|| fence(&directory)).transpose()?;
+    // Loading it has parsed the kernel's type information, which takes tens of megabytes.
+    crate::sys::trim();
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
     let group = Group::start(
         GroupSettings {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Instance};
+use leasehold_model::{Config, Entrance, Instance, Vip};
 
 use super::{Command, Member, State};
 
@@ -16,7 +16,8 @@ use super::{Command, Member, State};
 /// 1. the first release;
 /// 2. [`Command::Leases`], [`Command::Address`], [`Command::Unpin`], one address on several links,
 ///    and `track_gateway`;
-/// 3. [`Command::Revise`], [`Command::Discard`], and [packed](State::pack) snapshots.
+/// 3. [`Command::Revise`], [`Command::Discard`], [packed](State::pack) snapshots, `script_at`,
+///    and documents that earlier versions refuse.
 pub const FORMAT: u8 = 3;
 
 /// The first format in which a revision is stored as its changes.
@@ -62,6 +63,9 @@ impl Command {
 
 /// The earliest format whose documents have every setting of this one.
 fn format_of(config: &Config) -> u8 {
+    if breaks_earlier_rules(config) {
+        return 3;
+    }
     let mut seen = BTreeSet::new();
     // The first release would take an address that is there twice for one, and open it for either
     // lease.
@@ -69,6 +73,31 @@ fn format_of(config: &Config) -> u8 {
         one.track_gateway.is_empty() && one.vips().all(|vip| seen.insert(vip.address))
     };
     if config.instances.values().all(is_first) { FIRST } else { 2 }
+}
+
+/// Whether an earlier version could not decode `config`, or would refuse every edit of it.
+fn breaks_earlier_rules(config: &Config) -> bool {
+    let is_new = |one: &Instance| {
+        let is_free = |vip: &Vip| {
+            let interface = vip.dev.as_ref().unwrap_or(&one.interface);
+            vip.label.as_ref().is_some_and(|label| !label.starts_with(interface))
+        };
+        one.virtual_ipaddress.is_empty() || one.vips().any(is_free)
+    };
+    let (mut services, mut destinations, mut serves_itself) = (0, 0, false);
+    for server in &config.virtual_servers {
+        for entrance in config.entrances(server) {
+            services += 1;
+            destinations += server.real_servers.len() + usize::from(server.sorry_server.is_some());
+            let Entrance::Address { address, .. } = entrance else { continue };
+            serves_itself |= server.real_servers.iter().any(|real| real.address.ip() == address);
+        }
+    }
+    config.scripts.values().any(|script| !script.script_at.is_empty())
+        || config.instances.values().any(is_new)
+        || serves_itself
+        || services.max(config.groups.len()) > 16_384
+        || destinations.max(config.files.len()) > 65_536
 }
 
 impl State {

@@ -66,3 +66,13 @@ fn what_a_member_reads_can_be_said_again_and_ends_no_lease() {
     assert_eq!((log.state.format_read(), log.holder(WEB)), (FORMAT, (Some(A), epoch)));
     assert_eq!(log.apply(start(A, 1, FORMAT)), Outcome::Stale);
 }
+
+#[test]
+fn a_document_that_earlier_versions_refuse_needs_format_3() {
+    let format = |config| Command::whole(config, None, crate::state::Note::default()).format();
+    let mut plain = config(&[("web", &["10.0.0.1"])]);
+    assert_eq!((format(plain.clone()), format(config(&[("web", &[])]))), (FIRST, 3));
+    let script = r#"{"script": {"command": "/bin/a"}, "script_at": {"ds1": "/bin/b"}}"#;
+    plain.scripts.insert("check".to_owned(), serde_json::from_str(script).unwrap());
+    assert_eq!(format(plain), 3);
+}
