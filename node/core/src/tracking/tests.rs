@@ -237,7 +237,8 @@ fn a_sync_groups_tracking_is_that_of_each_member() {
     config.sync_groups.get_mut("G").unwrap().tracking.interfaces.clear();
     let found = judge(&config, "ds1", &facts, &BTreeMap::new());
     assert!(found["VI_1"].fault.is_some(), "an instance's own fault stays one");
-    assert_eq!(found["VI_2"], Verdict { priority_delta: -9, ..Verdict::default() });
+    let remark = Some("script chk exited with 1".to_owned());
+    assert_eq!(found["VI_2"], Verdict { priority_delta: -9, remark, ..Verdict::default() });
     let followed = followed(&config);
     assert!(followed.scripts.contains_key("chk") && followed.files.is_empty());
 }
