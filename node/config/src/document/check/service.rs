@@ -196,7 +196,7 @@ impl Check {
 
     /// Warns of virtual servers without any instance, and spells out the instance to add.
     fn missing_instance(&mut self, config: &Config) {
-        let first = config.virtual_servers.first().filter(|_| config.instances.is_empty());
+        let first = config.virtual_servers.iter().next().filter(|_| config.instances.is_empty());
         let Some(first) = first else { return };
         let all = config.virtual_servers.iter().flat_map(|server| entrances(config, server));
         let addresses = all.filter_map(|one| match one {
