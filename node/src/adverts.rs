@@ -155,6 +155,11 @@ impl Spoken {
         }
     }
 
+    /// A VRRPv3 advert needs at least one address (RFC 9568, 5.2.5).
+    pub(crate) fn is_silent(&self) -> bool {
+        self.version == VrrpVersion::V3 && self.addresses.is_empty()
+    }
+
     pub(crate) fn advert(&self, priority: u8, sequence: u32) -> Advert {
         Advert {
             version: self.version,

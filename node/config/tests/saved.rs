@@ -15,7 +15,8 @@ fn instance_conf(line: &str) -> String {
 }
 
 fn instance_toml(line: &str) -> String {
-    format!("[instance.a]\n{line}\ninterface = 'eth0'\nvirtual_router_id = 1\n")
+    let vips = if line.contains("virtual_ipaddress") { "" } else { "virtual_ipaddress = []\n" };
+    format!("[instance.a]\n{line}\ninterface = 'eth0'\nvirtual_router_id = 1\n{vips}")
 }
 
 fn conf(line: &str) -> (Option<Config>, Vec<String>) {

@@ -141,8 +141,10 @@ fn finish(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let told = match gate {
-            // A witness has no addresses.
-            None if charge.vips.is_empty() => report::tell_peers(identity, charge).await,
+            // A witness has no addresses and no leases.
+            None if charge.vips.is_empty() && charge.leases.held.is_empty() => {
+                report::tell_peers(identity, charge).await
+            }
             None => {
                 strip(None, charge, services).await?;
                 say_farewell(&charge.farewells);

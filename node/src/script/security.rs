@@ -24,6 +24,12 @@ pub(crate) enum Unsafe {
         path.display()
     )]
     Writable { path: PathBuf, who: &'static str },
+    #[error(
+        "root does not run what others can change: {} is a hard link in a sticky directory; move \
+         it to a directory that only root can write to",
+        path.display()
+    )]
+    HardLink { path: PathBuf },
     #[error("{}: {error}", path.display())]
     Unreadable { path: PathBuf, error: io::Error },
     #[error("more than {LINKS_MAX} symbolic links: name the program itself")]
@@ -72,16 +78,14 @@ fn steps(path: &Path) -> Vec<OsString> {
 }
 
 fn step(path: &Path) -> Result<fs::FileType, Unsafe> {
-    let found = fs::symlink_metadata(path);
-    let found = found.map_err(|error| Unsafe::Unreadable { path: path.to_owned(), error })?;
+    let found = metadata(path)?;
     let path = path.to_owned();
     if found.uid() != 0 {
         return Err(Unsafe::Owner { path, owner: found.uid() });
     }
     // A link's own mode says nothing: it is changed by whoever may write to its directory.
     // In a sticky directory such as /tmp, only root can replace what belongs to root.
-    let is_sticky = found.is_dir() && found.mode() & 0o1000 != 0;
-    if !found.is_symlink() && !is_sticky {
+    if !found.is_symlink() && !is_sticky(&found) {
         if found.mode() & 0o002 != 0 {
             return Err(Unsafe::Writable { path, who: "everyone" });
         }
@@ -90,5 +94,20 @@ fn step(path: &Path) -> Result<fs::FileType, Unsafe> {
             return Err(Unsafe::Writable { path, who: "its group" });
         }
     }
+    // Anybody may have linked one of root's files into a sticky directory, under any name.
+    if !found.is_dir()
+        && found.nlink() != 1
+        && is_sticky(&metadata(path.parent().unwrap_or(&path))?)
+    {
+        return Err(Unsafe::HardLink { path });
+    }
     Ok(found.file_type())
+}
+
+fn metadata(path: &Path) -> Result<fs::Metadata, Unsafe> {
+    fs::symlink_metadata(path).map_err(|error| Unsafe::Unreadable { path: path.to_owned(), error })
+}
+
+fn is_sticky(found: &fs::Metadata) -> bool {
+    found.is_dir() && found.mode() & 0o1000 != 0
 }

@@ -229,6 +229,8 @@ fn each_step_of_a_path_is_looked_at() {
     assert!(said(&link).contains("inner is writable by everyone"));
     mode(&inner, 0o1777);
     assert_eq!(security::check(&link).unwrap(), resolved, "sticky, as /tmp is");
+    fs::hard_link(&program, inner.join("twin")).unwrap();
+    assert!(said(&link).contains("inner/program is a hard link"));
     mode(&inner, 0o775);
     assert!(said(&link).contains("inner is writable by its group"), "also where it is root's");
     std::os::unix::fs::chown(&inner, None, Some(65534)).unwrap();

@@ -166,6 +166,10 @@ impl Instance {
     }
 
     pub(super) fn advertise(&mut self, transmitter: &mut Transmitter, priority: u8) {
+        if self.spoken.is_silent() {
+            self.unsent = None;
+            return;
+        }
         let Some(source) = self.spoken.source else {
             return self.fail(format!("{} has no address to send from", self.spoken.interface));
         };

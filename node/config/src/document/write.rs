@@ -64,8 +64,10 @@ impl Out {
         items: impl IntoIterator<Item = &'v V>,
         write: impl Fn(&V, &mut Self, Layout) -> bool,
     ) -> bool {
+        let mut items = items.into_iter().peekable();
         let (open, mut before, between, after, close) = match layout {
             Layout::Inline | Layout::Section => ("[", "", ", ", "", "]"),
+            Layout::Lines if items.peek().is_none() => return self.bare("[]"),
             Layout::Lines => ("[\n", "    ", "    ", ",\n", "]"),
             Layout::Sections => {
                 for item in items {

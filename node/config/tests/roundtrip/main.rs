@@ -155,9 +155,9 @@ fn there_and_back(config: &Config) {
         format!("{}\n{:#?}\n{}", document::to_toml(config), texts, told.join("\n"))
     };
     let mut read = read.unwrap_or_else(|| panic!("{}", shown()));
-    if expected.global.alerts.script_user.is_none() {
-        // The import spells out keepalived's default user.
-        read.global.alerts.script_user.take_if(|user| user == "root");
+    if left_out.remove(["global", "alerts", "script_user"].map(String::from).as_slice()) {
+        // The default user must not come back as root.
+        expected.global.alerts.script_user.get_or_insert("nobody".to_owned());
     }
     for path in &left_out {
         expressible::forget(&mut expected, path);

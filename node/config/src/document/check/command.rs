@@ -19,10 +19,12 @@ impl Check {
         };
         let program = words[0].as_str();
         let operator = words.iter().find(|word| OPERATORS.contains(&word.as_str()));
-        if program.starts_with(['<', '>', '(', '$', '`']) || BUILT_IN.contains(&program) {
-            self.warn(format!("there is no shell: {program} is no program"), SHELL);
-        } else if program.contains('/') && !program.starts_with('/') {
+        // keepalived's samples have `</dev/tcp/HOST/PORT`.
+        if program.contains('/') && !program.starts_with('/') && !program.starts_with("</dev/tcp/")
+        {
             self.error(format!("{program} is a relative path"), WHOLE_PATH);
+        } else if program.starts_with(['<', '>', '(', '$', '`']) || BUILT_IN.contains(&program) {
+            self.warn(format!("there is no shell: {program} is no program"), SHELL);
         } else if let Some(operator) = operator {
             self.warn(format!("there is no shell: {operator} is an argument of {program}"), SHELL);
         } else if !program.contains('/') {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use leasehold_model::{Config, Instance, Vip, VirtualServer, Zoned};
 
 use super::service::unusable;
-use super::{Check, MAX_INTERFACE_NAME};
+use super::{Check, MAX_INTERFACE_NAME, Syntax};
 
 /// A VRRP advert counts its addresses in one byte (RFC 9568, 5.2.5).
 pub(super) const MAX_VIPS_PER_INSTANCE: usize = 255;
@@ -52,7 +52,8 @@ impl Check {
         self.preemption(instance);
         self.adverts(instance, &config.global);
         self.vips(instance);
-        if is_idle(config, name, instance) {
+        // A keepalived.conf gets its warning when it is read.
+        if matches!(self.syntax, Syntax::Toml) && is_idle(config, name, instance) {
             let hint = "add virtual_ipaddress, or a notify_master that moves the address";
             self.warn(format!("{name} has no virtual address"), hint);
         }

@@ -230,6 +230,9 @@ impl Check {
                 );
             }
         }
+        if addresses.is_empty() {
+            text += self.worded("\n    virtual_ipaddress = []", "\n      no_virtual_ipaddress");
+        }
         text + self.worded("", "\n    }")
     }
 

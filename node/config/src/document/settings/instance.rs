@@ -34,8 +34,8 @@ pub(super) fn instance() -> Settings<Instance> {
         /// How long a director must have been eligible before it preempts.
         preempt_delay_ms: number(0..=1_000_000).alias("preempt_delay"),
         /// The VIPs, such as `"10.0.0.1/24"` or `"10.0.0.1/24 dev eth1"`. An address occurs once in
-        /// the document; one of `fe80::/64` once for each link. A cloud may need none.
-        virtual_ipaddress: list(vip()).layout(Lines),
+        /// the document; one of `fe80::/64` once for each link. Write `[]` for none.
+        virtual_ipaddress: list(vip()).layout(Lines).required(),
         /// Further VIPs, of either family, that adverts do not list.
         virtual_ipaddress_excluded: list(vip()).layout(Lines),
         adverts: adverts(),

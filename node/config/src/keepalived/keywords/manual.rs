@@ -77,8 +77,11 @@ keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to e
 ## Scripts
 
 - Without script_user, the import writes keepalived's default into the configuration, with a
-  warning: keepalived_script if this machine has that user or the file has enable_script_security,
-  and otherwise root. Root runs only [files that root alone can change](notify.md#scripts).
+  warning: keepalived_script if this machine has that user, and otherwise root. Root runs only
+  [files that root alone can change](notify.md#scripts). With enable_script_security no user is
+  written: each director takes keepalived_script, or else nobody.
+- The files must agree on script_user, on the user of a shared script, and on the notify scripts of
+  a sync group.
 - `notify_master COMMAND USER GROUP`, and likewise notify_up and quorum_up: a command with arguments
   takes quotes, as in keepalived 2.
 - Each director keeps its own command of a vrrp_script and its own notify scripts of an instance.

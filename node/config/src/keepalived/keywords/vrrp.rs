@@ -51,7 +51,7 @@ const INSTANCE: &[Row] = &[
         Served,
         "addresses of either family that adverts do not list; the same on every director",
     ),
-    ("no_virtual_ipaddress", Served, "always allowed; with VRRPv3 no adverts are sent then"),
+    ("no_virtual_ipaddress", Served, "no warning of missing VIPs; VRRPv3 sends no adverts then"),
     ("virtual_routes", Served, "see the table of their words; the same on every director"),
     ("virtual_rules", Served, "see the table of their words; the same on every director"),
     ("promote_secondaries", NotYet, "set net.ipv4.conf.IF.promote_secondaries=1 yourself"),
@@ -83,7 +83,7 @@ const INSTANCE: &[Row] = &[
         "a macvlan with the address 00:00:5e:00:01:VRID, or :02: for IPv6; the name is called \
          vrrp.VRID or vrrp6.VRID where none is given",
     ),
-    ("vmac_xmit_base", Served, "adverts leave by the interface below; unicast needs it"),
+    ("vmac_xmit_base", Served, "adverts leave by the interface below; unicast implies it"),
     ("use_vmac_addr", NotYet, "VIPs on other interfaces have the MAC address of theirs"),
     ("use_ipvlan", NotYet, "VIPs have the MAC address of the holder's interface"),
     ("auth_hmac", NotYet, "adverts are not signed; the lease, not the advert, is what counts"),

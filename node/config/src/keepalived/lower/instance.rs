@@ -79,6 +79,7 @@ impl Lower<'_> {
             vip::refuse_misspelt(self, block);
         }
         router.broken = self.report.errors > errors;
+        vip::warn_of_none(self, &router, block);
         if router.interface.is_none() && !router.peers.is_empty() {
             // With unicast, keepalived needs no interface if the VIPs name theirs.
             let dev = |vip: &At<Vip>| Some(At { value: vip.value.dev.clone()?, at: vip.at });

@@ -9,6 +9,9 @@ use crate::keepalived::syntax::{Statement, Word};
 
 const QUOTES: &str = "put quotes around a command and its arguments";
 
+/// A user, and perhaps a group.
+type Who = (String, Option<String>);
+
 impl Lower<'_> {
     /// Reads `COMMAND [USER [GROUP]]`. In `notify /bin/up now`, keepalived takes `now` for a user
     /// and not for an argument, so that form gets a warning.
@@ -28,6 +31,23 @@ impl Lower<'_> {
             }
         };
         Some(self.script(command, who, one.keyword.at))
+    }
+
+    /// Reads the `script` of a `vrrp_script`. keepalived ignores a user and group after the quoted
+    /// command. They count here, because the script would otherwise run as root.
+    pub(super) fn tracked_command(&mut self, one: &Statement) -> (String, Option<Who>) {
+        if let [first, user, rest @ ..] = one.arguments.as_slice()
+            && is_whole(first)
+            && user.text.starts_with(|c: char| c.is_alphabetic() || c == '_')
+        {
+            self.no_block(one);
+            let message = format!("{} is taken for a user; keepalived ignores it", user.text);
+            let hint = "put a user in a `user` line, and arguments inside the quotes";
+            self.report.warn(user.at, message, hint);
+            let who = (user.text.clone(), rest.first().map(|group| group.text.clone()));
+            return (self.startable(first.unescaped(), first.at), Some(who));
+        }
+        (self.command(one).unwrap_or_default(), None)
     }
 
     /// Reads a line that has only a command. keepalived takes the first word for all of it.
@@ -70,12 +90,7 @@ impl Lower<'_> {
     }
 
     /// Makes a script for the user and group `who`, and remembers the first one without a user.
-    pub(super) fn script(
-        &mut self,
-        command: String,
-        who: Option<(String, Option<String>)>,
-        at: Pos,
-    ) -> Script {
+    pub(super) fn script(&mut self, command: String, who: Option<Who>, at: Pos) -> Script {
         if who.is_none() {
             self.without_user.get_or_insert(at);
         }

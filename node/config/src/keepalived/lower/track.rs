@@ -21,12 +21,12 @@ impl Lower<'_> {
         self.unserved(Block::Script, lines);
         let unread = Script { command: String::new(), user: None, group: None };
         let mut script = TrackScript::new(unread);
-        let mut user = None;
+        let (mut user, mut after_command) = (None, None);
         let times = timer(*INTERVAL_MS.start(), *INTERVAL_MS.end());
         let seconds = "0.001 to 86400 seconds";
         for line in self.counted(Block::Script, lines) {
             match line.name() {
-                "script" => script.script.command = self.command(line).unwrap_or_default(),
+                "script" => (script.script.command, after_command) = self.tracked_command(line),
                 "interval" | "rise" | "fall" if self.is_zero_for_one(line) => {}
                 "interval" => {
                     script.interval_ms = self.value(line, seconds, &times).unwrap_or(1000);
@@ -47,7 +47,7 @@ impl Lower<'_> {
             return None;
         }
         let at = places.find("script").unwrap_or(name.at);
-        script.script = self.script(script.script.command, user, at);
+        script.script = self.script(script.script.command, user.or(after_command), at);
         canonical::track_script(&mut script);
         Some(script)
     }

@@ -49,6 +49,15 @@ pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
     }
 }
 
+/// Warns of an instance without VIPs: an empty include or a typing error may have lost them.
+pub(super) fn warn_of_none(lower: &mut Lower<'_>, router: &Router, lines: &[Statement]) {
+    let is_meant = lines.iter().any(|one| one.name() == "no_virtual_ipaddress");
+    if router.addresses.is_empty() && router.excluded.is_empty() && !router.broken && !is_meant {
+        let hint = "add virtual_ipaddress, or no_virtual_ipaddress if it needs none";
+        lower.report.warn(router.at, format!("{} has no virtual address", router.name), hint);
+    }
+}
+
 fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
     if line.block.is_some() {
         lower.report.error(line.keyword.at, "an address takes no { }", "remove the braces");

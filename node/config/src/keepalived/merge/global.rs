@@ -18,6 +18,15 @@ impl Merge<'_> {
             all
         };
         for (_, other) in others {
+            let both = [first, other].map(|file| &file.global.alerts);
+            for (key, scripts) in [
+                ("notify_fifo_script", both.map(|one| &one.notify_fifo_script)),
+                ("vrrp_notify_fifo_script", both.map(|one| &one.vrrp_notify_fifo_script)),
+                ("lvs_notify_fifo_script", both.map(|one| &one.lvs_notify_fifo_script)),
+            ] {
+                let at = [first, other].map(|file| file.places.find(key).unwrap_or(file.at));
+                self.compare_users(key, scripts, at);
+            }
             for (name, mine, theirs) in differences(&settings(first), &settings(other)) {
                 let at = |file: &NodeFile| file.places.find(name).unwrap_or(file.at);
                 self.report_difference(name, &mine, at(first), &theirs, at(other));

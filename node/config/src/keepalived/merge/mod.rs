@@ -30,8 +30,8 @@ type Files<'a> = [(Option<&'a str>, NodeFile)];
 const SAME: &str = "the same on every node";
 
 /// The TOML keys on which the files must agree. Otherwise the nodes would not hear each other, or
-/// one node's value would misdirect the traffic of another.
-const MUST_AGREE: [&str; 13] = [
+/// one node's value would misdirect the traffic of another or give its scripts more rights.
+const MUST_AGREE: [&str; 17] = [
     "virtual_router_id",
     "advert_int",
     "version",
@@ -45,6 +45,10 @@ const MUST_AGREE: [&str; 13] = [
     "virtual_rules",
     "members",
     "lb_kind",
+    "script_user",
+    "script_group",
+    "user",
+    "group",
 ];
 
 /// The merged configuration, and the source position of each setting for later validation errors.
@@ -57,8 +61,8 @@ pub(super) fn merge(
     merge.global(files);
     merge.router_ids(files);
     merge.mcast_group4(files);
-    let of_group = |one: &LoweredSyncGroup| sync_group_settings(&one.group);
-    let groups = merge.named(files, "sync_group", |file| &file.sync_groups, by_settings(of_group));
+    let groups =
+        merge.named(files, "sync_group", |file| &file.sync_groups, Merge::compare_sync_groups);
     merge.config.sync_groups = groups.into_iter().map(|(name, one)| (name, one.group)).collect();
     merge.config.scripts =
         merge.named(files, "script", |file| &file.scripts, by_settings(script_settings));
@@ -123,6 +127,26 @@ impl Merge<'_> {
             None => path.push(setting),
         }
         self.note(&path, at);
+    }
+
+    /// A group has one set of notify scripts, and another director's could move an address there.
+    fn compare_sync_groups(
+        &mut self,
+        first: &Named<LoweredSyncGroup>,
+        other: &Named<LoweredSyncGroup>,
+    ) {
+        let settings = |one: &Named<LoweredSyncGroup>| sync_group_settings(&one.value.group);
+        let scripts = first.value.group.notify.scripts().map(|(key, _)| key);
+        for (key, mine, theirs) in differences(&settings(first), &settings(other)) {
+            let [there, here] = [first, other].map(|one| one.places.find(key).unwrap_or(one.at));
+            if scripts.contains(&key) {
+                let message = format!("{key} differs from {}", self.report.place(there));
+                let hint = "put it in a vrrp_instance, where each director keeps its own";
+                self.report.error(here, message, hint);
+            } else {
+                self.report_difference(key, &mine, there, &theirs, here);
+            }
+        }
     }
 
     fn compare_values<T>(

@@ -1,7 +1,10 @@
 //! Decides who runs the scripts, and keeps each director's own tracked commands.
 
-use super::{Files, Merge};
+use leasehold_model::Script;
+
+use super::{Files, Merge, SAME};
 use crate::keepalived::Includes;
+use crate::keepalived::report::Pos;
 
 /// keepalived runs scripts as this user if it exists, and otherwise as root.
 const DEFAULT_USER: &str = "keepalived_script";
@@ -12,8 +15,13 @@ impl Merge<'_> {
         let slot = &mut self.config.global.alerts.script_user;
         let first = files.iter().find_map(|(_, file)| file.script_without_user);
         let Some(at) = first.filter(|_| slot.is_none()) else { return };
-        let is_secured = files.iter().any(|(_, file)| file.script_security);
-        let (user, hint) = if is_secured || machine.has_user(DEFAULT_USER) {
+        if files.iter().any(|(_, file)| file.script_security) {
+            // Naming the user would switch the scripts off on a director that lacks it.
+            let message =
+                format!("no script_user: scripts run as {DEFAULT_USER}, or else as nobody");
+            return self.report.warn(at, message, "keepalived runs none of them without that user");
+        }
+        let (user, hint) = if machine.has_user(DEFAULT_USER) {
             (DEFAULT_USER, "a director without that user runs none of them")
         } else {
             ("root", "root skips a script that another user can change")
@@ -21,6 +29,25 @@ impl Merge<'_> {
         *slot = Some(user.to_owned());
         let message = format!("no script_user: scripts run as {user}, as in keepalived");
         self.report.warn(at, message, hint);
+    }
+
+    /// Refuses the scripts of `key` if two files both have some, and run them as different users.
+    pub(super) fn compare_users<'s>(
+        &mut self,
+        key: &str,
+        scripts: [impl IntoIterator<Item = &'s Script>; 2],
+        [first, other]: [Pos; 2],
+    ) {
+        let who = |one: &'s Script| (&one.user, &one.group);
+        let [mut mine, mut theirs] =
+            scripts.map(|all| all.into_iter().map(who).collect::<Vec<_>>());
+        mine.dedup();
+        theirs.dedup();
+        if !theirs.is_empty() && !mine.is_empty() && mine != theirs {
+            let message =
+                format!("{key} has another user or group at {}", self.report.place(first));
+            self.report.error(other, message, SAME);
+        }
     }
 
     /// Keeps the command of a `vrrp_script` that differs from the first file's.

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Entrance, Family, RealServer, VirtualServer, VirtualServerGroup};
+use leasehold_model::{
+    CheckKind, Entrance, Family, RealServer, Script, VirtualServer, VirtualServerGroup,
+};
 
 use super::bindto;
 use super::{Files, Merge, SAME, absent_nodes, differences, first_indices};
@@ -118,6 +120,12 @@ impl Merge<'_> {
                 of_other.place(name),
             );
         }
+        for (key, scripts) in [
+            ("quorum_up", [&mine.quorum_up, &theirs.quorum_up]),
+            ("quorum_down", [&mine.quorum_down, &theirs.quorum_down]),
+        ] {
+            self.compare_users(key, scripts, [of_first.place(key), of_other.place(key)]);
+        }
         let by_address =
             |one: &VirtualServer| first_indices(one.real_servers.iter().map(|real| real.address));
         let (here, there) = (by_address(mine), by_address(theirs));
@@ -127,7 +135,22 @@ impl Merge<'_> {
                     self.missing_real_server(real, of_other.place_of_real(index, "address"), first)
                 }
                 Some(&before) => {
-                    let mine = real_server_settings(&mine.real_servers[before]);
+                    let both = [&mine.real_servers[before], real];
+                    let at = |key| {
+                        [of_first.place_of_real(before, key), of_other.place_of_real(index, key)]
+                    };
+                    self.compare_users(
+                        "notify_up",
+                        both.map(|one| &one.notify_up),
+                        at("notify_up"),
+                    );
+                    self.compare_users(
+                        "notify_down",
+                        both.map(|one| &one.notify_down),
+                        at("notify_down"),
+                    );
+                    self.compare_users("MISC_CHECK", both.map(check_scripts), at("check"));
+                    let mine = real_server_settings(both[0]);
                     for (name, mine, theirs) in differences(&mine, &real_server_settings(real)) {
                         let first_at = of_first.place_of_real(before, name);
                         let here = of_other.place_of_real(index, name);
@@ -149,6 +172,13 @@ impl Merge<'_> {
         let message = format!("{} is missing in virtual_server {service} at {place}", real.address);
         self.report.error(at, message, "the same real servers on every node");
     }
+}
+
+fn check_scripts(real: &RealServer) -> impl Iterator<Item = &Script> {
+    real.checks.iter().filter_map(|check| {
+        let CheckKind::Misc(misc) = &check.kind else { return None };
+        Some(&misc.script)
+    })
 }
 
 /// An index of the first position of each setting of a virtual server.

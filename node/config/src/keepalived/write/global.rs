@@ -110,10 +110,17 @@ impl Writer<'_> {
         self.switch("smtp_alert_vrrp", smtp_alert.then_some(true));
         self.switch("smtp_alert_checker", *smtp_alert_checker);
         self.flag("no_email_faults", *no_email_faults);
+        let mut script_user = script_user.as_deref();
+        if script_user.is_none() && self.needs_user {
+            let why = "nobody is written, as keepalived's default may be root; write keepalived_script \
+                       if that user exists";
+            self.leave_out("script_user", why);
+            script_user = Some("nobody");
+        }
         match (script_user, script_group) {
             (Some(user), group) => {
-                let who = [Some(user), group.as_ref()].into_iter().flatten();
-                let who: Option<Vec<String>> = who.map(|one| words::word(one)).collect();
+                let who = [Some(user), group.as_deref()].into_iter().flatten();
+                let who: Option<Vec<String>> = who.map(words::word).collect();
                 self.value("script_user", "script_user", who.map(|who| who.join(" ")));
             }
             (None, Some(_)) => self.leave_out("script_group", "keepalived takes it after a user"),

@@ -18,7 +18,7 @@ mod tests;
 
 use std::fmt;
 
-use leasehold_model::{Config, Script};
+use leasehold_model::{Config, Notify, Script};
 
 /// The longest line that keepalived reads whole (its `MAXBUF` is 1024), with room for its end.
 const MAX_LINE: usize = 1000;
@@ -70,13 +70,30 @@ pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, Unwrita
         path: Vec::new(),
         left_out: Vec::new(),
         unwritable: Vec::new(),
+        needs_user: has_own_script_without_user(config),
     };
     writer.everything();
+    if writer.needs_user && config.global.alerts.script_user.is_none() {
+        // `global_defs` was written before the script that needs its `script_user`.
+        writer =
+            Writer { text: String::new(), left_out: Vec::new(), unwritable: Vec::new(), ..writer };
+        writer.everything();
+    }
     let Writer { text, left_out, unwritable, .. } = writer;
     if !unwritable.is_empty() {
         return Err(UnwritableNames(unwritable));
     }
     Ok(Written { text, left_out })
+}
+
+/// Looks at the instances' scripts of every director, since all files need the same `script_user`.
+fn has_own_script_without_user(config: &Config) -> bool {
+    let all = config
+        .instances
+        .values()
+        .flat_map(|one| one.directors.values().map(|own| &own.notify).chain([&one.notify]));
+    let mut scripts = all.flat_map(Notify::scripts).filter_map(|(_, script)| script.as_ref());
+    scripts.any(|script| script.user.is_none())
 }
 
 /// A part of a TOML path: one key, or an array's key and an index, shown as `name` in messages.
@@ -93,6 +110,8 @@ struct Writer<'a> {
     path: Vec<Step>,
     left_out: Vec<LeftOut>,
     unwritable: Vec<String>,
+    /// A script without a user has been seen.
+    needs_user: bool,
 }
 
 impl Writer<'_> {
@@ -172,6 +191,7 @@ impl Writer<'_> {
 
     fn script(&mut self, word: &str, script: Option<&Script>) {
         if let Some(script) = script {
+            self.needs_user |= script.user.is_none();
             self.value(word, word, words::script(script));
         }
     }

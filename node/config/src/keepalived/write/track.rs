@@ -68,7 +68,7 @@ impl Writer<'_> {
         let who = [&script.user, &script.group].into_iter().flatten();
         let who: Option<Vec<String>> = who.map(|one| words::word(one)).collect();
         match who {
-            Some(who) if who.is_empty() => {}
+            Some(who) if who.is_empty() => self.needs_user = true,
             who => {
                 let who = who.map(|who| who.join(" "));
                 self.at("script", |writer| writer.value("user", "user", who));
