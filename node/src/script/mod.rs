@@ -89,7 +89,7 @@ impl fmt::Display for Ended {
 /// One run of a program.
 pub(crate) struct Turn {
     pub(crate) ended: Ended,
-    /// After a non-zero exit: the user and the last line of output, worded to follow `ended`.
+    /// After a failed run: the user and the last line of output, worded to follow `ended`.
     pub(crate) details: String,
     pub(crate) left: Option<Leftover>,
 }
@@ -236,14 +236,16 @@ async fn turn(
     match waited {
         Some(Ok(status)) => {
             program.group = None;
-            Turn { details: program.details(status), ..ended(status).into() }
+            let details = if status.success() { String::new() } else { program.details() };
+            Turn { details, ..ended(status).into() }
         }
         Some(Err(error)) => Ended::NotStarted(format!("waiting for it: {error}")).into(),
         None => {
+            let details = program.details();
             program.end().await;
             let left = program.group.is_some();
             let left = left.then(|| Box::pin(async move { program.reap().await }) as Leftover);
-            Turn { left, ..Ended::TimedOut.into() }
+            Turn { ended: Ended::TimedOut, details, left }
         }
     }
 }
@@ -269,10 +271,7 @@ struct Program {
 
 impl Program {
     /// See [`Turn`].
-    fn details(&mut self, status: ExitStatus) -> String {
-        if status.success() || status.code().is_none() {
-            return String::new();
-        }
+    fn details(&mut self) -> String {
         let said = self.outputs.iter_mut().find_map(Output::line);
         let said = said.map(|line| format!(": {line}")).unwrap_or_default();
         format!(" as user {}{said}", self.user)

@@ -59,7 +59,7 @@ impl Output {
         self.tail.drain(..self.tail.len().saturating_sub(KEPT_MAX));
     }
 
-    /// The last non-empty line. Call it once the program has ended.
+    /// The last non-empty line so far.
     pub(super) fn line(&mut self) -> Option<String> {
         // The runtime may not know yet that there is something to read.
         let mut bytes = vec![0; PIPE_BYTES];

@@ -18,6 +18,10 @@ fn alerts() -> Alerts {
     Alerts { script_user: Some(user), ..Alerts::default() }
 }
 
+fn failed_as_user(how: &str) -> Outcome {
+    failed(&format!("{how} as user {}", alerts().script_user.unwrap()))
+}
+
 fn check(command: &str) -> MiscCheck {
     let script = Script { command: command.to_owned(), user: None, group: None };
     MiscCheck { script, timeout_ms: None, dynamic: false }
@@ -66,7 +70,7 @@ async fn a_program_s_end_is_the_verdict() {
         panic!("it failed")
     };
     assert!(why.starts_with("exited with 3 as user ") && why.ends_with(": no"), "{why}");
-    assert_eq!(ask(&shell("kill -9 $$")).await, failed("was ended by signal 9"));
+    assert_eq!(ask(&shell("kill -9 $$")).await, failed_as_user("was ended by signal 9"));
     let dynamic = MiscCheck { dynamic: true, ..shell("exit 12") };
     assert_eq!(ask(&dynamic).await, Outcome::Passed(Effect::Set(10)));
     // A pipe's worth and more: nobody reads, and nothing waits for a reader.
@@ -99,14 +103,14 @@ async fn one_that_takes_too_long_dies_with_what_it_started() {
     let text = format!("flock {} sleep 600 & wait", child.display());
     let slow = MiscCheck { timeout_ms: Some(500), ..shell(&text) };
     let begun = Instant::now();
-    assert_eq!(ask(&slow).await, failed("ran out of time, and was killed"));
+    assert_eq!(ask(&slow).await, failed_as_user("ran out of time, and was killed"));
     assert!(begun.elapsed() >= Duration::from_millis(500));
     let freed = shell(&format!("flock -w 10 {} true", child.display()));
     assert_eq!(ask(&freed).await, Outcome::Passed(Effect::None));
     // Without a time of its own it has the time from one turn to the next.
     let begun = Instant::now();
     let ended = Program::new(&shell("exec sleep 600"), 300, &alerts()).ask().await;
-    assert_eq!(ended, failed("ran out of time, and was killed"));
+    assert_eq!(ended, failed_as_user("ran out of time, and was killed"));
     assert!(begun.elapsed() < Duration::from_secs(10));
 }
 
@@ -187,7 +191,7 @@ async fn one_that_hangs_gives_its_turn_when_its_time_is_over_and_waiting_costs_n
         (program("exec tail -f /dev/null", 800), program("sleep 0.8", 1_500));
     let began = Instant::now();
     let (first, second) = tokio::join!(hangs.ask(), well.ask());
-    assert_eq!(first, failed("ran out of time, and was killed"));
+    assert_eq!(first, failed_as_user("ran out of time, and was killed"));
     assert_eq!(second, Outcome::Passed(Effect::None), "it had waited for longer than its time");
     assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
     assert_eq!(running.available_permits(), 1);
