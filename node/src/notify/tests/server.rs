@@ -59,6 +59,15 @@ fn env(news: &News) -> Vec<String> {
     all
 }
 
+/// One instance, and a virtual server with the real servers of these numbers.
+fn configured(numbers: &[u8]) -> Config {
+    let real = |number: &u8| RealServer::new(([10, 0, 0, *number], 80).into());
+    let real_servers = numbers.iter().map(real).collect();
+    let server = VirtualServer { real_servers, ..VirtualServer::new(service(), Protocol::Tcp) };
+    let instances = [("VI_1".to_owned(), Instance::new(1, "eth0"))].into();
+    Config { instances, virtual_servers: vec![server].into(), ..Config::default() }
+}
+
 #[test]
 fn a_real_servers_news_names_it_and_its_virtual_server() {
     let script = Script { command: "/down".to_owned(), user: None, group: None };
@@ -174,7 +183,7 @@ fn a_way_back_that_nobody_wanted_mailed_and_a_stranger_swallow_no_mail() {
     assert!(!is_mailed(&mut mailed, true, false));
     assert!(is_mailed(&mut mailed, false, true), "it came back in between");
     // One that was down when it left the configuration is down again where it comes back so.
-    mailed.retain(&Arc::new(Keys::new(&Arc::default(), &Config::default())));
+    mailed.retain(&Arc::new(Keys::new(&Arc::default(), &configured(&[1]))));
     assert!(is_mailed(&mut mailed, false, true));
     assert!(is_mailed(&mut mailed, false, true));
 }
@@ -197,14 +206,7 @@ fn what_left_the_configuration_is_forgotten_and_pipes_have_what_is_theirs() {
     assert_eq!(lines(&states, Which::Of(Field::Vrrp)).concat(), instance);
     assert_eq!(lines(&states, Which::All), [instance.clone(), rs(1), rs(2), vs.clone()]);
 
-    let mut config = Config::default();
-    config.instances.insert("VI_1".to_owned(), Instance::new(1, "eth0"));
-    let mut server = VirtualServer::new(service(), Protocol::Tcp);
-    server.real_servers.push(RealServer::new("10.0.0.2:80".parse().unwrap()));
-    config.virtual_servers.insert(server);
-    let mut before = config.clone();
-    before.virtual_servers[0].real_servers.push(RealServer::new("10.0.0.1:80".parse().unwrap()));
-    states.retain(&Arc::new(Keys::new(&config.into(), &before)));
+    states.retain(&Arc::new(Keys::new(&configured(&[2]).into(), &configured(&[1, 2]))));
     assert_eq!(lines(&states, Which::All), [instance.clone(), rs(2), vs]);
     // Nor is what was seen of it before, and is told after it has left.
     states.handle_news(&down(1));
