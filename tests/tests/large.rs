@@ -49,7 +49,7 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
     for (at, letter) in [(0, "a"), (1, "b"), (0, "c"), (1, "d")] {
         apply(&cluster, at, &document(vip, &letter.repeat(200)))?;
     }
-    let snapshot = |index: usize| cluster.nodes()[index].data_dir.join("raft/snapshot");
+    let snapshot = |index: usize| cluster.nodes()[index].data_dir.join("store/raft/snapshot");
     cluster.wait_for("a snapshot", |_| snapshot(0).exists().then_some(()))?;
 
     let so_far = sent(&cluster, 0)? + sent(&cluster, 1)?;

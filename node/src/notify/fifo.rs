@@ -27,6 +27,9 @@ use super::news::{Field, Key, Keys, Lasting, News, is_known};
 use crate::script::{self, Ended, Job, RunAs};
 use crate::wake;
 
+/// How long the next reader waits for one that could not be ended at once.
+const GONE_WITHIN: Duration = Duration::from_secs(1);
+
 /// Lines that are kept while the pipe takes none, on top of the 64 KiB of the pipe itself.
 pub(super) const BACKLOG: usize = 4096;
 
@@ -363,7 +366,12 @@ impl Fifo {
             self.reader.spawn(async move {
                 // Nothing is ever sent: it resolves when the other end is dropped.
                 let over = async { drop(left.await) };
-                script::run_until(job, &STARTING, over).await.ended
+                let turn = script::run_until(job, &STARTING, over).await;
+                // A reader whose start was still under way would take its successor's lines.
+                if let Some(left) = turn.left {
+                    let _ = tokio::time::timeout(GONE_WITHIN, left).await;
+                }
+                turn.ended
             });
         }
     }

@@ -172,7 +172,10 @@ async fn configure(parts: &Parts, group: &Group) -> Result<(), String> {
     let number = changes(&state) + 1;
     let floor = highest(parts);
     let config = document(number)?;
-    let done = if number.is_multiple_of(3) {
+    // All hosts restore the address at once. Unlike the daemon's writers they take no turns, so their
+    // drafts would replace each other for ever.
+    let restores_address = number % 4 == 1;
+    let done = if number.is_multiple_of(3) && !restores_address {
         in_parts(group, &state, &config).await?
     } else {
         propose(group, Command::whole(config, Some(state.revision), Note::default())).await?
