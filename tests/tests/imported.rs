@@ -59,7 +59,7 @@ fn a_missing_check_is_ignored_until_it_is_there_and_each_director_runs_its_own()
     // Like many real checks, it has no `#!` line.
     folder.program("check", "echo trying >&2\necho no luck at $1 >&2\nexit 1\n");
     for node in &cluster.nodes()[..2] {
-        let text = format!("exited with 1 as user root: no luck at {}", node.name);
+        let text = format!("exited with 1 as user root: trying / no luck at {}", node.name);
         wait_until_shown(&cluster, &text)?;
     }
     Ok(())

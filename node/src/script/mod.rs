@@ -89,7 +89,7 @@ impl fmt::Display for Ended {
 /// One run of a program.
 pub(crate) struct Turn {
     pub(crate) ended: Ended,
-    /// After a failed run: the user and the last line of output, worded to follow `ended`.
+    /// After a failed run: the user and the last two lines of output, worded to follow `ended`.
     pub(crate) details: String,
     pub(crate) left: Option<Leftover>,
 }

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use tokio::net::unix::pipe::Receiver;
 
-/// How many characters of the last line are reported.
+/// How many characters of a line are reported.
 const TOLD_MAX: usize = 200;
 
 /// What is kept, in bytes: the last line may be long, and empty ones may follow.
@@ -59,7 +59,7 @@ impl Output {
         self.tail.drain(..self.tail.len().saturating_sub(KEPT_MAX));
     }
 
-    /// The last non-empty line so far.
+    /// The last two non-empty lines so far, as one: `killall` names the cause before its verdict.
     pub(super) fn line(&mut self) -> Option<String> {
         // The runtime may not know yet that there is something to read.
         let mut bytes = vec![0; PIPE_BYTES];
@@ -67,8 +67,10 @@ impl Output {
             self.keep(&bytes[..length]);
         }
         let text = String::from_utf8_lossy(&self.tail);
-        let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
-        Some(line.chars().filter(|one| !one.is_control()).take(TOLD_MAX).collect())
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        let tidy =
+            |line: &str| line.chars().filter(|one| !one.is_control()).take(TOLD_MAX).collect();
+        lines.rev().take(2).map(tidy).reduce(|last, before| format!("{before} / {last}"))
     }
 
     /// Makes the program's end non-blocking: writes to a full pipe fail from now on.

@@ -286,9 +286,9 @@ async fn one_that_fails_is_told_with_its_user_and_what_it_said() {
     let details = async |text| run_check(shell(text, LONG), &STARTING).await.details;
     let user = user();
     let said = details("echo first >&2; echo ' not permitted ' >&2; echo >&2; exit 1").await;
-    assert_eq!(said, format!(" as user {user}: not permitted"));
+    assert_eq!(said, format!(" as user {user}: first / not permitted"));
     let said = details("seq 50000; echo why; exit 1").await;
-    assert_eq!(said, format!(" as user {user}: why"), "where standard error has nothing");
+    assert_eq!(said, format!(" as user {user}: 50000 / why"), "where standard error has nothing");
     assert_eq!(details("exit 1").await, format!(" as user {user}"));
     assert_eq!(details("echo well >&2").await, "");
 }
