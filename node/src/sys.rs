@@ -1,5 +1,10 @@
-//! Has glibc's allocator give freed memory back to the kernel.
-#![cfg_attr(target_env = "gnu", expect(unsafe_code, reason = "no safe crate tunes the allocator"))]
+//! The system calls that no safe crate wraps: tuning glibc's allocator, and a watchdog's timeout.
+#![expect(unsafe_code, reason = "no safe crate tunes the allocator or sets a watchdog's timeout")]
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+
+use nix::errno::Errno;
 
 /// Unmaps large blocks when they are freed. By default, each thread keeps up to 64 MiB for good
 /// once it has handled a large document.
@@ -18,4 +23,13 @@ pub(crate) fn trim() {
     unsafe {
         libc::malloc_trim(0);
     }
+}
+
+/// `WDIOC_SETTIMEOUT`. Returns the seconds that the driver chose.
+pub(crate) fn set_watchdog_timeout(device: &File, seconds: u64) -> nix::Result<u64> {
+    let request = nix::request_code_readwrite!(b'W', 6, size_of::<libc::c_int>());
+    let mut seconds = libc::c_int::try_from(seconds).map_err(|_| Errno::EINVAL)?;
+    // SAFETY: the request reads and writes one int, which outlives the call.
+    Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), request, &raw mut seconds) })?;
+    u64::try_from(seconds).map_err(|_| Errno::EINVAL)
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use leasehold_model::NodeId;
 use leasehold_node_core::leader::{Reply, Settled};
 use leasehold_raft::group::{ProposeError, Proposed};
-use leasehold_raft::state::{Command, Outcome};
+use leasehold_raft::state::{Command, Outcome, State};
 use tokio::time::Instant;
 
 use crate::Group;
@@ -29,8 +30,7 @@ pub(crate) async fn commit(
 ) -> Settled {
     match command.changes() {
         many if many.len() > LOGGED_EACH => tracing::info!(changes = many.len(), "proposing"),
-        [Command::Retired { .. }] => {}
-        few => few.iter().for_each(|command| tracing::info!(?command, "proposing")),
+        few => few.iter().for_each(|change| log(&group.state().borrow(), change)),
     }
     let result = propose_in(&group, term, command, patience).await;
     let mut definite = result.as_ref().err().is_none_or(ProposeError::is_definite);
@@ -43,6 +43,25 @@ pub(crate) async fn commit(
         }
     }
     Settled { definite, reply: reply(result) }
+}
+
+/// Logs a proposed change of a lease, once for each instance of its group.
+fn log(state: &State, change: &Command) {
+    let name = |node: &NodeId| state.name_of(*node);
+    let (group, epoch, what, cause) =
+        if let Command::Grant { group, holder, replaces, cause } = change {
+            (group, replaces, format!("a grant to {}", name(holder)), cause)
+        } else if let Command::Handover { group, epoch, to, cause } = change {
+            (group, epoch, format!("a handover to {}", name(to)), cause)
+        } else if let Command::Release { group, epoch, next, cause } = change {
+            let next = next.as_ref().map(|next| format!(" and a grant to {}", name(next)));
+            (group, epoch, format!("a release{}", next.unwrap_or_default()), cause)
+        } else {
+            return;
+        };
+    for (instance, _) in state.groups.iter().filter(|(_, one)| *one == group) {
+        tracing::info!(%instance, replaces = epoch.0, "proposing {what}: {cause}");
+    }
 }
 
 fn leads(group: &Group, term: u64) -> bool {

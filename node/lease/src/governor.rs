@@ -166,7 +166,7 @@ impl Governor {
 }
 
 fn transfer(group: Group, to: NodeId, why: &'static str) {
-    tracing::info!(%to, why, "handing leadership over");
+    tracing::info!(to = %group.state().borrow().name_of(to), why, "handing leadership over");
     tokio::spawn(async move {
         if let Err(error) = group.transfer_leadership(to).await {
             tracing::info!(%error, "leadership stays here");

@@ -90,7 +90,8 @@ impl Lease for LeaseService {
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a guard speaks for its own daemon only"));
         }
-        tracing::warn!(node = %from, leases = request.released.len(), "a guard ended its daemon");
+        let member = self.group.state().borrow().name_of(from);
+        tracing::warn!(%member, leases = request.released.len(), "a guard ended its daemon");
         let mut leadership = self.group.leadership();
         let died = |leadership: &leasehold_raft::group::Leadership| {
             leadership.leader.is_some_and(|leader| leader != from)

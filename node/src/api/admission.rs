@@ -43,7 +43,7 @@ impl Admission for AdmissionService {
         let stranger = request.remote_addr();
         let answer = self.admit(request.into_inner()).await;
         match &answer {
-            Ok(joined) => tracing::info!(?stranger, node = joined.node, "a machine joined"),
+            Ok(joined) => tracing::info!(?stranger, id = joined.node, "a machine joined"),
             Err(refusal) => {
                 if let Some(unlogged) = self.refusals.due(Instant::now()) {
                     let why = refusal.message();

@@ -74,7 +74,7 @@ impl Control for ControlService {
         let read = tokio::task::spawn_blocking(move || kernel_table::read(&state.config)).await;
         match read {
             Ok(Ok(table)) => Ok(Response::new(KernelTableResponse { json: table.to_string() })),
-            Ok(Err(error)) => Err(Status::failed_precondition(error.to_string())),
+            Ok(Err(error)) => Err(Status::failed_precondition(kernel_table::refusal(&error))),
             Err(error) => Err(Status::internal(error.to_string())),
         }
     }

@@ -28,6 +28,15 @@ pub(super) fn read(config: &Config) -> Result<Value, Error> {
     }))
 }
 
+pub(super) fn refusal(error: &Error) -> String {
+    if matches!(error, Error::NoIpvs) {
+        return "this kernel has no IPVS, so nftables balances the load unless `dataplane` says \
+                otherwise: see `leasehold status` or `nft list ruleset`; for IPVS, load the module ip_vs"
+            .to_owned();
+    }
+    error.to_string()
+}
+
 /// The instance that each configured service belongs to.
 fn owners(config: &Config) -> BTreeMap<Key, &str> {
     let mut owners = BTreeMap::new();

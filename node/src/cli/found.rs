@@ -8,7 +8,7 @@ use leasehold_proto::peer::admission_client::AdmissionClient;
 use leasehold_raft::identity::{Token, complete_join, found, prepare_join};
 use leasehold_raft::lease::Timing;
 
-use super::args::{Init, Join};
+use super::args::{DATA_DIR, Init, Join};
 use super::client::Target;
 use super::member_address;
 use crate::dial::cause;
@@ -20,11 +20,11 @@ pub(super) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
     let timing = serde_json::to_value(Timing::profile(args.profile))?;
     let founded = found(data_dir, &args.name, &args.listen, timing)?;
     out::data(&format!(
-        "{} is node {} of the new cluster {}; next: leasehold run --data-dir {}",
+        "{} is node {} of the new cluster {}; next: {}",
         args.name,
         founded.node,
         founded.cluster,
-        data_dir.display()
+        how_to_start(data_dir)
     ))
 }
 
@@ -52,11 +52,22 @@ pub(super) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
     let directory = complete_join(pending, answer.into_inner())?;
     let settings = directory.settings();
     out::data(&format!(
-        "{} is node {}, a {}, of cluster {}; next: leasehold run --data-dir {}",
+        "{} is node {}, a {}, of cluster {}; next: {}",
         settings.name,
         settings.node,
         settings.role,
         settings.cluster,
-        data_dir.display()
+        how_to_start(data_dir)
     ))
+}
+
+/// The unit serves the default data directory, if systemd runs here and has the unit.
+fn how_to_start(data_dir: &Path) -> String {
+    let has_unit = |folder: &&str| Path::new(folder).join("leasehold.service").exists();
+    let is_installed = Path::new("/run/systemd/system").exists()
+        && ["/etc/systemd/system", "/lib/systemd/system"].iter().any(has_unit);
+    if is_installed && data_dir == Path::new(DATA_DIR) {
+        return "systemctl enable --now leasehold".to_owned();
+    }
+    format!("leasehold run --data-dir {}", data_dir.display())
 }

@@ -8,10 +8,12 @@ mod close;
 mod config;
 mod doctor;
 mod edit;
+mod examples;
 mod found;
 mod include;
 mod ipvs;
 mod leave;
+mod manual;
 mod member_address;
 mod members;
 mod progress;
@@ -25,13 +27,14 @@ mod words;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 
 use crate::out;
 use args::{Arguments, Command};
 
 pub(crate) fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let matches = examples::add_to_help(Arguments::command()).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match dispatch(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => out::fail(&error),
@@ -60,6 +63,8 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Global { command } => edit::global(&target, &command),
         Command::Recover(args) => recover::recover(&arguments.data_dir, &args),
         Command::Demo => crate::demo::run(),
+        Command::Completion { shell } => manual::completion(shell),
+        Command::Manual { directory } => manual::pages(&directory),
         Command::Export(args) => config::export(&target, &args),
         Command::History(args) => revisions::history(&target, &args),
         Command::Diff(args) => revisions::diff(&target, &args),

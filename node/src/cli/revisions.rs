@@ -23,13 +23,14 @@ const DIFF_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct History {
+    /// Print JSON.
     #[arg(long)]
     json: bool,
     /// The latest N only.
     #[arg(long, value_name = "N", conflicts_with = "follow",
           value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// What this node has, which may be old: for when there is no quorum.
+    /// Read this node's copy, which may be old. Works without a quorum.
     #[arg(long, conflicts_with = "follow")]
     local: bool,
     /// Print what is kept, the oldest first, and then every revision as this node hears of it.
@@ -42,18 +43,20 @@ pub(super) struct History {
 
 #[derive(Debug, Args)]
 pub(super) struct Diff {
+    /// The earlier revision.
     a: u64,
-    /// Where it is left out: the revision in force.
+    /// The later revision; by default the one in force.
     b: Option<u64>,
-    /// What this node has, which may be old: for when there is no quorum.
+    /// Read this node's copy, which may be old. Works without a quorum.
     #[arg(long)]
     local: bool,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Rollback {
+    /// The revision to return to, as `history` lists it.
     revision: u64,
-    /// What it is for, at most 1024 bytes; where it is left out, one that names the revision.
+    /// What it is for, at most 1024 bytes; the default names the revision.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
     message: String,
     /// Say what would happen, and change nothing.
@@ -62,9 +65,10 @@ pub(super) struct Rollback {
     /// Refuse unless the configuration in force has this revision.
     #[arg(long, value_name = "N")]
     if_revision: Option<u64>,
-    /// Take every VIP away, where that revision configures none.
+    /// Accept a revision without instances, which removes every VIP.
     #[arg(long)]
     allow_empty: bool,
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }

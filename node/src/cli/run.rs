@@ -1,19 +1,19 @@
 //! `run` and the guard it starts.
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tracing_subscriber::EnvFilter;
+use tracing::Level;
 
-use super::args::{Fence, Guard, Run};
+use super::args::{Fence, Guard, LogLevel, Run, WatchdogMode};
+use crate::guard::watchdog;
 use crate::{daemon, guard, log, priority};
 
 /// So that a large `apply` does not hold up a `status`.
 const OPERATOR_THREADS: usize = 2;
 
 pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
-    log()?;
+    log::start(args.log_level.map(level))?;
     priority::raise();
     crate::sys::free_eagerly();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -26,10 +26,16 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
         Fence::Bpf => daemon::FenceKind::Bpf,
         Fence::AddressLifetime => daemon::FenceKind::AddressLifetime,
     };
+    let watchdog = match args.watchdog {
+        WatchdogMode::Off => None,
+        WatchdogMode::On => Some(watchdog::Need::Optional),
+        WatchdogMode::Required => Some(watchdog::Need::Required),
+    };
     let settings = daemon::Settings {
         data_dir,
         profile: args.profile,
         fence,
+        watchdog: watchdog.map(|need| (args.watchdog_device.clone(), need)),
         operators: operators.handle().clone(),
     };
     let result = runtime.block_on(daemon::run(settings));
@@ -41,11 +47,12 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
 }
 
 pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
-    log()?;
+    log::start(None)?;
     last_words(guard::run(&guard::Settings {
         data_dir,
         daemon: args.daemon,
         pin_dir: args.pin_dir.clone(),
+        watchdog: args.watchdog.clone(),
         hung_after: Duration::from_millis(args.hung_after_ms),
     }))
 }
@@ -59,16 +66,12 @@ fn last_words(result: anyhow::Result<()>) -> anyhow::Result<()> {
     result
 }
 
-/// To stderr; `RUST_LOG` chooses what.
-fn log() -> anyhow::Result<()> {
-    let quiet = "info,openraft=off";
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(quiet));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(log::start()?)
-        // Said by a panic otherwise, and a full disk must not end the daemon.
-        .log_internal_errors(false)
-        .with_ansi(std::io::stderr().is_terminal())
-        .init();
-    Ok(())
+fn level(level: LogLevel) -> Level {
+    match level {
+        LogLevel::Error => Level::ERROR,
+        LogLevel::Warn => Level::WARN,
+        LogLevel::Info => Level::INFO,
+        LogLevel::Debug => Level::DEBUG,
+        LogLevel::Trace => Level::TRACE,
+    }
 }

@@ -91,7 +91,7 @@ fn tell(group: &Group, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNa
     let now = boot_now();
     waiting.retain(|step, _| steps.waiting.iter().any(|(one, _)| one == step));
     let state = group.state().borrow().clone();
-    let name = |node: &NodeId| name_of(&state, node);
+    let name = |node: &NodeId| state.name_of(*node);
     for (step, why) in &steps.waiting {
         let since = waiting.entry(*step).or_insert(Some(now));
         if since.is_none_or(|at| now.since(at) < TOLD_AFTER) {
@@ -103,13 +103,9 @@ fn tell(group: &Group, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNa
             Wait::Silent => "it does not answer: does it run?".to_owned(),
             Wait::Quorum(missing) => format!("{} first", needed(missing, name)),
         };
-        let node = step.node().as_ref().map(name).unwrap_or_default();
-        tracing::warn!(%node, "waits to be brought {step}: {why}");
+        let member = step.node().as_ref().map(name).unwrap_or_default();
+        tracing::warn!(%member, "waits to be brought {step}: {why}");
     }
-}
-
-fn name_of(state: &State, node: &NodeId) -> String {
-    state.members.get(node).map_or_else(|| format!("node {node}"), |one| one.name.clone())
 }
 
 fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> String {
@@ -122,7 +118,7 @@ fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> Strin
 pub(crate) fn needs(group: &Group, within: Duration, node: NodeId) -> Option<String> {
     let missing = standing(group, within).misses(node)?;
     let state = group.state().borrow().clone();
-    let name = |node: &NodeId| name_of(&state, node);
+    let name = |node: &NodeId| state.name_of(*node);
     if missing.is_empty() {
         return Some(format!("{} is the only voter", name(&node)));
     }
@@ -136,7 +132,7 @@ pub(crate) fn needs(group: &Group, within: Duration, node: NodeId) -> Option<Str
 /// True where the step was taken.
 async fn take(group: &Group, step: Step) -> bool {
     let state = group.state().borrow().clone();
-    let node = step.node().unwrap_or_else(|| group.node());
+    let member = state.name_of(step.node().unwrap_or_else(|| group.node()));
     let result = match step {
         Step::Settle => group.settle_members().await,
         Step::Learn(id) => {
@@ -150,7 +146,7 @@ async fn take(group: &Group, step: Step) -> bool {
     };
     match result {
         Ok(()) => {
-            tracing::info!(%node, "was brought {step}");
+            tracing::info!(%member, "was brought {step}");
             true
         }
         // A leader can't take away its own vote: the next leader has to.
@@ -163,7 +159,7 @@ async fn take(group: &Group, step: Step) -> bool {
             false
         }
         Err(error) => {
-            tracing::warn!(%node, %error, "could not be brought {step} yet");
+            tracing::warn!(%member, %error, "could not be brought {step} yet");
             false
         }
     }

@@ -49,6 +49,7 @@ pub(super) struct Parts {
     pub(super) timing: Timing,
     pub(super) fencing: Fencing,
     pub(super) fence: Option<(Fence, Gate)>,
+    pub(super) watchdog: Option<PathBuf>,
     pub(super) group: Group,
     pub(super) listener: TcpListener,
     pub(super) socket: UnixListener,
@@ -79,6 +80,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         data_dir: directory.path().to_owned(),
         daemon: i32::try_from(std::process::id()).context("this process's id")?,
         pin_dir: daemon.pin_dir.clone(),
+        watchdog: parts.watchdog,
         hung_after: timing.ttl,
     };
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;

@@ -21,6 +21,7 @@ use super::assemble::{Parts, assemble};
 use super::stop;
 use crate::cluster::listen;
 use crate::dial::Dialer;
+use crate::guard::watchdog;
 use crate::kernel::lifetime;
 use crate::paths::pin_dir;
 use crate::{guard, remainders};
@@ -29,6 +30,8 @@ pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     pub(crate) profile: Option<Profile>,
     pub(crate) fence: FenceKind,
+    /// The watchdog device to use, if any.
+    pub(crate) watchdog: Option<(PathBuf, watchdog::Need)>,
     /// Where operators' calls run.
     pub(crate) operators: Handle,
 }
@@ -47,6 +50,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         );
     }
     let mut directory = Directory::open(&settings.data_dir)?;
+    crate::log::name_node(&directory.settings().name);
     guard::wait_for_predecessor(&settings.data_dir).await?;
     match directory.renew(SystemTime::now()) {
         Ok(true) => tracing::info!("this node's certificate was made anew"),
@@ -55,7 +59,11 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     }
     let timing = timing(&mut directory, settings.profile)?;
     let role = directory.settings().role;
+    let mut watchdog = None;
     if role == Role::Director {
+        if let Some((device, need)) = &settings.watchdog {
+            watchdog = watchdog::prepare(device, *need, &timing)?;
+        }
         clear_remainders(&directory, &timing, settings.fence).await?;
     }
     let store = open_store(&mut directory)?;
@@ -85,8 +93,18 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     )
     .await?;
     let first_report = first_report(role).await?;
-    let parts =
-        Parts { first_report, dialer, directory, timing, fencing, fence, group, listener, socket };
+    let parts = Parts {
+        first_report,
+        dialer,
+        directory,
+        timing,
+        fencing,
+        fence,
+        watchdog,
+        group,
+        listener,
+        socket,
+    };
     let running = assemble(parts, &settings.operators)?;
     // Spawned as a task, or the main thread would wake at each change of openraft's metrics.
     tokio::spawn(stop::until_told(running)).await.context("what waits for the daemon's end")?

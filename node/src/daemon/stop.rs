@@ -54,7 +54,7 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
     check_guard(&mut running.guard)?;
     // No service manager, no notification: both are fine.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-    tracing::info!(node = %running.node, dir = %running.address.data_dir().display(), "up");
+    tracing::info!(id = %running.node, dir = %running.address.data_dir().display(), "up");
     loop {
         tokio::select! {
             _ = terminate.recv() => break,

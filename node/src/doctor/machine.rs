@@ -151,7 +151,8 @@ fn rivals() -> Vec<Finding> {
 
 /// What is to be said about an interface that VIPs go on.
 pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
-    if !Path::new("/sys/class/net").join(interface).exists() {
+    // Not /sys/class/net: that shows the network namespace in which it was mounted.
+    if nix::net::if_::if_nametoindex(interface).is_err() {
         let text = format!("there is no interface {interface}, which VIPs should go on");
         return vec![Finding::failure("sysctl", text)];
     }

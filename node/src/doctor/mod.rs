@@ -12,7 +12,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::SystemTime;
 
-use leasehold_model::{Config, Instance};
+use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
 use leasehold_raft::identity::{Identity, Settings};
 use serde::Serialize;
@@ -110,6 +110,9 @@ pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<
     let config = config.unwrap_or_default();
     found.push(daemon(&told.status));
     found.extend(neighbours::reach(settings, identity, Some(&told.status)).await);
+    if settings.role == Role::Witness {
+        return found;
+    }
     found.extend(interfaces(settings, &config).into_iter().flat_map(|one| machine::sysctls(&one)));
     let all = config.instances.values().flat_map(Instance::vips);
     let vips: BTreeSet<_> = all.map(|vip| vip.address).collect();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use leasehold_model::{Epoch, GroupId, NodeId};
+use leasehold_raft::Peer;
 
 use crate::adverts::Farewell;
 
@@ -41,6 +42,6 @@ pub(crate) struct Leases {
     pub(crate) held: Vec<(GroupId, Epoch)>,
     /// This daemon is the Raft leader.
     pub(crate) leading: bool,
-    /// The other members, and where they listen.
-    pub(crate) peers: Vec<(NodeId, String)>,
+    /// The other members.
+    pub(crate) peers: Vec<(NodeId, Peer)>,
 }

@@ -11,6 +11,7 @@ mod message;
 pub(crate) mod pipe;
 pub(crate) mod presence;
 mod report;
+pub(crate) mod watchdog;
 
 use std::io::Read;
 use std::os::fd::AsFd;
@@ -29,12 +30,15 @@ pub(crate) use lock::wait_for_predecessor;
 use crate::adverts::Farewell;
 use crate::paths::services_journal;
 use message::{Charge, Line};
+use watchdog::Watchdog;
 
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     pub(crate) daemon: i32,
     /// Where the BPF fence is pinned, if this node has one.
     pub(crate) pin_dir: Option<PathBuf>,
+    /// The watchdog device to feed.
+    pub(crate) watchdog: Option<PathBuf>,
     /// Silence that means a hung daemon, while the guard itself is awake.
     pub(crate) hung_after: Duration,
 }
@@ -45,14 +49,16 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     ignore_termination()?;
     let _lock = lock::take(&settings.data_dir)?;
     // All that is needed later is read now: the disk or the pins may be what kills the daemon.
-    let (_, identity) = Identity::read(&settings.data_dir)?;
+    let (node, identity) = Identity::read(&settings.data_dir)?;
+    crate::log::name_node(&node.name);
     let services = services_journal(&identity)?;
     let mut gate = settings.pin_dir.as_deref().map(Gate::adopt).transpose()?;
     let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon wants a process id")?;
     let handle = pidfd_open(daemon, PidfdFlags::empty());
     let charge = if getppid() == Some(daemon) {
         let handle = handle.context("guard: a handle on the daemon")?;
-        match watch(settings.hung_after)? {
+        let watchdog = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
+        match watch(settings.hung_after, watchdog.context("guard: the watchdog")?)? {
             End::Dismissed => return Ok(()),
             End::Silent(charge) => {
                 // It may be dead already.
@@ -79,8 +85,8 @@ enum End {
     Silent(Charge),
 }
 
-/// Reads lines until they say goodbye, end, or stop coming.
-fn watch(hung_after: Duration) -> anyhow::Result<End> {
+/// Reads lines until they say goodbye, end, or stop coming. Feeds the watchdog until then.
+fn watch(hung_after: Duration, mut watchdog: Option<Watchdog>) -> anyhow::Result<End> {
     let mut stdin = std::io::stdin().lock();
     let mut buffer: Vec<u8> = Vec::new();
     let mut chunk = vec![0_u8; 64 * 1024];
@@ -89,6 +95,7 @@ fn watch(hung_after: Duration) -> anyhow::Result<End> {
     let look = PollTimeout::try_from(look).context("guard: --hung-after is too long")?;
     let mut in_vain = 0;
     loop {
+        watchdog.iter_mut().for_each(Watchdog::feed);
         let mut fds = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)];
         match poll(&mut fds, look) {
             Ok(0) => {
@@ -165,9 +172,9 @@ fn finish(
         );
         for (peer, outcome) in told {
             match outcome {
-                Ok(()) => tracing::info!(%peer, "told of the daemon's end"),
+                Ok(()) => tracing::info!(member = %peer, "told of the daemon's end"),
                 Err(error) => {
-                    tracing::warn!(%peer, %error, "could not be told of the daemon's end");
+                    tracing::warn!(member = %peer, %error, "could not be told of the daemon's end");
                 }
             }
         }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_model::{BootNanos, NodeId, Zoned};
-use leasehold_raft::state::State;
+use leasehold_raft::Peer;
+use leasehold_raft::state::{Member, State};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 use super::Settings;
@@ -52,6 +53,10 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
     if let Some(pin_dir) = &settings.pin_dir {
         command.arg("--pin-dir").arg(pin_dir);
     }
+    if let Some(watchdog) = &settings.watchdog {
+        command.arg("--watchdog").arg(watchdog);
+    }
+    command.envs(crate::log::environment());
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
     let child = command.spawn().context("starting the guard")?;
     let (told, beaten) = (Told::default(), BootNanos::default());
@@ -77,7 +82,11 @@ impl GuardPipe {
             let mine = state.leases.iter().filter(|(_, lease)| lease.holder == Some(self.node));
             let held = mine.map(|(group, lease)| (*group, lease.epoch)).collect();
             let others = state.members.iter().filter(|(id, _)| **id != self.node);
-            let peers = others.map(|(id, member)| (*id, member.address.clone())).collect();
+            let peer = |member: &Member| Peer {
+                name: member.name.clone(),
+                address: member.address.clone(),
+            };
+            let peers = others.map(|(id, member)| (*id, peer(member))).collect();
             let leases = Leases { held, leading, peers };
             if leases != self.told.leases {
                 self.told.leases = leases.clone();

@@ -9,6 +9,7 @@ use leasehold_model::NodeId;
 use leasehold_node_lease::lease_name;
 use leasehold_proto::peer::DaemonDiedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
+use leasehold_raft::Peer;
 use leasehold_raft::identity::Identity;
 use tokio::task::JoinSet;
 
@@ -21,8 +22,8 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// A peer that is up answers a handshake within this.
 const HANDSHAKE: Duration = Duration::from_millis(200);
 
-/// The result of the call to each peer.
-pub(super) type Told = Vec<(NodeId, anyhow::Result<()>)>;
+/// The result of the call to each peer, by name.
+pub(super) type Told = Vec<(String, anyhow::Result<()>)>;
 
 /// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
 /// stand for election at once, which saves the election timeout.
@@ -34,14 +35,15 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     let mut calls = JoinSet::new();
     // True once a peer was asked to stand for election, or if no election is needed.
     let asked = Arc::new(AtomicBool::new(!charge.leases.leading));
-    for (peer, address) in charge.leases.peers.iter().cloned() {
+    for (node, Peer { name, address }) in charge.leases.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: dialer.identity.node().0,
             released: charge.leases.held.iter().copied().map(lease_name).collect(),
             was_leader: charge.leases.leading,
             stand_for_election: false,
         };
-        calls.spawn(tell(dialer.clone(), peer, address, request, asked.clone()));
+        let call = tell(dialer.clone(), node, address, request, asked.clone());
+        calls.spawn(async move { (name, call.await) });
     }
     let mut told = Told::new();
     let all = async {
@@ -51,10 +53,10 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
         }
     };
     let _ = tokio::time::timeout(LIMIT, all).await;
-    for (peer, _) in &charge.leases.peers {
+    for (_, peer) in &charge.leases.peers {
         let silent = || Err(anyhow!("no answer within {LIMIT:?}"));
-        if !told.iter().any(|(one, _)| one == peer) {
-            told.push((*peer, silent()));
+        if !told.iter().any(|(one, _)| *one == peer.name) {
+            told.push((peer.name.clone(), silent()));
         }
     }
     told
@@ -66,14 +68,11 @@ async fn tell(
     address: String,
     mut request: DaemonDiedRequest,
     asked: Arc<AtomicBool>,
-) -> (NodeId, anyhow::Result<()>) {
-    let told = async move {
-        let channel = dialer.open(peer, &address, HANDSHAKE / 2);
-        let channel = tokio::time::timeout(HANDSHAKE, channel).await??;
-        // Only the first peer to connect stands for election.
-        request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
-        LeaseClient::new(channel).daemon_died(request).await?;
-        anyhow::Ok(())
-    };
-    (peer, told.await)
+) -> anyhow::Result<()> {
+    let channel = dialer.open(peer, &address, HANDSHAKE / 2);
+    let channel = tokio::time::timeout(HANDSHAKE, channel).await??;
+    // Only the first peer to connect stands for election.
+    request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
+    LeaseClient::new(channel).daemon_died(request).await?;
+    Ok(())
 }

@@ -184,6 +184,7 @@ impl Teller {
         self.notifier.handle_facts(&facts);
         while let Some(transition) = self.notifier.poll_transition() {
             tracing::info!(
+                instance = %transition.name,
                 epoch = transition.epoch.0,
                 cause = %transition.cause,
                 "{transition}"

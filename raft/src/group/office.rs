@@ -41,7 +41,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             let (sets, contacts) = (self.members().voter_sets, self.contacts());
             if let Some(to) = hearing.look(leader.term, &sets, &contacts, now) {
                 tracing::error!(
-                    %to,
+                    to = %self.state().borrow().name_of(to),
                     "members are up and do not reach this leader: does this machine's firewall \
                      let them in? Another leads from now on"
                 );

@@ -177,7 +177,9 @@ impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
         if known.is_ok_and(|known| vote <= known) {
             return;
         }
-        tracing::info!(%leader, "another member told this one who leads");
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let name = members.membership().get_node(&leader.0).map(|one| one.name.as_str());
+        tracing::info!(leader = name, "another member told this one who leads");
         let heartbeat = AppendEntriesRequest {
             vote,
             prev_log_id: None,

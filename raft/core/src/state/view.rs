@@ -90,4 +90,10 @@ impl State {
     pub fn node_named(&self, name: &str) -> Option<(NodeId, &Member)> {
         self.members.iter().find(|(_, member)| member.name == name).map(|(id, one)| (*id, one))
     }
+
+    /// The member's name, or its number if it has been removed.
+    #[must_use]
+    pub fn name_of(&self, node: NodeId) -> String {
+        self.members.get(&node).map_or_else(|| format!("node {node}"), |one| one.name.clone())
+    }
 }

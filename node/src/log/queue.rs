@@ -1,4 +1,4 @@
-//! Non-blocking logging to standard error, which may be closed, or a pipe that nobody reads.
+//! Non-blocking logging: standard error may be a pipe that nobody reads, and journald may hang.
 //!
 //! Logging only queues a line. One thread writes, and only that thread can block. Lines that don't
 //! fit into the queue are dropped, and their number is logged once writing resumes.
@@ -26,18 +26,36 @@ enum Message {
     Flush(SyncSender<()>),
 }
 
+/// Where the lines go.
+pub(super) trait Sink {
+    fn send(&mut self, line: &[u8]) -> io::Result<()>;
+
+    /// Says how many lines were dropped.
+    fn report_loss(&mut self, count: u64) -> io::Result<()>;
+}
+
+impl<W: Write> Sink for W {
+    fn send(&mut self, line: &[u8]) -> io::Result<()> {
+        self.write_all(line)
+    }
+
+    fn report_loss(&mut self, count: u64) -> io::Result<()> {
+        writeln!(self, "{count} lines are missing here: standard error was not read")
+    }
+}
+
 /// Where `tracing` writes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Log;
+pub(super) struct Queue;
 
 /// Starts the thread that writes.
-pub(crate) fn start() -> io::Result<Log> {
+pub(super) fn start(mut sink: impl Sink + Send + 'static) -> io::Result<Queue> {
     let (lines, received) = sync_channel(WAITING);
     let thread = std::thread::Builder::new().name("log".to_owned());
-    thread.spawn(move || write(&received, &mut io::stderr(), &LOST))?;
+    thread.spawn(move || write(&received, &mut sink, &LOST))?;
     // If called twice, the first writer stays and the second thread ends.
     let _ = WRITER.set(lines);
-    Ok(Log)
+    Ok(Queue)
 }
 
 /// Waits a moment for what was logged to be written; false where nobody reads it.
@@ -47,18 +65,18 @@ pub(crate) fn flush() -> bool {
     writer.try_send(Message::Flush(answer)).is_ok() && written.recv_timeout(FLUSHED_WITHIN).is_ok()
 }
 
-fn write(received: &Receiver<Message>, to: &mut impl Write, lost: &AtomicU64) {
+fn write(received: &Receiver<Message>, to: &mut impl Sink, lost: &AtomicU64) {
     for message in received {
         match message {
             // If standard error is closed, there is nowhere to report that.
-            Message::Line(line) => drop(to.write_all(&line)),
+            Message::Line(line) => drop(to.send(&line)),
             Message::Flush(answer) => {
                 let _ = answer.try_send(());
             }
         }
         let count = lost.swap(0, Ordering::Relaxed);
         if count > 0 {
-            let _ = writeln!(to, "{count} lines are missing here: standard error was not read");
+            let _ = to.report_loss(count);
         }
     }
 }
@@ -69,7 +87,7 @@ fn hand_on(writer: &SyncSender<Message>, line: &[u8], lost: &AtomicU64) {
     }
 }
 
-impl Write for Log {
+impl Write for Queue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Some(writer) = WRITER.get() {
             hand_on(writer, line, &LOST);
@@ -82,7 +100,7 @@ impl Write for Log {
     }
 }
 
-impl MakeWriter<'_> for Log {
+impl MakeWriter<'_> for Queue {
     type Writer = Self;
 
     fn make_writer(&self) -> Self {

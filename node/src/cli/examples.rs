@@ -1,0 +1,72 @@
+//! The examples in `--help` and in the manual pages. `examples.txt` has a paragraph for each: a
+//! caption, and a command line.
+
+use clap::Command;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Example {
+    pub(super) caption: &'static str,
+    pub(super) line: &'static str,
+}
+
+/// The examples of the command with this path, such as `leasehold member list`.
+pub(super) fn of(path: &str) -> impl Iterator<Item = Example> {
+    let paragraphs = include_str!("examples.txt").trim_end().split("\n\n");
+    let all = paragraphs.filter_map(|one| one.split_once('\n'));
+    all.map(|(caption, line)| Example { caption, line }).filter(move |one| {
+        one.line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+    })
+}
+
+/// Appends its examples to the help of every command that has no subcommands.
+pub(super) fn add_to_help(command: Command) -> Command {
+    let path = command.get_name().to_owned();
+    add(command, &path)
+}
+
+fn add(command: Command, path: &str) -> Command {
+    if command.has_subcommands() {
+        return command.mut_subcommands(|one| {
+            let path = format!("{path} {}", one.get_name());
+            add(one, &path)
+        });
+    }
+    let mut help = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+    help.push_str("Examples:");
+    help.extend(of(path).map(|one| format!("\n  {}\n    {}", one.caption, one.line)));
+    command.after_help(help)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory, Parser};
+
+    use super::*;
+    use crate::cli::args::Arguments;
+
+    fn undocumented(command: &Command, path: &str) -> Vec<String> {
+        let silent = command.get_arguments().filter(|one| one.get_help().is_none());
+        let mut faults: Vec<_> =
+            silent.map(|one| format!("{path}: no help for {}", one.get_id())).collect();
+        if of(path).next().is_none() {
+            faults.push(format!("{path}: no example in examples.txt"));
+        }
+        for one in command.get_subcommands().filter(|one| !one.is_hide_set()) {
+            faults.extend(undocumented(one, &format!("{path} {}", one.get_name())));
+        }
+        faults
+    }
+
+    #[test]
+    fn every_argument_has_help_and_every_command_an_example() {
+        assert_eq!(undocumented(&Arguments::command(), "leasehold"), [""; 0]);
+    }
+
+    #[test]
+    fn every_example_is_a_valid_command() {
+        for Example { line, .. } in of("leasehold") {
+            let words = line.split(' ').take_while(|word| *word != ">");
+            assert!(Arguments::try_parse_from(words).is_ok(), "{line}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! `manual` and `completion`: manual pages and shell completions, made from the words of `--help`.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use anyhow::Context;
+use clap::{Command, CommandFactory};
+use clap_complete::Shell;
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, bold, roman};
+
+use super::args::Arguments;
+use super::examples;
+use crate::out;
+
+/// Commands for the administrator.
+const SECTION: &str = "8";
+
+const EXIT_STATUS: [(&str, &str); 3] = [
+    ("0", "Done."),
+    ("1", "Refused or failed. One line on standard error says why, and what to do."),
+    ("2", "The command line is wrong."),
+];
+
+const FILES: [(&str, &str); 4] = [
+    ("/var/lib/leasehold", "This node's keys, Raft log and control socket."),
+    ("/etc/default/leasehold", "Options that the systemd unit passes to the daemon."),
+    ("/sys/fs/bpf/leasehold", "The pinned fence."),
+    ("/usr/share/doc/leasehold", "The manual, and the JSON Schema of the configuration."),
+];
+
+pub(super) fn completion(shell: Shell) -> anyhow::Result<()> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "leasehold", &mut script);
+    out::data(&String::from_utf8(script)?)
+}
+
+pub(super) fn pages(directory: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+    let mut command = Arguments::command().propagate_version(false).disable_help_subcommand(true);
+    command.build();
+    write(&command, directory)
+}
+
+fn write(command: &Command, directory: &Path) -> anyhow::Result<()> {
+    let file = directory.join(format!("{}.{SECTION}", path(command).replace(' ', "-")));
+    fs::write(&file, page(command)?).with_context(|| file.display().to_string())?;
+    let mut visible = command.get_subcommands().filter(|one| !one.is_hide_set());
+    visible.try_for_each(|one| write(one, directory))
+}
+
+fn path(command: &Command) -> &str {
+    command.get_bin_name().unwrap_or(command.get_name())
+}
+
+fn page(command: &Command) -> io::Result<Vec<u8>> {
+    let man = Man::new(command.clone())
+        .title(path(command).replace(' ', "-").to_uppercase())
+        .section(SECTION)
+        // An empty date would vanish, and shift the fields after it.
+        .date("\\&")
+        .source(concat!("Leasehold ", env!("CARGO_PKG_VERSION")))
+        .manual("System Administration");
+    let mut page = Vec::new();
+    man.render_title(&mut page)?;
+    man.render_name_section(&mut page)?;
+    man.render_synopsis_section(&mut page)?;
+    man.render_description_section(&mut page)?;
+    if command.has_subcommands() {
+        man.render_subcommands_section(&mut page)?;
+    }
+    man.render_options_section(&mut page)?;
+    closing_sections(command).to_writer(&mut page)?;
+    Ok(page)
+}
+
+fn closing_sections(command: &Command) -> Roff {
+    let mut roff = Roff::new();
+    if let Some(notes) = command.get_after_help() {
+        roff.control("SH", ["NOTES"]).text([roman(notes.to_string())]);
+    }
+    if path(command) == command.get_name() {
+        list(&mut roff, "EXIT STATUS", EXIT_STATUS);
+        list(&mut roff, "FILES", FILES);
+        return roff;
+    }
+    roff.control("SH", ["EXAMPLES"]);
+    for example in examples::of(path(command)) {
+        roff.control("TP", []).text([roman(example.caption)]);
+        roff.control("nf", []).text([bold(example.line)]).control("fi", []);
+    }
+    roff.control("SH", ["SEE ALSO"]).text([bold("leasehold"), roman(format!("({SECTION})"))]);
+    roff
+}
+
+fn list<const N: usize>(roff: &mut Roff, heading: &str, items: [(&str, &str); N]) {
+    roff.control("SH", [heading]);
+    for (name, meaning) in items {
+        roff.control("TP", []).text([bold(name)]).text([roman(meaning)]);
+    }
+}

@@ -1,0 +1,114 @@
+//! Log entries in journald's native protocol, with a priority and fields.
+//!
+//! `tracing-journald` sends on the thread that logs, so a busy journald would block the lease
+//! thread. These entries go through the queue instead.
+
+use std::fmt::{self, Write as _};
+use std::io::{self, Write};
+use std::os::unix::net::UnixDatagram;
+use std::sync::OnceLock;
+
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer};
+
+use super::queue::{Queue, Sink};
+
+const SOCKET: &str = "/run/systemd/journal/socket";
+
+/// Longer values are cut, so that an entry fits into a datagram.
+const VALUE_MAX: usize = 16 << 10;
+
+static NODE: OnceLock<String> = OnceLock::new();
+
+/// From now on every entry has this name in its field `NODE`.
+pub(crate) fn name_node(name: &str) {
+    NODE.get_or_init(|| name.to_owned());
+}
+
+pub(super) struct Journal(UnixDatagram);
+
+impl Journal {
+    /// Connects if standard error leads to the journal. The variable alone does not prove that: a
+    /// child inherits it even if its standard error is redirected.
+    pub(super) fn connect() -> Option<Self> {
+        let stderr = nix::sys::stat::fstat(io::stderr()).ok()?;
+        let stream = std::env::var("JOURNAL_STREAM").ok()?;
+        (stream == format!("{}:{}", stderr.st_dev, stderr.st_ino)).then_some(())?;
+        UnixDatagram::unbound().ok().filter(|socket| socket.connect(SOCKET).is_ok()).map(Self)
+    }
+}
+
+impl Sink for Journal {
+    fn send(&mut self, entry: &[u8]) -> io::Result<()> {
+        // By its path: the socket is a new one if journald's unit was restarted.
+        self.0.send_to(entry, SOCKET).map(drop)
+    }
+
+    fn report_loss(&mut self, count: u64) -> io::Result<()> {
+        let message = format!("{count} entries are missing here: the journal was too slow");
+        self.send(&Entry { message, ..Entry::default() }.finish(Level::WARN, module_path!()))
+    }
+}
+
+/// Turns events into entries, and queues them.
+pub(super) struct Entries(pub(super) Queue);
+
+impl<S: Subscriber> Layer<S> for Entries {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut entry = Entry::default();
+        event.record(&mut entry);
+        let entry = entry.finish(*event.metadata().level(), event.metadata().target());
+        // The queue counts what it drops.
+        let _ = { self.0 }.write(&entry);
+    }
+}
+
+#[derive(Default)]
+struct Entry {
+    message: String,
+    /// The fields as text: `journalctl` shows only the message by default.
+    suffix: String,
+    bytes: Vec<u8>,
+}
+
+impl Entry {
+    fn finish(mut self, level: Level, target: &str) -> Vec<u8> {
+        let priority = match level {
+            Level::ERROR => "3",
+            Level::WARN => "4",
+            Level::INFO => "6",
+            Level::DEBUG | Level::TRACE => "7",
+        };
+        self.put("MESSAGE", &format!("{}{}", self.message, self.suffix));
+        self.put("PRIORITY", priority);
+        self.put("SYSLOG_IDENTIFIER", "leasehold");
+        self.put("TARGET", target);
+        if let Some(node) = NODE.get() {
+            self.put("NODE", node);
+        }
+        self.bytes
+    }
+
+    /// Uses the form with a length, in which a value may contain newlines.
+    fn put(&mut self, name: &str, value: &str) {
+        let value = &value[..value.floor_char_boundary(VALUE_MAX)];
+        let length = (value.len() as u64).to_le_bytes();
+        self.bytes.extend([name.as_bytes(), b"\n", &length, value.as_bytes(), b"\n"].concat());
+    }
+}
+
+impl Visit for Entry {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "message" {
+            return self.message.push_str(value);
+        }
+        // Writing to a string can't fail.
+        let _ = write!(self.suffix, " {field}={value}");
+        self.put(&field.name().to_ascii_uppercase(), value);
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.record_str(field, &format!("{value:?}"));
+    }
+}
