@@ -1,6 +1,6 @@
 //! Who may not: used-up and damaged tokens, another cluster's, a second daemon, a removed member.
 
-use leasehold_lab::cluster::{Cluster, Plan};
+use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Result, find_binary};
 
 #[test]
@@ -45,6 +45,8 @@ fn a_token_admits_one_machine_once() -> Result<()> {
     assert!(refused.contains("damaged"), "{refused}");
 
     join(token, listen)?;
+    // The leader adds the new member to Raft with an entry of its own, up to seconds later.
+    cluster.daemon(0)?.wait_for_line("was brought", SOON)?;
     let written =
         |cluster: &Cluster| cluster.status(0).expect("status")["cluster"]["applied"].clone();
     let before = written(&cluster);
