@@ -1,5 +1,5 @@
 //! Raises the scheduling priority of the daemon and its guard, so that a machine with busy
-//! processors loses no lease. Scripts whose results decide who gets a lease inherit it.
+//! processors loses no lease. Scripts run below the daemon, so that they can't starve it either.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +9,9 @@ use rustix::process::{getpriority_process, setpriority_pgrp, setpriority_process
 
 /// The nice value of the daemon's threads: each weighs thirty times as much as an ordinary one.
 const URGENT: i32 = -15;
+/// For scripts whose results decide who gets a lease: three times an ordinary weight, and a tenth
+/// of the daemon's.
+const CHECKING: i32 = -5;
 const ORDINARY: i32 = 0;
 
 static RAISED: AtomicBool = AtomicBool::new(false);
@@ -33,11 +36,12 @@ pub(crate) fn raise() {
     }
 }
 
-/// Resets a newly started program's process group to ordinary priority. Not before the fork: that
-/// holds up every thread of the daemon, so it has to be quick.
-pub(crate) fn lower(group: Pid) {
+/// Lowers the priority of a newly started program's process group. Not before the fork: that holds
+/// up every thread of the daemon, so it has to be quick.
+pub(crate) fn lower(group: Pid, is_patient: bool) {
+    let nice = if is_patient { ORDINARY } else { CHECKING };
     if RAISED.load(Ordering::Relaxed) {
         // It may have ended already.
-        let _ = setpriority_pgrp(rustix::process::Pid::from_raw(group.as_raw()), ORDINARY);
+        let _ = setpriority_pgrp(rustix::process::Pid::from_raw(group.as_raw()), nice);
     }
 }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Program, Result, Returns, find_binary};
+use leasehold_tests::Folder;
 
 const BUSY_FOR: Duration = Duration::from_secs(8);
 
@@ -36,4 +37,18 @@ fn busy_processors_cost_no_lease() -> Result<()> {
     drop(burners?);
     assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(0)), []);
     Ok(())
+}
+
+#[test]
+fn scripts_run_below_the_daemon() -> Result<()> {
+    let (cluster, folder) = (Cluster::start(&Plan::new(find_binary()?))?, Folder::writable());
+    let file = folder.join("nice");
+    let script = format!(
+        "track_script = {{ tells = 1 }}\n[script.tells]\n\
+         script = '/bin/sh -c \"sleep 0.2; nice >> {}\"'\n",
+        file.display()
+    );
+    cluster.apply("toml", &(instance("VI_1", 88, &[[192, 168, 1, 100].into()]) + &script))?;
+    let told = || std::fs::read_to_string(&file).unwrap_or_default();
+    cluster.wait_for("a script at nice -5", |_| told().lines().any(|one| one == "-5").then_some(()))
 }

@@ -57,7 +57,7 @@ pub(super) struct Rollback {
     /// The revision to return to, as `history` lists it.
     revision: u64,
     /// What it is for, at most 1024 bytes; the default names the revision.
-    #[arg(short, long, value_name = "TEXT", default_value = "")]
+    #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     message: String,
     /// Say what would happen, and change nothing.
     #[arg(long)]

@@ -48,8 +48,7 @@ pub(crate) struct Job {
     pub(crate) run_as: RunAs,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) timeout: Duration,
-    /// No lease depends on the result, so the program and its children run at ordinary priority
-    /// instead of the daemon's.
+    /// No lease depends on the result, so the program and its children run at ordinary priority.
     pub(crate) is_patient: bool,
 }
 
@@ -351,7 +350,9 @@ fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
     command.process_group(0).uid(uid.as_raw()).gid(gid.as_raw());
     let child = command.spawn().map_err(failed)?;
     let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-    group.filter(|_| job.is_patient).into_iter().for_each(priority::lower);
+    if let Some(group) = group {
+        priority::lower(group, job.is_patient);
+    }
     Ok(Program { child, group, user: user.name, outputs })
 }
 

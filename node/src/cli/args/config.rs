@@ -23,7 +23,7 @@ pub(crate) struct Apply {
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,
     /// What the change is for, at most 1024 bytes: `history` shows it.
-    #[arg(short, long, value_name = "TEXT", default_value = "")]
+    #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub(crate) message: String,
     /// Print JSON.
     #[arg(long)]
