@@ -1,0 +1,148 @@
+//! A Debian machine in QEMU, with systemd as its first process and a root shell on a serial line.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use leasehold_lab::{Host, Lan, Mac, PortSpec, Process, Program, Scratch, until};
+
+pub(crate) const ADDRESS: &str = "192.168.1.3";
+pub(crate) const MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 3]);
+
+/// Emulation is slow, and slower on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// Starts the line that ends a command's output, with its exit status, or `up` after a boot.
+const MARK: &str = "@@ ";
+
+const FILES: [(&str, &str); 5] = [
+    ("etc/hostname", "ds3\n"),
+    ("etc/fstab", "/dev/vda / ext4 defaults 0 0\n"),
+    (
+        "etc/systemd/network/eth0.network",
+        "[Match]\nName=eth0\n[Network]\nAddress=192.168.1.3/24\nLinkLocalAddressing=no\n",
+    ),
+    (
+        "etc/systemd/system/shell.service",
+        "[Unit]\nAfter=network-online.target\nWants=network-online.target\n\
+         [Service]\nExecStart=/bin/sh /root/shell\nWorkingDirectory=/root\nKillMode=process\n",
+    ),
+    (
+        "root/shell",
+        "exec </dev/ttyS1 >/dev/ttyS1; stty raw -echo; echo '@@ up'\n\
+         while read -r line; do bash -ec \"$line\" </dev/null 2>&1; echo \"\n@@ $?\"; done\n",
+    ),
+];
+
+const ENABLED: [&str; 3] = [
+    "/etc/systemd/system/shell.service",
+    "/lib/systemd/system/systemd-networkd.service",
+    "/lib/systemd/system/systemd-networkd-wait-online.service",
+];
+
+/// NetworkManager has its turn later. The others only cost time.
+const MASKED: [&str; 8] = [
+    "NetworkManager.service",
+    "NetworkManager-wait-online.service",
+    "e2scrub_reap.service",
+    "serial-getty@ttyS0.service",
+    "getty@tty1.service",
+    "apt-daily.timer",
+    "apt-daily-upgrade.timer",
+    "man-db.timer",
+];
+
+pub(crate) struct Guest {
+    shell: BufReader<UnixStream>,
+    _emulator: Process,
+    _folder: Scratch,
+}
+
+impl Guest {
+    /// Boots the system in `tarball` on `lan`, with these `files` in root's home.
+    pub(crate) fn boot(tarball: &Path, files: &[&Path], lan: &Lan) -> Result<Self> {
+        let (folder, host) = (Scratch::new()?, Host::new("emulator")?);
+        let at = |name: &str| folder.join(name).display().to_string();
+        let (root, disk) = (at("root"), at("disk"));
+        fs::create_dir(&root)?;
+        let tarball = tarball.display().to_string();
+        host.run("tar", &["--xattrs", "--xattrs-include=*", "-xf", &tarball, "-C", &root])?;
+        furnish(Path::new(&root), files)?;
+        host.run("mke2fs", &["-q", "-t", "ext4", "-d", &root, &disk, "2G"])?;
+
+        let bare = PortSpec { without_v4: true, without_v6: true, mac: None };
+        lan.attach_with(&host, "wire", 3, &bare)?;
+        for words in [
+            "link add br0 up type bridge forward_delay 0",
+            "tuntap add tap0 mode tap",
+            "link set tap0 master br0 up",
+            "link set wire master br0",
+        ] {
+            host.ip(words)?;
+        }
+        let emulator = Program::new("qemu", "qemu-system-x86_64")
+            .args(["-nodefaults", "-display", "none", "-cpu", "max", "-m", "1G"])
+            .args(["-kernel", &at("root/vmlinuz"), "-initrd", &at("root/initrd.img")])
+            .args(["-append", "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 mitigations=off"])
+            .args(["-drive", &format!("file={disk},format=raw,if=virtio,cache=unsafe")])
+            .args(["-nic", &format!("tap,ifname=tap0,script=no,model=virtio-net-pci,mac={MAC}")])
+            .args(["-serial", "stdio", "-serial", &format!("unix:{},server=on", at("shell"))])
+            .start(&host)?;
+        let shell = until("the emulator", PATIENCE, || UnixStream::connect(at("shell")).ok())?;
+        shell.set_read_timeout(Some(PATIENCE))?;
+        let mut guest = Self { shell: BufReader::new(shell), _emulator: emulator, _folder: folder };
+        guest.wait_for_boot()?;
+        Ok(guest)
+    }
+
+    /// Runs one line in the guest and returns its output. Fails if any command in it does.
+    pub(crate) fn run(&mut self, line: &str) -> Result<String> {
+        self.send(line)?;
+        let (output, status) = self.read().with_context(|| line.to_owned())?;
+        ensure!(status == "0", "`{line}` ended with {status}:\n{output}");
+        Ok(output)
+    }
+
+    /// Starts a line without waiting for its end.
+    pub(crate) fn send(&mut self, line: &str) -> Result<()> {
+        Ok(writeln!(self.shell.get_mut(), "{line}")?)
+    }
+
+    pub(crate) fn wait_for_boot(&mut self) -> Result<()> {
+        while self.read().context("waiting for the guest to boot")?.1 != "up" {}
+        Ok(())
+    }
+
+    /// The output up to the next mark, and the word after the mark.
+    fn read(&mut self) -> Result<(String, String)> {
+        let mut output = String::new();
+        for line in (&mut self.shell).split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            if let Some((_, word)) = line.split_once(MARK) {
+                return Ok((output.trim().to_owned(), word.trim().to_owned()));
+            }
+            output += &(line + "\n");
+        }
+        bail!("the emulator has ended")
+    }
+}
+
+fn furnish(root: &Path, files: &[&Path]) -> Result<()> {
+    for (path, text) in FILES {
+        fs::write(root.join(path), text).context(path)?;
+    }
+    for file in files {
+        let copy = root.join("root").join(file.file_name().context("a file's name")?);
+        fs::copy(file, copy).with_context(|| file.display().to_string())?;
+    }
+    let units = root.join("etc/systemd/system");
+    for unit in ENABLED.map(Path::new) {
+        let name = unit.file_name().context("a unit's name")?;
+        symlink(unit, units.join("multi-user.target.wants").join(name))?;
+    }
+    Ok(MASKED.iter().try_for_each(|unit| symlink("/dev/null", units.join(unit)))?)
+}

@@ -1,0 +1,201 @@
+//! The life of the Debian package on a machine with systemd, from installation to purge. It takes
+//! minutes of emulation, so `.ci/installed` runs it, and `cargo test` does not.
+#![expect(clippy::print_stdout, reason = "the transcript is this program's output")]
+
+mod guest;
+mod site;
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use leasehold_lab::Observer;
+
+use guest::{ADDRESS, MAC};
+use site::{LONG, Site, TTL, VIP};
+
+/// The guest is preferred. It must be able to ping as an unprivileged user, and to program IPVS.
+const CONFIGURATION: &str = r#"
+[instance.VI_1]
+virtual_router_id = 88
+interface = "eth0"
+virtual_ipaddress = ["192.168.1.100/24"]
+track_script = { client = {} }
+director.ds3.priority = 150
+
+[script.client]
+script = "/usr/bin/ping -c 1 -W 5 192.168.1.50"
+interval_ms = 10000
+
+[[virtual_server]]
+address = "192.168.1.100:80"
+lb_algo = "rr"
+real_server = [{ address = "192.168.1.50:80" }]
+"#;
+
+fn main() -> Result<()> {
+    let packages = std::env::args().nth(1).context("run this by `sh .ci/installed`")?;
+    leasehold_lab::sweep();
+    let mut site = Site::start(Path::new(&packages))?;
+    let steps = [install, operate, upgrade, journal, faults, network, watchdog, replace, remove];
+    let outcome = steps.iter().try_for_each(|step| step(&mut site));
+    if outcome.is_err() {
+        site.show("journalctl --no-pager -n 60 -u leasehold")?;
+    }
+    outcome.inspect(|()| println!("all checks passed"))
+}
+
+/// From the package to a VIP on a cluster of one.
+fn install(site: &mut Site) -> Result<()> {
+    site.show("dpkg -i new.deb")?;
+    site.expect("systemctl is-failed leasehold || true", "inactive")?;
+    site.expect("sysctl net.ipv4.conf.all.arp_ignore", "= 1")?;
+    site.expect("systemd-analyze verify leasehold.service 2>&1 | wc -c | sed 's/^/=/'", "=0")?;
+    site.show("systemd-analyze security leasehold | tail -n 1")?;
+    site.expect("man leasehold-apply | grep -A 2 EXAMPLES", "leasehold apply --dry-run")?;
+    let completion = "source /usr/share/bash-completion/completions/leasehold; COMP_CWORD=1; \
+        COMP_WORDS=(leasehold expl); _leasehold leasehold expl leasehold || true; echo $COMPREPLY";
+    site.expect(completion, "explain")?;
+    let init = format!("leasehold init --name ds3 --listen {ADDRESS}:7400 --profile wan");
+    site.expect(&init, "next: systemctl enable --now leasehold")?;
+    site.show("systemctl enable --now leasehold")?;
+    site.guest.run("until leasehold history; do sleep 1; done")?;
+    site.show(&format!("leasehold instance add VI_1 --vrid 88 --vip {VIP}/24@eth0"))?;
+    site.wait_until_guest_answers()?;
+    site.show("leasehold status").map(drop)
+}
+
+/// The commands of docs/operating.md, which end with keepalived on an empty machine.
+fn operate(site: &mut Site) -> Result<()> {
+    site.show("leasehold export > cluster.toml; leasehold apply cluster.toml")?;
+    site.show(&format!("leasehold member address ds3 {ADDRESS}:7401"))?;
+    site.show("leasehold ca new /run/new-ca.pem")?;
+    for round in ["trust /run/new-ca.pem", "adopt /run/new-ca.pem", "forget"] {
+        site.show(&format!(
+            "systemctl stop leasehold; leasehold ca {round}; systemctl start leasehold"
+        ))?;
+    }
+    site.wait_until_guest_answers()?;
+    site.show("leasehold export --keepalived ds3 > /etc/keepalived/keepalived.conf")?;
+    site.show("leasehold leave")?;
+    site.show("systemctl enable --now keepalived")?;
+    site.wait_until_guest_answers()?;
+    site.expect("systemctl is-failed leasehold || true", "inactive")?;
+    site.show("systemctl disable --now keepalived; dpkg --purge leasehold").map(drop)
+}
+
+fn join(site: &mut Site) -> Result<()> {
+    let (token, peer) = (site.peers.cli(0, &["token", "create"])?, site.peers.peer_address(0)?);
+    let token = token.trim();
+    site.show(&format!(
+        "leasehold join --name ds3 --listen {ADDRESS}:7400 --token {token} {peer}"
+    ))?;
+    site.show("systemctl enable --now leasehold").map(drop)
+}
+
+/// Joins with the old package, and upgrades while it holds the VIP.
+fn upgrade(site: &mut Site) -> Result<()> {
+    site.show("dpkg -i old.deb")?;
+    join(site)?;
+    site.peers.apply("toml", CONFIGURATION)?;
+    site.judge("upgrade", TTL / 2, |site, observer| away(site, observer, "dpkg -i new.deb"))?;
+    site.judge("upgrade of the peers", TTL / 2, |site, _| site.upgrade_peers())?;
+    site.expect("leasehold ipvs", "192.168.1.50:80")
+}
+
+fn journal(site: &mut Site) -> Result<()> {
+    let fields = "journalctl -o cat NODE=ds3 INSTANCE=VI_1 --output-fields=EPOCH | tail -n 1";
+    ensure!(site.show(fields)?.parse::<u64>().is_ok(), "no entry has an epoch");
+    site.expect("journalctl --no-pager -n 5 INSTANCE=VI_1", "MASTER")
+}
+
+fn faults(site: &mut Site) -> Result<()> {
+    site.judge("stop and start", TTL / 2, |site, observer| {
+        away(site, observer, "systemctl stop leasehold; ! pgrep -a leasehold")?;
+        site.show("systemctl start leasehold").map(drop)
+    })?;
+    let kill = "kill -9 $(systemctl show -p MainPID --value leasehold)";
+    site.judge("kill -9 of the daemon", TTL / 2, |site, observer| away(site, observer, kill))?;
+    site.expect("journalctl -o cat -p warning -t leasehold | grep hung", "gone or hung")?;
+    let kill = "systemctl kill -s KILL leasehold";
+    site.judge("kill -9 of both", TTL / 2, |site, observer| away(site, observer, kill))?;
+    site.judge("reboot", TTL / 2, |site, _| {
+        site.guest.send("systemctl reboot")?;
+        site.guest.wait_for_boot()
+    })?;
+    Ok(())
+}
+
+/// Network managers remove addresses that they did not configure.
+fn network(site: &mut Site) -> Result<()> {
+    let restart = |site: &mut Site, manager: &str| {
+        site.judge(&format!("{manager} restarts"), TTL, |site, _| {
+            site.show(&format!("systemctl restart {manager}; sleep 5")).map(drop)
+        })?;
+        site.expect("ip route get 192.168.1.50", &format!("src {ADDRESS} "))
+    };
+    restart(site, "systemd-networkd")?;
+    site.guest.run(&format!(
+        "systemctl disable --now systemd-networkd.socket systemd-networkd; \
+         systemctl unmask NetworkManager NetworkManager-wait-online; \
+         systemctl enable --now NetworkManager; \
+         nmcli connection add type ethernet ifname eth0 con-name lan ip4 {ADDRESS}/24 ipv6.method disabled; \
+         nmcli connection up lan; sleep 5"
+    ))?;
+    restart(site, "NetworkManager")
+}
+
+/// A real-time loop starves every process and kernel thread, while interrupts still answer ARP.
+fn watchdog(site: &mut Site) -> Result<()> {
+    let options = "echo 'LEASEHOLD_OPTS=\"--watchdog required\"' > /etc/default/leasehold";
+    site.show(&format!("{options}; ! systemctl restart leasehold"))?;
+    site.expect("journalctl -o cat -p err -u leasehold | grep watchdog | tail -n 1", "softdog")?;
+    site.show("echo softdog > /etc/modules-load.d/softdog.conf; modprobe softdog")?;
+    site.wait_until_guest_answers()?;
+    let boot = site.guest.run("cat /proc/sys/kernel/random/boot_id")?;
+    site.show("systemctl stop leasehold; sleep 10; systemctl start leasehold; sleep 10; sync")?;
+    site.expect("cat /proc/sys/kernel/random/boot_id", &boot)?;
+
+    let seen = site.judge("a hung kernel", TTL * 2, |site, _| {
+        site.guest
+            .send("sysctl kernel.sched_rt_runtime_us=-1; chrt -f 99 sh -c 'while :; do :; done'")?;
+        site.guest.wait_for_boot()
+    })?;
+    let successor =
+        seen.reigns(VIP).into_iter().find(|one| one.mac != MAC).context("a successor")?;
+    let own: IpAddr = ADDRESS.parse()?;
+    let reset = seen.outage(own, seen.started_ns).context("the reset")?.from_ns;
+    let ahead =
+        successor.first_ns.checked_sub(reset).context("the reset came after the takeover")?;
+    println!("== the guest was reset {} ms before its successor answered", ahead / 1_000_000);
+    site.show(": > /etc/default/leasehold; systemctl restart leasehold").map(drop)
+}
+
+fn replace(site: &mut Site) -> Result<()> {
+    site.judge("the node is replaced", TTL / 2, |site, _| {
+        site.show("systemctl stop leasehold; rm -r /var/lib/leasehold")?;
+        site.peers.cli(0, &["member", "remove", "ds3"])?;
+        join(site)
+    })?;
+    Ok(())
+}
+
+/// Removes the package after a crash, which leaves the fence closed.
+fn remove(site: &mut Site) -> Result<()> {
+    site.wait_until_guest_answers()?;
+    site.show("mkdir /run/systemd/system/leasehold.service.d; printf '[Service]\\nRestart=no' > /run/systemd/system/leasehold.service.d/no.conf")?;
+    site.show("systemctl daemon-reload; systemctl kill -s KILL leasehold; sleep 10")?;
+    site.expect("ls /sys/fs/bpf/leasehold | wc -l", "1")?;
+    site.expect("dpkg --remove leasehold; ls /var/lib/leasehold", "node.json")?;
+    (0..2).try_for_each(|peer| site.peers.stop(peer))?;
+    site.show(&format!("ip address add {VIP}/24 dev eth0"))?;
+    site.wait_until_guest_answers().context("another program's VIP is not answered")?;
+    site.show("dpkg --purge leasehold; ! ls /var/lib/leasehold /etc/default/leasehold").map(drop)
+}
+
+/// Runs a line that must make another director take the VIP over, at least for a while.
+fn away(site: &mut Site, observer: &Observer, line: &str) -> Result<()> {
+    site.show(line)?;
+    let moved = || observer.snapshot().reigns(VIP).iter().any(|one| one.mac != MAC).then_some(());
+    Ok(leasehold_lab::until("another director to answer", LONG, moved)?)
+}

@@ -1,0 +1,111 @@
+//! The guest, two directors beside it, and a client that judges who answers for the VIP.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use leasehold_lab::cluster::{Cluster, Plan};
+use leasehold_lab::{Host, Observation, Observer, Returns, Scratch, Settings};
+
+use crate::guest::{self, Guest};
+
+pub(crate) const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 168, 1, 100));
+
+/// Enough for an emulated reboot.
+pub(crate) const LONG: Duration = Duration::from_secs(300);
+
+/// The ttl of the profile `wan`, which an emulated director needs.
+pub(crate) const TTL: Duration = Duration::from_secs(6);
+
+pub(crate) struct Site {
+    pub(crate) guest: Guest,
+    /// ds1 and ds2, which run natively.
+    pub(crate) peers: Cluster,
+    /// Holds the peers' binary.
+    folder: Scratch,
+    packages: PathBuf,
+}
+
+impl Site {
+    /// `packages` has `debian.tar`, `old.deb` and `new.deb`. The peers start as the old version.
+    pub(crate) fn start(packages: &Path) -> Result<Self> {
+        let folder = Scratch::new()?;
+        let [tarball, old, new] =
+            ["debian.tar", "old.deb", "new.deb"].map(|one| packages.join(one));
+        let binary = unpack(&old, &folder)?;
+        let peers = Cluster::start(&Plan { directors: 2, profile: "wan", ..Plan::new(binary) })?;
+        let guest = Guest::boot(&tarball, &[&old, &new], &peers.lan)?;
+        Ok(Self { guest, peers, folder, packages: packages.to_owned() })
+    }
+
+    /// Runs a line in the guest, and prints it with its output.
+    pub(crate) fn show(&mut self, line: &str) -> Result<String> {
+        println!("# {line}");
+        let output = self.guest.run(line)?;
+        output.lines().for_each(|line| println!("  {line}"));
+        Ok(output)
+    }
+
+    /// Like [`Self::show`], and the output must contain `expected`.
+    pub(crate) fn expect(&mut self, line: &str, expected: &str) -> Result<()> {
+        ensure!(self.show(line)?.contains(expected), "`{line}` did not print {expected:?}");
+        Ok(())
+    }
+
+    pub(crate) fn upgrade_peers(&mut self) -> Result<()> {
+        unpack(&self.packages.join("new.deb"), &self.folder)?;
+        for peer in 0..2 {
+            self.peers.stop(peer)?;
+            self.peers.run(peer)?;
+            self.peers.wait_longer_for("a leader", LONG, || self.peers.leader())?;
+        }
+        Ok(())
+    }
+
+    /// Asks less often than in other tests: each answer costs the emulator time.
+    pub(crate) fn observe(&self, addresses: &[IpAddr]) -> Result<Observer> {
+        let own = [VIP, guest::ADDRESS.parse()?];
+        let settings = Settings {
+            interval: Duration::from_millis(20),
+            askers: self.peers.lan.unused(64, &own),
+            ..Settings::new("eth0", addresses)
+        };
+        Ok(Observer::start(&self.peers.client, settings)?)
+    }
+
+    pub(crate) fn wait_until_guest_answers(&self) -> Result<()> {
+        Ok(self.observe(&[VIP])?.wait_for(VIP, Some(guest::MAC), LONG).map(drop)?)
+    }
+
+    /// Runs `act` while the guest holds the VIP, and waits until it does again. Meanwhile the VIP
+    /// must have one answerer at most, and be silent for `limit` at most.
+    pub(crate) fn judge(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        act: impl FnOnce(&mut Self, &Observer) -> Result<()>,
+    ) -> Result<Observation> {
+        self.wait_until_guest_answers()?;
+        let observer = self.observe(&[VIP, guest::ADDRESS.parse()?])?;
+        observer.wait_for(VIP, Some(guest::MAC), LONG)?;
+        act(self, &observer)?;
+        observer.wait_for(VIP, Some(guest::MAC), LONG)?;
+        let seen = observer.stop()?;
+        let silence = seen.outage(VIP, seen.started_ns).map_or(0, |one| one.length_ns);
+        let (silence, twice) = (Duration::from_nanos(silence), seen.duplicates(VIP, Returns::ANY));
+        println!("== {what}: silent for {} ms, {} duplicates", silence.as_millis(), twice.len());
+        ensure!(twice.is_empty() && silence <= limit, "{what}: {limit:?} of silence are allowed");
+        Ok(seen)
+    }
+}
+
+/// Returns the path of the package's binary.
+fn unpack(package: &Path, folder: &Scratch) -> Result<PathBuf> {
+    let binary = folder.join("usr/bin/leasehold");
+    // A running program can be unlinked, but not overwritten.
+    let _ = std::fs::remove_file(&binary);
+    let [package, to] = [package, &folder.join(".")].map(|one| one.display().to_string());
+    Host::new("unpacker")?.run("dpkg-deb", &["--extract", &package, &to])?;
+    Ok(binary)
+}
