@@ -34,7 +34,8 @@ const FILES: [(&str, &str); 5] = [
     (
         "root/shell",
         "exec </dev/ttyS1 >/dev/ttyS1; stty raw -echo; echo '@@ up'\n\
-         while read -r line; do bash -ec \"$line\" </dev/null 2>&1; echo \"\n@@ $?\"; done\n",
+         while read -r line; do bash -ec \"$line\" </dev/null >/run/said 2>&1; status=$?\n\
+         cat /run/said; echo; echo @@ $status; done\n",
     ),
 ];
 
@@ -58,7 +59,8 @@ const MASKED: [&str; 8] = [
 
 pub(crate) struct Guest {
     shell: BufReader<UnixStream>,
-    _emulator: Process,
+    /// Its output is the guest's console.
+    pub(crate) emulator: Process,
     _folder: Scratch,
 }
 
@@ -94,7 +96,7 @@ impl Guest {
             .start(&host)?;
         let shell = until("the emulator", PATIENCE, || UnixStream::connect(at("shell")).ok())?;
         shell.set_read_timeout(Some(PATIENCE))?;
-        let mut guest = Self { shell: BufReader::new(shell), _emulator: emulator, _folder: folder };
+        let mut guest = Self { shell: BufReader::new(shell), emulator, _folder: folder };
         guest.wait_for_boot()?;
         Ok(guest)
     }
@@ -139,6 +141,8 @@ fn furnish(root: &Path, files: &[&Path]) -> Result<()> {
         let copy = root.join("root").join(file.file_name().context("a file's name")?);
         fs::copy(file, copy).with_context(|| file.display().to_string())?;
     }
+    // Indexing the manual pages would take a minute at each installation.
+    fs::remove_file(root.join("var/lib/man-db/auto-update")).context("man-db")?;
     let units = root.join("etc/systemd/system");
     for unit in ENABLED.map(Path::new) {
         let name = unit.file_name().context("a unit's name")?;

@@ -5,11 +5,10 @@
 mod guest;
 mod site;
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_lab::Observer;
+use leasehold_lab::{Observer, now_ns};
 
 use guest::{ADDRESS, MAC};
 use site::{LONG, Site, TTL, VIP};
@@ -145,7 +144,7 @@ fn network(site: &mut Site) -> Result<()> {
     restart(site, "NetworkManager")
 }
 
-/// A real-time loop starves every process and kernel thread, while interrupts still answer ARP.
+/// A real-time loop starves every process and kernel thread. Only interrupts still run.
 fn watchdog(site: &mut Site) -> Result<()> {
     let options = "echo 'LEASEHOLD_OPTS=\"--watchdog required\"' > /etc/default/leasehold";
     site.show(&format!("{options}; ! systemctl restart leasehold"))?;
@@ -156,15 +155,16 @@ fn watchdog(site: &mut Site) -> Result<()> {
     site.show("systemctl stop leasehold; sleep 10; systemctl start leasehold; sleep 10; sync")?;
     site.expect("cat /proc/sys/kernel/random/boot_id", &boot)?;
 
+    let mut reset = 0;
     let seen = site.judge("a hung kernel", TTL * 2, |site, _| {
         site.guest
             .send("sysctl kernel.sched_rt_runtime_us=-1; chrt -f 99 sh -c 'while :; do :; done'")?;
+        site.guest.emulator.wait_for_line("softdog: Initiating system reboot", LONG)?;
+        reset = now_ns();
         site.guest.wait_for_boot()
     })?;
     let successor =
         seen.reigns(VIP).into_iter().find(|one| one.mac != MAC).context("a successor")?;
-    let own: IpAddr = ADDRESS.parse()?;
-    let reset = seen.outage(own, seen.started_ns).context("the reset")?.from_ns;
     let ahead =
         successor.first_ns.checked_sub(reset).context("the reset came after the takeover")?;
     println!("== the guest was reset {} ms before its successor answered", ahead / 1_000_000);

@@ -64,18 +64,18 @@ impl Site {
     }
 
     /// Asks less often than in other tests: each answer costs the emulator time.
-    pub(crate) fn observe(&self, addresses: &[IpAddr]) -> Result<Observer> {
+    fn observe(&self) -> Result<Observer> {
         let own = [VIP, guest::ADDRESS.parse()?];
         let settings = Settings {
             interval: Duration::from_millis(20),
             askers: self.peers.lan.unused(64, &own),
-            ..Settings::new("eth0", addresses)
+            ..Settings::new("eth0", &[VIP])
         };
         Ok(Observer::start(&self.peers.client, settings)?)
     }
 
     pub(crate) fn wait_until_guest_answers(&self) -> Result<()> {
-        Ok(self.observe(&[VIP])?.wait_for(VIP, Some(guest::MAC), LONG).map(drop)?)
+        Ok(self.observe()?.wait_for(VIP, Some(guest::MAC), LONG).map(drop)?)
     }
 
     /// Runs `act` while the guest holds the VIP, and waits until it does again. Meanwhile the VIP
@@ -87,7 +87,7 @@ impl Site {
         act: impl FnOnce(&mut Self, &Observer) -> Result<()>,
     ) -> Result<Observation> {
         self.wait_until_guest_answers()?;
-        let observer = self.observe(&[VIP, guest::ADDRESS.parse()?])?;
+        let observer = self.observe()?;
         observer.wait_for(VIP, Some(guest::MAC), LONG)?;
         act(self, &observer)?;
         observer.wait_for(VIP, Some(guest::MAC), LONG)?;
