@@ -70,6 +70,16 @@ fn scripts_run_as_keepalived_script_on_a_machine_that_has_it() {
     assert_eq!(config.unwrap().global.alerts.script_user.as_deref(), Some("keepalived_script"));
 }
 
+#[test]
+fn what_needs_ipvs_gets_a_hint_in_the_words_of_keepalived() {
+    let text = "virtual_server 10.0.0.1 80 {\nlb_kind DR\n}\n";
+    let source = Source { node: None, file: "a", text };
+    let errors = keepalived::nftables_errors(&[source], &keepalived::NoIncludes);
+    let hints: Vec<&str> = errors.iter().filter_map(|one| one.hint.as_deref()).collect();
+    assert_eq!(hints.len(), 2, "{errors:?}");
+    assert!(hints[0].starts_with("write lb_algo wrr") && !hints[1].contains('='), "{hints:?}");
+}
+
 /// Files that a case includes lie in its folder `include`.
 struct Beside<'a>(&'a Path);
 

@@ -269,6 +269,15 @@ fn deep_nesting_is_an_error() {
     assert!(!good);
 }
 
+#[test]
+fn deep_nesting_in_a_document_is_named() {
+    let tables = format!("a = {}1{}", "{ a = ".repeat(1000), "}".repeat(1000));
+    for text in [tables, format!("{}a = 1", "a.".repeat(1000))] {
+        let (_, told) = document::parse_toml("a.toml", &text);
+        assert!(told.len() == 1 && told[0].message.contains("nested too deep"), "{told:?}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { timeout: 20_000, ..ProptestConfig::default() })]
 
@@ -348,6 +357,16 @@ fn a_range_of_all_addresses_is_refused() {
     let (good, told) =
         import("virtual_server_group a {\n ::/0 80\n}\nvirtual_server group a {\n}\n");
     assert!(!good && told.iter().any(|line| line.contains("is the limit")), "{told:?}");
+}
+
+#[test]
+fn too_many_real_servers_are_refused_with_a_place() {
+    let (good, told) = import(
+        "virtual_server_group a {\n 10.0.0.0/22 80\n}\nvirtual_server group a {\n\
+         ~SEQ(N,1,200) real_server 10.1.0.$N 80 { }\n}\n",
+    );
+    let is_placed = |line: &String| line.contains(":4:1: error: 204800 real servers");
+    assert!(!good && told.iter().any(is_placed), "{told:?}");
 }
 
 #[test]

@@ -67,7 +67,7 @@ pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
 #[must_use]
 pub fn nftables_errors(file: &str, text: &str) -> Vec<Diagnostic> {
     let Reading { config, places, .. } = read(file, text);
-    located_nftables_errors(&config, &places)
+    located_nftables_errors(&config, &places, Syntax::Toml)
 }
 
 /// The description of every setting.

@@ -247,6 +247,10 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
     if v6 && rule.from.is_none() && rule.to.is_none() {
         rule.from = network("::/0");
     }
+    // In a rule, unlike in a route, the kernel takes and ignores the bits beyond the prefix.
+    for network in [&mut rule.from, &mut rule.to].into_iter().flatten() {
+        *network = Network::of(network.address, network.prefix);
+    }
     match to_table {
         Some(table) => rule.table = table,
         None if line.is_void() => {}

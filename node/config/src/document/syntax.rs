@@ -45,7 +45,15 @@ pub(super) fn parse<'a>(
     }
     for error in errors {
         let place = lines.place(error.span().map_or(0, |span| span.start));
-        if !explained.contains(&place.line) {
+        if explained.contains(&place.line) {
+            continue;
+        }
+        // The parser speaks of its own recursion, in several wordings.
+        if error.message().contains("recursion") {
+            explained.insert(place.line);
+            let error = Diagnostic::error(Some(place), "tables or lists are nested too deep");
+            found.push(error.hint("no setting needs that: look for brackets that are not closed"));
+        } else {
             found.push(Diagnostic::error(Some(place), error.message().trim()));
         }
     }

@@ -67,7 +67,7 @@ pub fn to_config(
 #[must_use]
 pub fn nftables_errors(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diagnostic> {
     let (config, places, _) = read(sources, includes);
-    document::located_nftables_errors(&config, &places)
+    document::located_nftables_errors(&config, &places, Syntax::Keepalived)
 }
 
 fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Report) {
@@ -89,7 +89,7 @@ fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Rep
         warn_of_shared_includes(source, opened, &mut readers, &mut report);
         files.push((node, lower::lower(&statements, &mut report)));
     }
-    let (config, places) = merge::merge(&files, includes, &mut report);
+    let (config, places) = merge::merge(&mut files, includes, &mut report);
     (config, places, report)
 }
 

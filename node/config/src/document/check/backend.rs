@@ -3,11 +3,9 @@
 
 use leasehold_model::{Config, Dataplane, Forward, GroupEntry, Scheduler, Service, VirtualServer};
 
-use super::Check;
 use super::service::field;
+use super::{Check, Syntax};
 use crate::diagnostic::{Diagnostic, Found, Places};
-
-const IPVS: &str = "dataplane = \"ipvs\" on directors whose kernel has IPVS";
 
 /// Reports the settings that `dataplane` can't serve or serves differently, regardless of
 /// `global.dataplane`. IPVS serves everything that [`validate`](super::validate) accepts.
@@ -21,8 +19,12 @@ pub fn check_backend(config: &Config, dataplane: Dataplane) -> Vec<Diagnostic> {
     check.faults.into_iter().map(|fault| fault.of(config)).collect()
 }
 
-pub(crate) fn located_nftables_errors(config: &Config, places: &Places) -> Vec<Diagnostic> {
-    let (mut check, mut found) = (Check::default(), Found::default());
+pub(crate) fn located_nftables_errors(
+    config: &Config,
+    places: &Places,
+    syntax: Syntax,
+) -> Vec<Diagnostic> {
+    let (mut check, mut found) = (Check { syntax, ..Check::default() }, Found::default());
     check.nftables(config);
     let located = check.faults.into_iter().map(|fault| fault.locate(places));
     found.extend(located.filter(Diagnostic::is_error));
@@ -50,7 +52,14 @@ impl Check {
 
     fn refuse(&mut self, setting: &str, what: String) {
         let message = format!("nftables can't serve it: {what}");
-        self.at(setting, |check| check.error(message, IPVS));
+        let hint = self.worded(
+            "dataplane = \"ipvs\" on directors whose kernel has IPVS",
+            match setting {
+                "lb_algo" => "write lb_algo wrr (the default is wlc), or load the module ip_vs",
+                _ => "load the module ip_vs on every director",
+            },
+        );
+        self.at(setting, |check| check.error(message, hint));
     }
 
     fn nftables_server(&mut self, config: &Config, server: &VirtualServer) {

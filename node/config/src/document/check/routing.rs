@@ -1,7 +1,6 @@
 //! What routes and rules must fulfil for the kernel to take them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use leasehold_model::{Config, Instance, Network, Route, RouteKind, Rule};
 
@@ -88,7 +87,7 @@ impl Check {
             let hint = format!("0 to {longest}");
             return self.error(format!("prefix {prefix} is out of range"), &hint);
         }
-        let start = first(address, prefix);
+        let start = Network::of(address, prefix).address;
         if start != address {
             self.error(
                 format!("{address}/{prefix} has bits beyond its prefix"),
@@ -116,20 +115,6 @@ impl Check {
                     }
                 });
             }
-        }
-    }
-}
-
-fn first(address: IpAddr, prefix: u8) -> IpAddr {
-    let prefix = u32::from(prefix);
-    match address {
-        IpAddr::V4(v4) => {
-            let hosts = u32::MAX.checked_shr(prefix).unwrap_or(0);
-            std::net::Ipv4Addr::from_bits(v4.to_bits() & !hosts).into()
-        }
-        IpAddr::V6(v6) => {
-            let hosts = u128::MAX.checked_shr(prefix).unwrap_or(0);
-            std::net::Ipv6Addr::from_bits(v6.to_bits() & !hosts).into()
         }
     }
 }

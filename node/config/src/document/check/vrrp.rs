@@ -161,12 +161,13 @@ impl Check {
                 && instance.family() == Family::Inet6
                 && (!without.is_empty() || instance.directors.is_empty())
             {
+                let key = check.worded("src_ip", "unicast_src_ip");
                 let whose = match without.as_slice() {
                     [] => "no director has".to_owned(),
                     names => format!("{} has none", some_of(names.iter())),
                 };
                 check.error(
-                    format!("IPv6 unicast needs the src_ip of every director: {whose}"),
+                    format!("IPv6 unicast needs the {key} of every director: {whose}"),
                     check.worded(
                         "director.NAME.src_ip, or link-local peers (fe80::/10)",
                         "unicast_src_ip in each file, and leasehold import NODE=FILE for each",
@@ -184,9 +185,10 @@ impl Check {
             let Some(source) = own.src_ip else { continue };
             self.at_path(&["director", director, "src_ip"], |check| {
                 check.family_of_vips(instance, source);
-                check.own_address(instance, source, "src_ip");
+                check.own_address(instance, source, check.worded("src_ip", "the source address"));
+                let key = check.worded("src_ip", "source address");
                 if let Some(first) = seen.insert(source, director) {
-                    let message = format!("{source} is the src_ip of {first} already");
+                    let message = format!("{source} is the {key} of {first} already");
                     check.error(message, "an address that this director alone has");
                 }
                 if !peers.is_empty() && !peers.contains(&source) {

@@ -42,8 +42,10 @@ keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to e
 - BFD_CHECK is not served: a real server that nothing else checks is up.
 - A value such as `<NETMASK>` was never filled in: its line is ignored, with a warning.
 - What is not served is reported once, with file, line and column. Nothing is dropped silently.
-- A mail address without a domain is left out, and of an address that is written again in its block
-  the first line counts; both with a warning, since keepalived's own samples have them.
+- A mail address without a domain, such as `root`, gets `@localhost`, with a warning.
+- Of an address that is written again in its block, the first line counts, with a warning.
+- A virtual server with port 0, or without a port, gets persistence_timeout 360 if it has none, as
+  in keepalived.
 - A number out of its range, a bad address and an unbalanced brace are errors. keepalived logs
   them and goes on with a default.
 - The block of an unknown keyword is skipped as a whole. keepalived reads its lines as if they
@@ -80,8 +82,11 @@ keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to e
   warning: keepalived_script if this machine has that user, and otherwise root. Root runs only
   [files that root alone can change](notify.md#scripts). With enable_script_security no user is
   written: each director takes keepalived_script, or else nobody.
-- The files must agree on script_user, on the user of a shared script, and on the notify scripts of
-  a sync group.
+- The files must agree on who runs a shared script, and the scripts that name no user. Writing the
+  default, such as `script_user root`, agrees with leaving it out.
+- If notify_master, notify_backup, notify_fault or notify_stop of a sync group differs between the
+  files, each director keeps its own in the first member that has no such script. The import is
+  refused if every member has one, or if the group's `notify` differs.
 - `notify_master COMMAND USER GROUP`, and likewise notify_up and quorum_up: a command with arguments
   takes quotes, as in keepalived 2.
 - Each director keeps its own command of a vrrp_script and its own notify scripts of an instance.

@@ -25,6 +25,8 @@ pub(crate) struct Router {
     pub(crate) priority: Option<At<u8>>,
     pub(crate) advert_int_ms: Option<At<u32>>,
     pub(crate) version: Option<At<VrrpVersion>>,
+    /// Adverts are VRRPv3, because of `version` or for another reason.
+    pub(crate) is_v3: bool,
     pub(crate) authentication: Option<At<Auth>>,
     pub(crate) nopreempt: Option<Pos>,
     pub(crate) preempt_delay_ms: Option<At<u32>>,
@@ -262,6 +264,7 @@ impl Lower<'_> {
         let own = router.version.as_ref().map(|version| version.value);
         let version3 = fraction || own.or(file.global.vrrp_version) == Some(VrrpVersion::V3);
         let v6 = router.is_v6();
+        router.is_v3 = version3 || v6;
         let settings = &mut router.settings;
         if version3 && !v6 && settings.places.find("v3_checksum_as_v2").is_none() {
             settings.value.adverts.v3_checksum_as_v2 = file.checksum_as_v2;

@@ -58,10 +58,13 @@ impl Lower<'_> {
         match one.name() {
             "notification_email" => self.recipients(one, alerts, places),
             "notification_email_from" => {
-                let word = self.argument(one).filter(|word| self.can_be_mailed(word));
-                alerts.notification_email_from = word.map(|word| word.text.clone());
+                let word = self.argument(one);
+                alerts.notification_email_from = word.and_then(|word| self.mail_address(word));
             }
             "smtp_server" => alerts.smtp_server = self.smtp_server(one),
+            "smtp_connect_timeout" if self.is_zero_for_one(one) => {
+                alerts.smtp_connect_timeout_ms = Some(1000);
+            }
             "smtp_connect_timeout" => {
                 let read = timer(1, MAX_SMTP_TIMEOUT_MS);
                 alerts.smtp_connect_timeout_ms = self.value(one, "0.001 to 3600 seconds", read);
@@ -140,9 +143,9 @@ impl Lower<'_> {
     fn recipients(&mut self, one: &Statement, alerts: &mut Alerts, places: &mut Positions) {
         for line in self.block(one).unwrap_or_default() {
             for word in line.words() {
-                if self.can_be_mailed(word) {
-                    places.add(format!("notification_email.{}", word.text), word.at);
-                    alerts.notification_email.push(word.text.clone());
+                if let Some(address) = self.mail_address(word) {
+                    places.add(format!("notification_email.{address}"), word.at);
+                    alerts.notification_email.push(address);
                 }
             }
         }
@@ -150,15 +153,20 @@ impl Lower<'_> {
         alerts.notification_email.dedup();
     }
 
-    /// Whether the word is a mail address. A bad one is only a warning: keepalived passes anything
-    /// to its relay, and its own samples have names without a domain.
-    fn can_be_mailed(&mut self, word: &Word) -> bool {
-        let can = mail::is_address(&word.text);
-        if !can {
-            let message = format!("{:?} is no mail address, and is left out", word.text);
-            self.report.warn(word.at, message, "with a domain, for example ops@example.org");
+    /// keepalived passes any word to its relay, which takes a name without a domain, such as
+    /// `root`, for one of its own users. So a bad address is only a warning.
+    fn mail_address(&mut self, word: &Word) -> Option<String> {
+        let text = &word.text;
+        if mail::is_address(text) {
+            return Some(text.clone());
         }
-        can
+        let local = Some(format!("{text}@localhost")).filter(|local| mail::is_address(local));
+        let message = match &local {
+            Some(local) => format!("{text} has no domain: {local} is used"),
+            None => format!("{text:?} is no mail address, and is left out"),
+        };
+        self.report.warn(word.at, message, "write a whole address, such as ops@example.org");
+        local
     }
 
     /// `smtp_server HOST [PORT]`.

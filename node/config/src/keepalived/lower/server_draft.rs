@@ -103,6 +103,16 @@ impl Lower<'_> {
         }
     }
 
+    /// The kernel serves port 0, which is every port, only with persistence.
+    pub(super) fn persist_for_every_port(&mut self, draft: &mut ServerDraft, at: Pos) {
+        if draft.persistence_timeout.is_none_or(|timeout| timeout.value == 0) {
+            let message =
+                "port 0 is every port and means persistence_timeout 360, as in keepalived";
+            self.report.warn(at, message, "give persistence_timeout, or a port");
+            draft.persistence_timeout = Some(At { value: DEFAULT_PERSISTENCE_S, at });
+        }
+    }
+
     fn persistence(&mut self, draft: &ServerDraft) -> Option<Persistence> {
         let granularity = draft.granularity.as_ref();
         let timeout_s = match (&draft.persistence_timeout, granularity) {

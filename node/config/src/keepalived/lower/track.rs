@@ -31,6 +31,7 @@ impl Lower<'_> {
                 "interval" => {
                     script.interval_ms = self.value(line, seconds, &times).unwrap_or(1000);
                 }
+                "timeout" if self.is_zero_for_one(line) => script.timeout_ms = Some(1000),
                 "timeout" => script.timeout_ms = self.value(line, seconds, &times),
                 "weight" => script.weight = self.weight_line(line, Tracked::Script),
                 "rise" => script.rise = self.count(line),

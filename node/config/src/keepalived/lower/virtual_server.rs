@@ -84,6 +84,9 @@ impl Lower<'_> {
             }
         }
         let port = port_of(&server.value.service, ports);
+        if port == Some(0) {
+            self.persist_for_every_port(&mut draft, server.at);
+        }
         self.apply_draft(&draft, &mut server, port.unwrap_or(0));
         let (mut reals, mut seen) = (Vec::new(), BTreeSet::new());
         for line in block.iter().filter(|line| line.name() == "real_server") {

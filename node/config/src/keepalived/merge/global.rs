@@ -8,13 +8,29 @@ use crate::keepalived::keywords::values::timeouts_text;
 use crate::keepalived::lower::{LoweredSyncDaemon, NodeFile};
 use crate::keepalived::report::At;
 
+/// The defaults of scripts and instances, which are compared where they take effect.
+const DEFAULTS: [&str; 3] = ["script_user", "script_group", "vrrp_version"];
+
 impl Merge<'_> {
     /// Takes the VRRP and alert settings from the first file.
     pub(super) fn global(&mut self, files: &Files<'_>) {
+        let Some((_, first)) = files.first() else { return };
+        let of_alerts = alerts_settings(&first.global.alerts);
+        for (setting, at) in &first.places.0 {
+            let name = setting.split('.').next().unwrap_or_default();
+            let mut path = vec!["global"];
+            path.extend(of_alerts.iter().any(|(own, _)| *own == name).then_some("alerts"));
+            self.note_setting(&path, setting, *at);
+        }
+        self.config.global = first.global.clone();
+    }
+
+    pub(super) fn compare_globals(&mut self, files: &Files<'_>) {
         let Some(((_, first), others)) = files.split_first() else { return };
         let settings = |file: &NodeFile| {
             let mut all = global_settings(&file.global);
             all.extend(alerts_settings(&file.global.alerts));
+            all.retain(|(key, _)| !DEFAULTS.contains(key));
             all
         };
         for (_, other) in others {
@@ -32,14 +48,6 @@ impl Merge<'_> {
                 self.report_difference(name, &mine, at(first), &theirs, at(other));
             }
         }
-        let of_alerts = alerts_settings(&first.global.alerts);
-        for (setting, at) in &first.places.0 {
-            let name = setting.split('.').next().unwrap_or_default();
-            let mut path = vec!["global"];
-            path.extend(of_alerts.iter().any(|(own, _)| *own == name).then_some("alerts"));
-            self.note_setting(&path, setting, *at);
-        }
-        self.config.global = first.global.clone();
     }
 
     pub(super) fn router_ids(&mut self, files: &Files<'_>) {

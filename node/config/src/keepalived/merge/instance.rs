@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Instance, Notify, Vip, Zoned};
+use leasehold_model::{Family, Instance, Notify, Vip, VrrpVersion, Zoned};
 
 use super::{Files, Merge, absent_nodes, differences, first_indices};
 use crate::document::canonical;
@@ -103,6 +103,13 @@ impl Merge<'_> {
             virtual_ipaddress_excluded: first.vips(&interface.value, &first.excluded),
             ..first.shared_settings(&interface.value)
         };
+        instance.adverts.version = first.version.map(|version| version.value);
+        // The instance's file may have another vrrp_version than the first file.
+        if instance.family() == Family::Inet
+            && instance.version(&self.config.global) != first.spoken()
+        {
+            instance.adverts.version = Some(first.spoken());
+        }
         self.preemption(members, &mut instance);
         self.peers(members, &mut instance);
         for member in members {
@@ -123,6 +130,11 @@ impl Merge<'_> {
             |router: &Router| router.advert_int_ms.unwrap_or(At { value: 1000, at: router.at });
         let seconds = |ms: &u32| (f64::from(*ms) / 1000.0).to_string();
         self.compare_values("advert_int", &every(first), &every(other), seconds);
+        let version = |router: &Router| At {
+            value: if router.is_v3 { 3 } else { 2 },
+            at: router.version.map_or(router.at, |version| version.at),
+        };
+        self.compare_values("version", &version(first), &version(other), u8::to_string);
         // Only the first eight bytes of a password go on the wire.
         let auth = |router: &Router| {
             let auth = &router.authentication.as_ref()?.value;
@@ -242,6 +254,11 @@ impl Member<'_> {
 }
 
 impl Router {
+    /// The version of this director's adverts.
+    fn spoken(&self) -> VrrpVersion {
+        if self.is_v3 { VrrpVersion::V3 } else { VrrpVersion::V2 }
+    }
+
     /// The settings that all directors share, with this director's interface renamed to
     /// `base`.
     fn shared_settings(&self, base: &str) -> Instance {
@@ -249,7 +266,6 @@ impl Router {
         let named = |name: &str| if name == own { base.to_owned() } else { name.to_owned() };
         let mut shared = self.settings.value.clone();
         shared.notify = Notify::default();
-        shared.adverts.version = self.version.as_ref().map(|version| version.value);
         let tracked = std::mem::take(&mut shared.tracking.interfaces);
         shared.tracking.interfaces =
             tracked.into_iter().map(|(name, weight)| (named(&name), weight)).collect();

@@ -10,6 +10,7 @@ mod director;
 mod global;
 mod instance;
 mod script;
+mod sync_group;
 mod virtual_server;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_model::Config;
 
 use crate::diagnostic::Places;
-use crate::document::write::{
-    Setting, file_settings, process_settings, script_settings, sync_group_settings,
-};
-use crate::keepalived::lower::{LoweredSyncGroup, Named, NodeFile};
+use crate::document::write::{Setting, file_settings, process_settings};
+use crate::keepalived::lower::{Named, NodeFile};
 use crate::keepalived::report::{At, Pos, Report};
 use crate::keepalived::{Includes, keywords};
 
@@ -31,11 +30,10 @@ const SAME: &str = "the same on every node";
 
 /// The TOML keys on which the files must agree. Otherwise the nodes would not hear each other, or
 /// one node's value would misdirect the traffic of another or give its scripts more rights.
-const MUST_AGREE: [&str; 17] = [
+const MUST_AGREE: [&str; 13] = [
     "virtual_router_id",
     "advert_int",
     "version",
-    "vrrp_version",
     "vrrp_mcast_group4",
     "vrrp_mcast_group6",
     "mcast_dst_ip",
@@ -46,28 +44,27 @@ const MUST_AGREE: [&str; 17] = [
     "members",
     "lb_kind",
     "script_user",
-    "script_group",
-    "user",
-    "group",
 ];
 
 /// The merged configuration, and the source position of each setting for later validation errors.
 pub(super) fn merge(
-    files: &Files<'_>,
+    files: &mut Files<'_>,
     machine: &dyn Includes,
     report: &mut Report,
 ) -> (Config, Places) {
+    sync_group::keep_own_scripts(files, report);
     let mut merge = Merge { report, config: Config::default(), places: Places::default() };
     merge.global(files);
+    merge.script_user(files, machine);
+    merge.compare_globals(files);
     merge.router_ids(files);
     merge.mcast_group4(files);
     let groups =
         merge.named(files, "sync_group", |file| &file.sync_groups, Merge::compare_sync_groups);
     merge.config.sync_groups = groups.into_iter().map(|(name, one)| (name, one.group)).collect();
     merge.config.scripts =
-        merge.named(files, "script", |file| &file.scripts, by_settings(script_settings));
+        merge.named(files, "script", |file| &file.scripts, Merge::compare_scripts);
     merge.own_commands(files);
-    merge.script_user(files, machine);
     merge.config.processes =
         merge.named(files, "process", |file| &file.processes, by_settings(process_settings));
     merge.config.files = merge.named(files, "file", |file| &file.files, by_settings(file_settings));
@@ -127,26 +124,6 @@ impl Merge<'_> {
             None => path.push(setting),
         }
         self.note(&path, at);
-    }
-
-    /// A group has one set of notify scripts, and another director's could move an address there.
-    fn compare_sync_groups(
-        &mut self,
-        first: &Named<LoweredSyncGroup>,
-        other: &Named<LoweredSyncGroup>,
-    ) {
-        let settings = |one: &Named<LoweredSyncGroup>| sync_group_settings(&one.value.group);
-        let scripts = first.value.group.notify.scripts().map(|(key, _)| key);
-        for (key, mine, theirs) in differences(&settings(first), &settings(other)) {
-            let [there, here] = [first, other].map(|one| one.places.find(key).unwrap_or(one.at));
-            if scripts.contains(&key) {
-                let message = format!("{key} differs from {}", self.report.place(there));
-                let hint = "put it in a vrrp_instance, where each director keeps its own";
-                self.report.error(here, message, hint);
-            } else {
-                self.report_difference(key, &mine, there, &theirs, here);
-            }
-        }
     }
 
     fn compare_values<T>(

@@ -1,34 +1,83 @@
 //! Decides who runs the scripts, and keeps each director's own tracked commands.
 
-use leasehold_model::Script;
+use leasehold_model::{Script, TrackScript};
 
-use super::{Files, Merge, SAME};
+use super::{Files, Merge, SAME, by_settings};
+use crate::document::write::script_settings;
 use crate::keepalived::Includes;
-use crate::keepalived::report::Pos;
+use crate::keepalived::lower::Named;
+use crate::keepalived::report::{At, Pos};
 
 /// keepalived runs scripts as this user if it exists, and otherwise as root.
 const DEFAULT_USER: &str = "keepalived_script";
 
+/// A user and a group. Without a user, each director takes [`DEFAULT_USER`] or else nobody.
+type Who<'a> = (Option<&'a str>, Option<&'a str>);
+
 impl Merge<'_> {
-    /// Writes keepalived's default user into the configuration, whose own default is never root.
+    /// Decides who runs the scripts that name no user. The files must agree on that, whether they
+    /// write `script_user` or rely on keepalived's default.
     pub(super) fn script_user(&mut self, files: &Files<'_>, machine: &dyn Includes) {
-        let slot = &mut self.config.global.alerts.script_user;
-        let first = files.iter().find_map(|(_, file)| file.script_without_user);
-        let Some(at) = first.filter(|_| slot.is_none()) else { return };
-        if files.iter().any(|(_, file)| file.script_security) {
+        let default = self.default_user(files, machine);
+        let mut all = files.iter().filter_map(|(_, file)| {
+            let alerts = &file.global.alerts;
+            Some(match alerts.script_user.as_deref() {
+                None => At { value: (default, None), at: file.script_without_user? },
+                user => At {
+                    value: (user, alerts.script_group.as_deref()),
+                    at: file.places.find("script_user").unwrap_or(file.at),
+                },
+            })
+        });
+        let Some(first) = all.next() else { return };
+        for other in all {
+            self.compare_values("script_user", &first, &other, shown);
+        }
+        self.note(&["global", "alerts", "script_user"], first.at);
+        let alerts = &mut self.config.global.alerts;
+        alerts.script_user = first.value.0.map(str::to_owned);
+        alerts.script_group = first.value.1.map(str::to_owned);
+    }
+
+    /// keepalived's default user, with a warning, if a file relies on it. It is written into the
+    /// configuration, whose own default is never root.
+    fn default_user(&mut self, files: &Files<'_>, machine: &dyn Includes) -> Option<&'static str> {
+        let files = files.iter().map(|(_, file)| file);
+        let mut without = files.filter(|file| file.global.alerts.script_user.is_none());
+        let at = without.clone().find_map(|file| file.script_without_user)?;
+        if without.any(|file| file.script_security) {
             // Naming the user would switch the scripts off on a director that lacks it.
             let message =
                 format!("no script_user: scripts run as {DEFAULT_USER}, or else as nobody");
-            return self.report.warn(at, message, "keepalived runs none of them without that user");
+            self.report.warn(at, message, "keepalived runs none of them without that user");
+            return None;
         }
         let (user, hint) = if machine.has_user(DEFAULT_USER) {
             (DEFAULT_USER, "a director without that user runs none of them")
         } else {
-            ("root", "root skips a script that another user can change")
+            ("root", "check that only root can change them, or write script_user in global_defs")
         };
-        *slot = Some(user.to_owned());
         let message = format!("no script_user: scripts run as {user}, as in keepalived");
         self.report.warn(at, message, hint);
+        Some(user)
+    }
+
+    /// Compares two files' versions of a `vrrp_script`.
+    pub(super) fn compare_scripts(
+        &mut self,
+        first: &Named<TrackScript>,
+        other: &Named<TrackScript>,
+    ) {
+        let both = [first, other];
+        let at = both.map(|one| one.places.find("user").unwrap_or(one.at));
+        let name = format!("vrrp_script {}", first.name);
+        self.compare_users(&name, both.map(|one| [&one.value.script]), at);
+        let others = |script: &TrackScript| {
+            let mut all = script_settings(script);
+            all.retain(|(key, _)| !["user", "group"].contains(key));
+            all
+        };
+        by_settings(others)(self, first, other);
     }
 
     /// Refuses the scripts of `key` if two files both have some, and run them as different users.
@@ -38,7 +87,11 @@ impl Merge<'_> {
         scripts: [impl IntoIterator<Item = &'s Script>; 2],
         [first, other]: [Pos; 2],
     ) {
-        let who = |one: &'s Script| (&one.user, &one.group);
+        let alerts = &self.config.global.alerts;
+        let who = |one: &'s Script| match one.user.as_deref() {
+            None => shown(&(alerts.script_user.as_deref(), alerts.script_group.as_deref())),
+            user => shown(&(user, one.group.as_deref())),
+        };
         let [mut mine, mut theirs] =
             scripts.map(|all| all.into_iter().map(who).collect::<Vec<_>>());
         mine.dedup();
@@ -65,5 +118,14 @@ impl Merge<'_> {
                 }
             }
         }
+    }
+}
+
+/// Equal texts mean equal rights.
+fn shown(who: &Who<'_>) -> String {
+    match *who {
+        (None, _) => format!("{DEFAULT_USER} or nobody"),
+        (Some(user), None) | (Some(user @ "root"), Some("root")) => user.to_owned(),
+        (Some(user), Some(group)) => format!("{user} {group}"),
     }
 }

@@ -59,6 +59,10 @@ impl Merge<'_> {
                 self.report.warn(first.at, message, &hint);
             }
             let index = self.config.virtual_servers.len().to_string();
+            if index == "0" {
+                // An error about all virtual servers together points here.
+                self.note(&["virtual_server"], first.at);
+            }
             self.note(&["virtual_server", &index], first.at);
             for (path, at) in &first.places {
                 let path = path.iter().map(String::as_str);

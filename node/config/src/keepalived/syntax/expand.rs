@@ -182,7 +182,10 @@ impl Expander<'_> {
             }
         }
         if let Some(first) = line.first() {
-            self.report.error(first.at, "the substitution does not end", "");
+            let hint = format!(
+                "a definition contains itself, or the line needs over {MAX_SUBSTITUTIONS} substitutions"
+            );
+            self.report.error(first.at, "the substitution does not end", &hint);
         }
     }
 
@@ -203,7 +206,7 @@ impl Expander<'_> {
     fn work(&mut self, at: Pos, characters: usize) -> bool {
         self.work = self.work.saturating_add(characters);
         if self.work > MAX_WORK {
-            self.stop(at, "the configuration expands without end");
+            self.stop(at, "the configuration is too long, or expands without end");
         }
         !self.full
     }
@@ -211,7 +214,7 @@ impl Expander<'_> {
     fn stop(&mut self, at: Pos, message: &str) {
         if !self.full {
             self.full = true;
-            self.report.error(at, message, "fewer includes, definitions and generators");
+            self.report.error(at, message, "fewer lines, includes, definitions and generators");
         }
     }
 

@@ -1,0 +1,85 @@
+//! Merges the `vrrp_sync_group` blocks of the same name, whose notify scripts may differ.
+
+use std::collections::BTreeMap;
+
+use leasehold_model::Notify;
+
+use super::{Files, Merge, differences, first_indices};
+use crate::document::write::sync_group_settings;
+use crate::keepalived::lower::{LoweredSyncGroup, Named};
+use crate::keepalived::report::Report;
+
+/// The scripts that are called alike for a group and for its members. `notify` is not among them:
+/// its arguments say whose it is.
+const ALIKE: [&str; 4] = ["notify_master", "notify_backup", "notify_fault", "notify_stop"];
+
+/// Moves each notify script of a group that differs between the files to a member instance without
+/// one. There each director keeps its own, and the members change state together.
+pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
+    // For each group, the index of every file that has it, and its index in that file.
+    let mut groups: BTreeMap<String, Vec<(usize, usize)>> = BTreeMap::new();
+    let mut routers = Vec::new();
+    for (number, (_, file)) in files.iter().enumerate() {
+        for (index, group) in file.sync_groups.iter().enumerate() {
+            groups.entry(group.name.clone()).or_default().push((number, index));
+        }
+        routers.push(first_indices(file.routers.iter().map(|one| one.name.clone())));
+    }
+    let keys = Notify::default().scripts().map(|(key, _)| key);
+    for (slot, key) in keys.into_iter().enumerate().filter(|(_, key)| ALIKE.contains(key)) {
+        for (name, copies) in &groups {
+            let mut all = copies.iter().map(|(file, index)| &files[*file].1.sync_groups[*index]);
+            let Some(first) = all.next() else { continue };
+            let script = first.value.group.notify.scripts()[slot].1;
+            let Some(other) = all.find(|one| one.value.group.notify.scripts()[slot].1 != script)
+            else {
+                continue;
+            };
+            let vacant = |member: &String, file: usize| {
+                let index = *routers[file].get(member)?;
+                let notify = &files[file].1.routers[index].settings.value.notify;
+                notify.scripts()[slot].1.is_none().then_some(index)
+            };
+            let Some((member, indices)) = first.value.group.members.iter().find_map(|member| {
+                let indices = copies.iter().map(|(file, _)| vacant(member, *file));
+                Some((member, indices.collect::<Option<Vec<usize>>>()?))
+            }) else {
+                continue;
+            };
+            let message = format!(
+                "{key} of {name} differs between the files: each director keeps its own, in {member}"
+            );
+            report.warn(other.places.find(key).unwrap_or(other.at), message, "");
+            for (&(file, group), router) in copies.iter().zip(indices) {
+                let file = &mut files[file].1;
+                let (group, to) =
+                    (&mut file.sync_groups[group], &mut file.routers[router].settings);
+                *to.value.notify.scripts_mut()[slot] =
+                    group.value.group.notify.scripts_mut()[slot].take();
+                to.places.0.extend(group.places.find(key).map(|at| (key.to_owned(), at)));
+            }
+        }
+    }
+}
+
+impl Merge<'_> {
+    /// A group has one set of notify scripts, and another director's could move an address there.
+    pub(super) fn compare_sync_groups(
+        &mut self,
+        first: &Named<LoweredSyncGroup>,
+        other: &Named<LoweredSyncGroup>,
+    ) {
+        let settings = |one: &Named<LoweredSyncGroup>| sync_group_settings(&one.value.group);
+        let scripts = first.value.group.notify.scripts().map(|(key, _)| key);
+        for (key, mine, theirs) in differences(&settings(first), &settings(other)) {
+            let [there, here] = [first, other].map(|one| one.places.find(key).unwrap_or(one.at));
+            if scripts.contains(&key) {
+                let message = format!("{key} differs from {}", self.report.place(there));
+                let hint = "put it in a vrrp_instance, where each director keeps its own";
+                self.report.error(here, message, hint);
+            } else {
+                self.report_difference(key, &mine, there, &theirs, here);
+            }
+        }
+    }
+}
