@@ -274,7 +274,11 @@ impl Judge<'_> {
         let files = tracking.files.keys().filter_map(|name| {
             Some(format!("tracked file {name}: {}", self.facts.odd_files.get(name)?))
         });
-        let all: Vec<String> = scripts.chain(files).take(REMARKS_MAX).collect();
+        let mut all: Vec<String> = scripts.chain(files).collect();
+        if all.len() > REMARKS_MAX {
+            let more = all.drain(REMARKS_MAX..).count();
+            all.push(format!("and {more} more in the log"));
+        }
         (!all.is_empty()).then(|| all.join("; "))
     }
 

@@ -55,10 +55,11 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     let mut gate = settings.pin_dir.as_deref().map(Gate::adopt).transpose()?;
     let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon wants a process id")?;
     let handle = pidfd_open(daemon, PidfdFlags::empty());
+    let watchdog = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
+    let mut watchdog = watchdog.context("guard: the watchdog")?;
     let charge = if getppid() == Some(daemon) {
         let handle = handle.context("guard: a handle on the daemon")?;
-        let watchdog = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
-        match watch(settings.hung_after, watchdog.context("guard: the watchdog")?)? {
+        match watch(settings.hung_after, &mut watchdog)? {
             End::Dismissed => return Ok(()),
             End::Silent(charge) => {
                 // It may be dead already.
@@ -71,7 +72,7 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
         // The daemon died before the guard came up, holding nothing. Its pid may be reused by now.
         Charge::default()
     };
-    finish(gate.as_mut(), identity, &charge, &services)
+    finish(gate.as_mut(), identity, &charge, &services, watchdog)
 }
 
 /// The daemon counts as hung after this many poll timeouts in a row. A clock would not do: after a
@@ -86,7 +87,7 @@ enum End {
 }
 
 /// Reads lines until they say goodbye, end, or stop coming. Feeds the watchdog until then.
-fn watch(hung_after: Duration, mut watchdog: Option<Watchdog>) -> anyhow::Result<End> {
+fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Result<End> {
     let mut stdin = std::io::stdin().lock();
     let mut buffer: Vec<u8> = Vec::new();
     let mut chunk = vec![0_u8; 64 * 1024];
@@ -139,26 +140,32 @@ fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
 }
 
 /// Cleans up after the dead daemon. Logs only at the end: the log's reader may be what is stuck.
+///
+/// The watchdog stays armed until this machine answers for no VIP.
 fn finish(
     gate: Option<&mut Gate>,
     identity: Identity,
     charge: &Charge,
     services: &Path,
+    watchdog: Option<Watchdog>,
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let told = match gate {
             // A witness has no addresses and no leases.
             None if charge.vips.is_empty() && charge.leases.held.is_empty() => {
+                drop(watchdog);
                 report::tell_peers(identity, charge).await
             }
             None => {
                 strip(None, charge, services).await?;
+                drop(watchdog);
                 say_farewell(&charge.farewells);
                 report::tell_peers(identity, charge).await
             }
             Some(gate) => {
                 gate.close_all().context("guard: closing the fence")?;
+                drop(watchdog);
                 say_farewell(&charge.farewells);
                 // The fence is closed, so release first: unbinding may be slow.
                 let told = report::tell_peers(identity, charge).await;

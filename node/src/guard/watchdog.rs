@@ -18,6 +18,9 @@ use crate::sys;
 /// The old name of `watchdog0`.
 const FIRST_DEVICE: (u64, u64) = (10, 130);
 
+/// The timeout if none can beat the lease. The shortest would then only risk needless resets.
+const LENIENT_SECONDS: u64 = 15;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     Optional,
@@ -38,7 +41,7 @@ pub(crate) fn prepare(path: &Path, need: Need, timing: &Timing) -> anyhow::Resul
         Ok(timeout) => (
             Some(path.to_owned()),
             format!(
-                "{shown} resets after {timeout:?} at the soonest, and a lease can move after \
+                "{shown} resets after {timeout:?}, and a lease can move after \
                  {limit:?}: use the profile wan or lifetime, or a quicker watchdog"
             ),
         ),
@@ -55,7 +58,8 @@ pub(crate) fn prepare(path: &Path, need: Need, timing: &Timing) -> anyhow::Resul
 fn set_timeout(path: &Path, limit: Duration) -> anyhow::Result<Duration> {
     let watchdog = Watchdog::arm(path)?;
     // Drivers count in seconds, and refuse what is below their minimum.
-    let mut candidates = limit.as_secs().max(1)..=60;
+    let shortest = if limit.as_secs() > 0 { limit.as_secs() } else { LENIENT_SECONDS };
+    let mut candidates = shortest..=60;
     let seconds = candidates.find_map(|one| sys::set_watchdog_timeout(&watchdog.0, one).ok());
     seconds.map(Duration::from_secs).context("its driver takes no timeout of up to a minute")
 }
@@ -101,5 +105,9 @@ fn is_unstoppable(path: &Path) -> anyhow::Result<bool> {
         device.file_type().is_char_device() && class.ends_with("watchdog"),
         "it is no watchdog device"
     );
-    Ok(fs::read_to_string(folder.join("nowayout")).is_ok_and(|text| text.trim() == "1"))
+    let nowayout = fs::read_to_string(folder.join("nowayout"));
+    Ok(nowayout
+        .context("without CONFIG_WATCHDOG_SYSFS, it is unknown if it can be disarmed")?
+        .trim()
+        != "0")
 }

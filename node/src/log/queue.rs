@@ -68,15 +68,16 @@ pub(crate) fn flush() -> bool {
 fn write(received: &Receiver<Message>, to: &mut impl Sink, lost: &AtomicU64) {
     for message in received {
         match message {
-            // If standard error is closed, there is nowhere to report that.
-            Message::Line(line) => drop(to.send(&line)),
+            Message::Line(line) => {
+                lost.fetch_add(u64::from(to.send(&line).is_err()), Ordering::Relaxed);
+            }
             Message::Flush(answer) => {
                 let _ = answer.try_send(());
             }
         }
         let count = lost.swap(0, Ordering::Relaxed);
-        if count > 0 {
-            let _ = to.report_loss(count);
+        if count > 0 && to.report_loss(count).is_err() {
+            lost.fetch_add(count, Ordering::Relaxed);
         }
     }
 }
@@ -146,7 +147,9 @@ mod tests {
         hand_on(&writer, b"a line\n", &LOST);
         writer.try_send(Message::Flush(answer)).expect("there is room");
         drop(writer);
-        write(&received, &mut Closed, &AtomicU64::new(0));
+        let lost = AtomicU64::new(0);
+        write(&received, &mut Closed, &lost);
+        assert_eq!(lost.into_inner(), 1);
         assert_eq!(written.try_recv(), Ok(()));
     }
 }

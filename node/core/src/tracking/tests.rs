@@ -480,3 +480,16 @@ fn a_script_that_cannot_start_is_only_remarked_on() {
         assert_eq!(verdicts["VI_1"], Verdict { remark: remark.clone(), ..Verdict::default() });
     }
 }
+
+#[test]
+fn remarks_beyond_the_limit_are_counted() {
+    let names = || ["a", "b", "c", "d", "e"].map(str::to_owned).into_iter();
+    let odd_files = names().map(|name| (name, "odd".to_owned())).collect();
+    let files = names().map(|name| (name, Weight::default())).collect();
+    let (config, facts) = (
+        config(Tracking { files, ..Tracking::default() }),
+        Facts { odd_files, ..Facts::default() },
+    );
+    let remark = judge(&config, "ds1", &facts, &BTreeMap::new())["VI_1"].remark.clone();
+    assert!(remark.unwrap().ends_with("file c: odd; and 2 more in the log"));
+}

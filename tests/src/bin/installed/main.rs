@@ -80,7 +80,8 @@ fn operate(site: &mut Site) -> Result<()> {
     site.show("systemctl enable --now keepalived")?;
     site.wait_until_guest_answers()?;
     site.expect("systemctl is-failed leasehold || true", "inactive")?;
-    site.show("systemctl disable --now keepalived; dpkg --purge leasehold").map(drop)
+    site.expect("systemctl stop keepalived; dpkg --purge leasehold", "keys of a former cluster")?;
+    site.show("systemctl mask keepalived").map(drop)
 }
 
 fn join(site: &mut Site) -> Result<()> {
@@ -92,13 +93,17 @@ fn join(site: &mut Site) -> Result<()> {
     site.show("systemctl enable --now leasehold").map(drop)
 }
 
-/// Joins with the old package, and upgrades while it holds the VIP.
+/// Joins with the old binary installed by hand, and upgrades twice while it holds the VIP.
 fn upgrade(site: &mut Site) -> Result<()> {
-    site.show("dpkg -i old.deb")?;
+    site.show("dpkg --extract old.deb old; cp old/usr/bin/leasehold /usr/bin/; cp old/lib/systemd/system/leasehold.service /etc/systemd/system/")?;
     join(site)?;
     site.peers.apply("toml", CONFIGURATION)?;
+    site.judge("switch to the package", TTL / 2, |site, observer| {
+        away(site, observer, "systemctl disable leasehold; rm /etc/systemd/system/leasehold.service; dpkg -i old.deb")
+    })?;
     site.judge("upgrade", TTL / 2, |site, observer| away(site, observer, "dpkg -i new.deb"))?;
     site.judge("upgrade of the peers", TTL / 2, |site, _| site.upgrade_peers())?;
+    ensure!(!site.show("leasehold explain VI_1")?.contains("script"), "the script does not work");
     site.expect("leasehold ipvs", "192.168.1.50:80")
 }
 
@@ -190,7 +195,10 @@ fn remove(site: &mut Site) -> Result<()> {
     (0..2).try_for_each(|peer| site.peers.stop(peer))?;
     site.show(&format!("ip address add {VIP}/24 dev eth0"))?;
     site.wait_until_guest_answers().context("another program's VIP is not answered")?;
-    site.show("dpkg --purge leasehold; ! ls /var/lib/leasehold /etc/default/leasehold").map(drop)
+    site.show(
+        "dpkg --purge leasehold; test ! -e /var/lib/leasehold; test ! -e /etc/default/leasehold",
+    )
+    .map(drop)
 }
 
 /// Runs a line that must make another director take the VIP over, at least for a while.
