@@ -3,6 +3,7 @@
 //! Nothing here opens a file, reads a clock or knows how anything travels: states, reports and
 //! lengths of time are arguments, and every answer is a value.
 
+pub mod events;
 pub mod gateways;
 pub mod greetings;
 pub mod leader;

@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
+use leasehold_node_core::events::Chronicler;
 use leasehold_node_core::leader::{
     Contact, Leader, LeaderCommand, Leases, Notice, Renewal, Reply, Reports, Settled,
 };
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::lease::{LastAcknowledged, Timing, takeover};
-use tokio::sync::{mpsc, oneshot, watch};
+use leasehold_raft::state::News;
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::Group;
@@ -23,6 +25,9 @@ pub use handle::Handle;
 /// Requests that may wait. Each member has a few renewals under way at most.
 const QUEUE: usize = 1024;
 
+/// News for the journal that may wait for a reader. The oldest is dropped.
+const NEWS: usize = 256;
+
 enum Event {
     Leadership(Option<u64>),
     Renew(NodeId, Renewal, oneshot::Sender<Reply>),
@@ -31,9 +36,18 @@ enum Event {
     Explain(GroupId, oneshot::Sender<Option<Explanation>>),
     Confirmed(u64, bool),
     Settled(u64, Settled),
-    TakeoverBound(Option<(u64, BootNanos)>),
+    TakeoverBound(Option<Takeover>),
     /// The timer ran out, or the state changed.
     Wake,
+}
+
+/// What the voters say of the leaders before `term`.
+struct Takeover {
+    term: u64,
+    /// The latest instant at which one of those can have been confirmed.
+    latest: BootNanos,
+    /// Since when some voter has had no leader. Only for the journal.
+    earliest: BootNanos,
 }
 
 /// Starts the governor. It idles while this node does not lead.
@@ -42,19 +56,31 @@ pub fn spawn(group: Group, timing: Timing) -> Handle {
     let (events, queue) = mpsc::channel(QUEUE);
     let (published, reports) = watch::channel(Arc::default());
     let leader = Leader::new(group.node(), timing, boot_now());
-    let (waiting, tasks) = (BTreeMap::new(), JoinSet::new());
-    let governor = Governor { leader, group, timing, published, waiting, last_request: 0, tasks };
+    let news = broadcast::Sender::new(NEWS);
+    let governor = Governor {
+        leader,
+        chronicler: Chronicler::new(timing),
+        group,
+        timing,
+        published,
+        news: news.clone(),
+        waiting: BTreeMap::new(),
+        last_request: 0,
+        tasks: JoinSet::new(),
+    };
     tokio::spawn(governor.run(queue));
-    Handle { events, reports, explaining: Arc::default() }
+    Handle { events, reports, news, explaining: Arc::default() }
 }
 
 struct Governor {
     leader: Leader,
+    chronicler: Chronicler,
     group: Group,
     timing: Timing,
     published: watch::Sender<Arc<Reports>>,
+    news: broadcast::Sender<News>,
     /// Who waits for the answer to which request.
-    waiting: BTreeMap<u64, oneshot::Sender<Reply>>,
+    waiting: BTreeMap<u64, (NodeId, oneshot::Sender<Reply>)>,
     last_request: u64,
     tasks: JoinSet<Event>,
 }
@@ -78,45 +104,65 @@ impl Governor {
                 () = tokio::time::sleep(pause) => Event::Wake,
             };
             let newest = state.borrow_and_update().clone();
+            self.chronicler.handle_applied(&newest, boot_now());
             self.leader.handle_applied(newest, boot_now());
             self.handle(event, boot_now());
             // Answers and rounds do not wait for placement, which takes long with many groups.
             self.drain();
             self.leader.handle_timeout(boot_now());
             self.drain();
+            self.chronicle();
             self.leader.handle_idle(boot_now());
         }
     }
 
     fn handle(&mut self, event: Event, now: BootNanos) {
         match event {
-            Event::Leadership(term) => self.leader.handle_leadership(term, now),
+            Event::Leadership(term) => {
+                self.chronicler.handle_leadership(term, &self.published.borrow(), now, unix_ms());
+                self.leader.handle_leadership(term, now);
+            }
             Event::Renew(from, renewal, answer) => {
                 let contact = Contact {
                     answers: self.group.reaches(from, self.timing.ttl),
                     votes: self.group.members().voters.contains_key(&from),
                 };
-                let request = self.enlist(answer);
+                let request = self.enlist(from, answer);
                 self.leader.handle_renew(request, from, renewal, contact, now);
             }
             Event::Release(from, leases, cause, answer) => {
-                let request = self.enlist(answer);
+                let request = self.enlist(from, answer);
+                self.chronicler.handle_release(from, &leases, now);
                 self.leader.handle_release(request, from, leases, cause);
             }
-            Event::Died(node, leases) => self.leader.handle_died(node, leases),
+            Event::Died(node, leases) => {
+                self.chronicler.handle_died(node, &leases, now, unix_ms());
+                self.leader.handle_died(node, leases);
+            }
             Event::Explain(group, answer) => {
                 drop(answer.send(self.leader.explain(group, now, unix_ms())))
             }
             Event::Confirmed(round, ok) => self.leader.handle_confirmed(round, ok, now),
             Event::Settled(proposal, settled) => self.leader.handle_settled(proposal, settled),
-            Event::TakeoverBound(Some((term, at))) => self.leader.handle_takeover_bound(term, at),
+            Event::TakeoverBound(Some(Takeover { term, latest, earliest })) => {
+                self.chronicler.handle_takeover(term, earliest);
+                self.leader.handle_takeover_bound(term, latest);
+            }
             Event::TakeoverBound(None) | Event::Wake => {}
         }
     }
 
-    fn enlist(&mut self, answer: oneshot::Sender<Reply>) -> u64 {
+    fn chronicle(&mut self) {
+        self.chronicler.handle_idle(&self.published.borrow(), boot_now(), unix_ms());
+        while let Some(news) = self.chronicler.poll_news() {
+            // Nobody has to listen.
+            let _ = self.news.send(news);
+        }
+    }
+
+    fn enlist(&mut self, from: NodeId, answer: oneshot::Sender<Reply>) -> u64 {
         self.last_request += 1;
-        self.waiting.insert(self.last_request, answer);
+        self.waiting.insert(self.last_request, (from, answer));
         self.last_request
     }
 
@@ -134,7 +180,10 @@ impl Governor {
                     .spawn(async move { Event::Confirmed(round, group.confirm().await.is_ok()) });
             }
             LeaderCommand::Answer { request, reply } => {
-                if let Some(answer) = self.waiting.remove(&request) {
+                if let Some((from, answer)) = self.waiting.remove(&request) {
+                    if let Reply::Confirmed(good) = &reply {
+                        self.chronicler.handle_confirmed(from, good, boot_now());
+                    }
                     // A member that gave up waiting asks again.
                     let _ = answer.send(reply);
                 }
@@ -174,8 +223,7 @@ fn transfer(group: Group, to: NodeId, why: &'static str) {
     });
 }
 
-/// The latest instant at which a leader before this one can have been confirmed.
-async fn takeover_bound(group: Group, timing: Timing) -> Option<(u64, BootNanos)> {
+async fn takeover_bound(group: Group, timing: Timing) -> Option<Takeover> {
     let begun = boot_now();
     loop {
         let asked = group.ask_last_acknowledged().await.ok()?;
@@ -183,8 +231,13 @@ async fn takeover_bound(group: Group, timing: Timing) -> Option<(u64, BootNanos)
             .answers
             .iter()
             .map(|one| (one.node, LastAcknowledged { ago: one.ago, received_at: one.received_at }));
-        if let Some(bound) = takeover(&timing, &asked.voter_sets, &answers.collect()) {
-            return Some((asked.term, bound));
+        if let Some(latest) = takeover(&timing, &asked.voter_sets, &answers.collect()) {
+            let each = asked.answers.iter().map(|one| one.received_at.before(one.ago));
+            return Some(Takeover {
+                term: asked.term,
+                latest,
+                earliest: each.fold(latest, Ord::min),
+            });
         }
         // Later than this it would tell nothing new.
         if boot_now().since(begun) > timing.ttl {

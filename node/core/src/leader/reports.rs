@@ -95,6 +95,11 @@ impl Reports {
     }
 
     #[must_use]
+    pub fn has_full_disk(&self) -> bool {
+        self.0.values().any(|report| report.eligibility.full.is_some())
+    }
+
+    #[must_use]
     pub fn get(&self, node: NodeId) -> Option<&Report> {
         self.0.get(&node)
     }

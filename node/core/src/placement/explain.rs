@@ -201,7 +201,8 @@ fn ms(span: Duration) -> u64 {
 }
 
 /// A length of time as people say it.
-fn span(ms: u64) -> String {
+#[must_use]
+pub fn span(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {
         0 => format!("{ms} ms"),

@@ -15,6 +15,7 @@
 
 mod decide;
 mod explain;
+mod outlook;
 mod reach;
 mod standing;
 
@@ -30,7 +31,8 @@ use leasehold_model::{
 use serde::{Deserialize, Serialize};
 
 pub use decide::{BALANCE_AFTER, Placer, successors};
-pub use explain::{Explanation, Holding, Part};
+pub use explain::{Explanation, Holding, Part, span};
+pub use outlook::{Outlook, Prospect};
 pub use reach::{Reach, complaints, networks};
 pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing};
 

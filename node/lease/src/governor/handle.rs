@@ -5,14 +5,16 @@ use std::sync::Arc;
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
 use leasehold_node_core::leader::{Leases, Renewal, Reply, Reports};
 use leasehold_node_core::placement::Explanation;
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use leasehold_raft::state::News;
+use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 
-use super::Event;
+use super::{Event, Takeover};
 
 #[derive(Clone)]
 pub struct Handle {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) reports: watch::Receiver<Arc<Reports>>,
+    pub(super) news: broadcast::Sender<News>,
     /// An explanation looks at every group, so at most one may stand before a renewal.
     pub(super) explaining: Arc<Mutex<()>>,
 }
@@ -24,6 +26,12 @@ impl Handle {
         self.reports.borrow().clone()
     }
 
+    /// What this node has to add to the journal while it leads.
+    #[must_use]
+    pub fn news(&self) -> broadcast::Receiver<News> {
+        self.news.subscribe()
+    }
+
     /// Why a group is where it is. Absent where this node does not lead.
     pub async fn explain(&self, group: GroupId) -> Option<Explanation> {
         let _turn = self.explaining.lock().await;
@@ -33,7 +41,7 @@ impl Handle {
     /// No leader before `term` was acknowledged after `latest`. A wrong instant breaks exclusivity:
     /// only the simulation calls this, to plant that fault.
     pub async fn takeover_bound(&self, term: u64, latest: BootNanos) {
-        self.tell(Event::TakeoverBound(Some((term, latest)))).await;
+        self.tell(Event::TakeoverBound(Some(Takeover { term, latest, earliest: latest }))).await;
     }
 
     /// The leases that are still good. Absent where this node can't tell.

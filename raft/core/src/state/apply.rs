@@ -14,7 +14,10 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Outcome {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
-        self.change(index, entry.at_unix_ms, &entry.command)
+        let before = self.before(&entry.command);
+        let outcome = self.change(index, entry.at_unix_ms, &entry.command);
+        self.note(entry.at_unix_ms, before, !matches!(outcome, Outcome::Refused(_)));
+        outcome
     }
 
     fn change(&mut self, index: u64, at: u64, command: &Command) -> Outcome {
@@ -63,6 +66,16 @@ impl State {
             Command::Override { real_server, word } => self.say(real_server, *word),
             Command::Address { node, address } => self.readdress(*node, address),
             Command::Remove { node } => self.remove(*node),
+            Command::Asked { command, .. } => self.change(index, at, command),
+            Command::Record { news } => {
+                let journal = Arc::make_mut(&mut self.journal);
+                news.iter().for_each(|one| journal.record(one));
+                Outcome::Done
+            }
+            Command::Silence(silence) => {
+                self.silence.clone_from(silence);
+                Outcome::Done
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
-use super::{Cause, Note, Origin, Part, Retiring};
+use super::{Cause, News, Note, Origin, Part, Retiring, Silence};
 
 /// A [`Command`] and when its proposer's wall clock said it was. The time is for people to read
 /// and for tokens to expire by; no lease depends on it.
@@ -127,6 +127,17 @@ pub enum Command {
     Remove {
         node: NodeId,
     },
+    /// An operator's command, with who gave it. Since format 4, and for commands up to that format.
+    Asked {
+        author: String,
+        command: Box<Command>,
+    },
+    /// Add what a member has observed to the journal. Since format 4.
+    Record {
+        news: Vec<News>,
+    },
+    /// Begin a silence, or end it. Since format 4.
+    Silence(Option<Silence>),
 }
 
 /// What an entry did.

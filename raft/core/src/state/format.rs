@@ -17,8 +17,12 @@ use super::{Command, Member, State};
 /// 2. [`Command::Leases`], [`Command::Address`], [`Command::Unpin`], one address on several links,
 ///    and `track_gateway`;
 /// 3. [`Command::Revise`], [`Command::Discard`], [packed](State::pack) snapshots, `script_at`,
-///    and documents that earlier versions refuse.
-pub const FORMAT: u8 = 3;
+///    and documents that earlier versions refuse;
+/// 4. [`Command::Asked`], [`Command::Record`] and [`Command::Silence`].
+pub const FORMAT: u8 = 4;
+
+/// The first format in which members add to the journal.
+pub const EVENTS: u8 = 4;
 
 /// The first format in which a revision is stored as its changes.
 pub const CHANGES: u8 = 3;
@@ -41,6 +45,7 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
             Self::Revise(_) | Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
             Self::Apply { config, .. } => format_of(config),
@@ -116,6 +121,15 @@ impl State {
             "{} runs an earlier version, which does not know this: upgrade it first",
             old.name
         ))
+    }
+
+    /// `command` with its author, if every member can read that.
+    #[must_use]
+    pub fn signed(&self, author: &str, command: Command) -> Command {
+        if self.format_read() < EVENTS {
+            return command;
+        }
+        Command::Asked { author: author.to_owned(), command: Box::new(command) }
     }
 
     fn ran(&self) -> impl Iterator<Item = &Member> {

@@ -7,8 +7,10 @@ mod address;
 mod apply;
 mod command;
 mod draft;
+mod event;
 mod format;
 mod history;
+mod journal;
 mod lease;
 mod packed;
 mod recover;
@@ -25,10 +27,12 @@ use serde::{Deserialize, Serialize};
 
 pub use command::{Command, Entry, Outcome};
 pub use draft::{Draft, Part, Then, is_small};
-pub use format::{CHANGES, FIRST, FORMAT};
+pub use event::{Account, Act, Event, Move, News, What};
+pub use format::{CHANGES, EVENTS, FIRST, FORMAT};
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, NotKept, Note, Origin, REVISIONS_KEPT, Revised,
 };
+pub use journal::{Absence, EVENTS_KEPT, Journal, SILENCES_MS, Silence, Totals};
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use recover::RECOVERY_GAP;
@@ -68,6 +72,12 @@ pub struct State {
     pub overrides: Arc<Overrides>,
     /// Unused join tokens by the hex SHA-256 of their secret.
     pub tokens: BTreeMap<String, Token>,
+    /// Earlier versions skip this and `silence` when they read a snapshot.
+    #[serde(default)]
+    pub journal: Arc<Journal>,
+    /// The latest one, which may be over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silence: Option<Silence>,
 }
 
 /// A node that was admitted and not removed.

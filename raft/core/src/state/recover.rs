@@ -1,6 +1,7 @@
 //! What a new cluster takes over from a lost one.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use leasehold_model::{Epoch, NodeId};
 
@@ -43,6 +44,7 @@ impl State {
         self.draft = None;
         self.pins.clear();
         self.tokens.clear();
+        Arc::make_mut(&mut self.journal).absent.clear();
         Some(self)
     }
 }

@@ -14,6 +14,7 @@ mod address;
 mod draft;
 mod format;
 mod history;
+mod journal;
 mod overrides;
 mod zones;
 

@@ -1,0 +1,51 @@
+//! Finds the leases that closed on this director and opened again without a new grant, as when a
+//! quorum returns. The log shows nothing of those, though their VIPs were silent.
+
+use std::collections::BTreeMap;
+
+use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
+use leasehold_raft_core::state::{State, What};
+
+use super::ms;
+
+/// The most instances in one event, which has to fit into a small log entry.
+const INSTANCES_MAX: usize = 500;
+
+#[derive(Debug, Default)]
+pub struct Lapses {
+    open: BTreeMap<GroupId, Epoch>,
+    /// The leases that closed while the log still had them here, and when.
+    closed: BTreeMap<GroupId, (Epoch, BootNanos)>,
+}
+
+impl Lapses {
+    /// Whether these are the open leases that it knows, in the order of their groups.
+    pub fn knows(&self, open: impl Iterator<Item = (GroupId, Epoch)>) -> bool {
+        open.eq(self.open.iter().map(|(group, epoch)| (*group, *epoch)))
+    }
+
+    /// These leases are open on `node` now. Returns the lapses that this ends.
+    pub fn handle_open(
+        &mut self,
+        open: BTreeMap<GroupId, Epoch>,
+        node: NodeId,
+        state: &State,
+        now: BootNanos,
+    ) -> Vec<What> {
+        let before = std::mem::replace(&mut self.open, open);
+        let gone = before.into_iter().filter(|(group, _)| !self.open.contains_key(group));
+        self.closed.extend(gone.map(|(group, epoch)| (group, (epoch, now))));
+        self.closed.retain(|group, (epoch, _)| state.is_held(*group, *epoch, node));
+        let ended: BTreeMap<_, _> =
+            self.closed.extract_if(.., |group, _| self.open.contains_key(group)).collect();
+        let Some(since) = ended.values().map(|(_, since)| *since).min() else { return Vec::new() };
+        let instances = state.groups.iter().filter(|(_, group)| ended.contains_key(group));
+        let instances: Vec<String> = instances.map(|(name, _)| name.clone()).collect();
+        let lapse = |instances: &[String]| What::Lapsed {
+            instances: instances.to_vec(),
+            node: state.name_of(node),
+            closed_ms: ms(now.since(since)),
+        };
+        instances.chunks(INSTANCES_MAX).map(lapse).collect()
+    }
+}

@@ -1,0 +1,202 @@
+//! The machines that observe, on a clock that is turned by hand.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Revision, Role};
+use leasehold_node_config::document::parse_toml;
+use leasehold_raft_core::lease::{Profile, Timing};
+use leasehold_raft_core::state::{Command, Entry, Event, FORMAT, Member, News, State, What};
+
+use super::*;
+use crate::leader::Reports;
+
+const DS1: NodeId = NodeId(1);
+const DS2: NodeId = NodeId(2);
+const WEB: GroupId = GroupId(1);
+
+/// ds2 leads, and ds1 holds `web`. Both clocks began at midnight.
+struct Bench {
+    state: Arc<State>,
+    chronicler: Chronicler,
+    ms: u64,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let member = |node| Member {
+            name: format!("ds{node}"),
+            address: String::new(),
+            role: Role::Director,
+            drained: false,
+            votes: true,
+            incarnation: 1,
+            format: FORMAT,
+        };
+        let state = Arc::new(State {
+            members: [DS1, DS2].map(|node| (node, member(node))).into(),
+            ..State::default()
+        });
+        let mut bench = Self { state, chronicler: Chronicler::new(timing()), ms: 60_000 };
+        let text = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\nvirtual_ipaddress = [\"10.0.0.1\"]";
+        let config = Arc::new(parse_toml("site.toml", text).0.unwrap());
+        bench.commit(Command::Apply { config, if_revision: None, note: None });
+        bench.commit(Command::Grant {
+            group: WEB,
+            holder: DS1,
+            replaces: Epoch(0),
+            cause: Cause::Created,
+        });
+        bench.lead(Some(1));
+        bench
+    }
+
+    fn lead(&mut self, term: Option<u64>) {
+        self.chronicler.handle_leadership(term, &Reports::default(), at(self.ms), self.ms);
+    }
+
+    fn commit(&mut self, command: Command) {
+        let index = self.state.applied + 1;
+        Arc::make_mut(&mut self.state).apply(index, &Entry { at_unix_ms: self.ms, command });
+        self.chronicler.handle_applied(&self.state, at(self.ms));
+    }
+
+    fn lease(&self) -> (GroupId, Epoch) {
+        (WEB, self.state.leases[&WEB].epoch)
+    }
+
+    fn renew(&mut self, after_ms: u64, node: NodeId) {
+        self.ms += after_ms;
+        let held = (self.state.leases[&WEB].holder == Some(node)).then(|| self.lease());
+        self.chronicler.handle_confirmed(node, held.as_slice(), at(self.ms));
+    }
+
+    fn expire(&mut self) {
+        let replaces = self.lease().1;
+        self.commit(Command::Grant { group: WEB, holder: DS2, replaces, cause: Cause::Expired });
+    }
+
+    /// Records the news, and says all events but the first grant.
+    fn lines(&mut self) -> Vec<String> {
+        self.chronicler.handle_idle(&Reports::default(), at(self.ms), self.ms);
+        let news = std::iter::from_fn(|| self.chronicler.poll_news()).collect();
+        self.commit(Command::Record { news });
+        let mut all = known(&self.state, &Outbox::default(), Revision(0));
+        all.retain(|event| event.as_move().is_none_or(|moved| moved.cause != Cause::Created));
+        all.iter().map(|event| tell(event).text).collect()
+    }
+}
+
+fn timing() -> Timing {
+    Timing::profile(Profile::Default)
+}
+
+fn at(ms: u64) -> BootNanos {
+    BootNanos(ms * 1_000_000)
+}
+
+#[test]
+fn an_expiry_is_silent_from_the_last_renewal_to_the_first() {
+    let mut bench = Bench::new();
+    bench.renew(4000, DS1);
+    bench.renew(1100, DS2);
+    bench.expire();
+    bench.renew(150, DS2);
+    let moved = "web moved from ds1 to ds2 (silent for up to 1.2 s): the lease expired; ds1 was last heard at 00:01:04 UTC";
+    assert_eq!(bench.lines(), ["ds1 is lost", moved]);
+}
+
+#[test]
+fn a_silence_reaches_back_through_the_time_without_a_leader() {
+    let mut bench = Bench::new();
+    bench.expire();
+    bench.chronicler.handle_takeover(1, at(30_000));
+    bench.renew(500, DS2);
+    assert!(bench.lines()[0].contains("(silent for up to 30.5 s)"), "{:?}", bench.lines());
+}
+
+#[test]
+fn a_handover_is_silent_from_the_release_even_if_the_leadership_moves() {
+    let mut bench = Bench::new();
+    bench.renew(100, DS1);
+    bench.ms += 100;
+    let (group, epoch) = bench.lease();
+    bench.chronicler.handle_release(DS1, &[(group, epoch)], at(bench.ms));
+    bench.commit(Command::Release { group, epoch, next: Some(DS2), cause: Cause::Stopped });
+    bench.ms += 7;
+    bench.lead(None);
+    assert_eq!(bench.lines(), ["web moved from ds1 to ds2 (silent for 7 ms): ds1 was stopped"]);
+}
+
+#[test]
+fn a_leader_that_is_cut_off_misses_nobody() {
+    let mut bench = Bench::new();
+    bench.renew(100, DS1);
+    bench.renew(100, DS2);
+    bench.ms += 60_000;
+    assert_eq!(bench.lines(), [""; 0]);
+}
+
+#[test]
+fn a_member_that_has_just_started_is_not_missed() {
+    let mut bench = Bench::new();
+    bench.renew(5000, DS1);
+    bench.commit(Command::Started { node: DS2, incarnation: 2, format: FORMAT });
+    assert_eq!(bench.lines(), [""; 0]);
+    bench.renew(1100, DS1);
+    assert_eq!(bench.lines(), ["ds2 is lost"]);
+}
+
+#[test]
+fn only_a_lease_that_reopens_under_its_epoch_has_lapsed() {
+    let mut bench = Bench::new();
+    let mut lapses = Lapses::default();
+    let mut open = |bench: &Bench, is_open: bool, ms| {
+        let leases = is_open.then(|| bench.lease()).into_iter().collect();
+        lapses.handle_open(leases, DS1, &bench.state, at(ms))
+    };
+    assert!(open(&bench, true, 0).is_empty() && open(&bench, false, 1000).is_empty());
+    let lapse =
+        What::Lapsed { instances: vec!["web".to_owned()], node: "ds1".to_owned(), closed_ms: 4000 };
+    assert_eq!(open(&bench, true, 5000), [lapse]);
+    open(&bench, false, 6000);
+    let replaces = bench.lease().1;
+    bench.commit(Command::Grant { group: WEB, holder: DS1, replaces, cause: Cause::Expired });
+    assert_eq!(open(&bench, true, 7000), []);
+}
+
+#[test]
+fn a_quorum_is_lost_once_and_not_by_an_election_or_a_pause() {
+    let mut watch = QuorumWatch::new("ds3".to_owned(), &timing(), at(0));
+    let voters = || Voters { voters: 3, silent: vec!["ds1".to_owned(), "ds2".to_owned()] };
+    for ms in [0, 30_000] {
+        assert_eq!(watch.handle_no_leader(Voters::default(), at(ms), ms), None, "it is joining");
+    }
+    assert_eq!(watch.handle_no_leader(voters(), at(60_000), 60_000), None);
+    assert_eq!(watch.handle_no_leader(voters(), at(61_000), 61_000), None);
+    assert_eq!(watch.handle_leader(Duration::ZERO, at(62_000), 62_000), None);
+    let looks = (63..70).filter_map(|s| watch.handle_no_leader(voters(), at(s * 1000), s * 1000));
+    let told: Vec<_> = looks.map(|event| (event.at_unix_ms, tell(&event).text)).collect();
+    assert_eq!(told, [(62_000, "ds3 has no quorum: it reaches 1 of 3 voters".to_owned())]);
+    let back = watch.handle_leader(Duration::ZERO, at(70_000), 70_000).unwrap();
+    assert_eq!(tell(&back).text, "ds3 has a quorum again, after 8.0 s");
+    assert_eq!(watch.lost(), None);
+}
+
+#[test]
+fn a_flood_is_counted_and_leaves_room_for_what_matters() {
+    let mut outbox = Outbox::default();
+    let node = || "ds1".to_owned();
+    for at in 0..10_000 {
+        let what = What::Repaired { node: node(), repair: "a\x1b[2J\nb".to_owned() };
+        outbox.push(News::Event(Event::new(at, what)));
+    }
+    assert_eq!(tell(outbox.events().next().unwrap()).text, "ds1: a [2J b");
+    let back = News::Event(Event::new(1, What::MemberBack { node: node() }));
+    outbox.push(back.clone());
+    let entry = outbox.next_entry();
+    assert_eq!((entry.len(), entry.last()), (33, Some(&back)));
+    outbox.handle_recorded(&entry, "ds1", 2);
+    let left: Vec<_> = outbox.events().map(|event| &event.what).collect();
+    assert_eq!(left, [&What::Omitted { node: node(), count: 9968 }]);
+}

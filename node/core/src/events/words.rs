@@ -1,0 +1,176 @@
+//! Says an event in one line.
+
+use leasehold_model::Cause;
+use leasehold_raft_core::state::{Account, Act, Event, Move, What};
+use serde::Serialize;
+
+use crate::placement::span;
+
+/// A line names so many instances, and counts the rest.
+const NAMED_MAX: usize = 3;
+
+/// An event as readers get it.
+#[derive(Debug, Serialize)]
+pub struct Told<'a> {
+    #[serde(flatten)]
+    pub event: &'a Event,
+    pub level: Level,
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// Planned, or a recovery.
+    Info,
+    /// Something failed.
+    Warning,
+    /// Clients were, or are, without service.
+    Error,
+}
+
+#[must_use]
+pub fn tell(event: &Event) -> Told<'_> {
+    let (level, text) = match &event.what {
+        What::Moved(moved) => (level(moved), of_move(moved, &event.account)),
+        What::Lapsed { instances, node, closed_ms } => {
+            let (names, closed) = (names(instances), length(*closed_ms));
+            (Level::Error, format!("{names}: {node} serves again, after {closed} without a lease"))
+        }
+        What::MemberLost { node, stopped: true } => (Level::Info, format!("{node} was stopped")),
+        What::MemberLost { node, stopped: false } => (Level::Warning, format!("{node} is lost")),
+        What::MemberBack { node } => (Level::Info, format!("{node} is back")),
+        What::QuorumLost { node, reached, voters } => {
+            (Level::Error, format!("{node} has no quorum: it reaches {reached} of {voters} voters"))
+        }
+        What::QuorumBack { node, lost_ms } => {
+            (Level::Info, format!("{node} has a quorum again, after {}", length(*lost_ms)))
+        }
+        What::RealServer { node, virtual_server, real_server, up, reason } => {
+            let subject = format!("real server {real_server} of {virtual_server}");
+            match up {
+                true => (Level::Info, format!("{subject} is up for {node}")),
+                false => (Level::Warning, format!("{subject} is down for {node}: {reason}")),
+            }
+        }
+        What::VirtualServer { node, virtual_server, up: true } => {
+            (Level::Info, format!("{virtual_server} has enough real servers again on {node}"))
+        }
+        What::VirtualServer { node, virtual_server, up: false } => {
+            (Level::Error, format!("{virtual_server} has too few real servers on {node}"))
+        }
+        What::Repaired { node, repair } => (Level::Warning, format!("{node}: {repair}")),
+        What::Omitted { node, count } => {
+            (Level::Warning, format!("{node}: {count} more changes came too fast to be recorded"))
+        }
+        What::Asked { author, act } => {
+            (Level::Info, of_act(author.as_deref().unwrap_or("an operator"), act))
+        }
+        What::Revised { revision, author, message, summary, .. } => {
+            let author = author.as_deref().unwrap_or("an operator");
+            let mut text = format!("{author} applied revision {revision}");
+            let about = if message.is_empty() { summary } else { message };
+            if !about.is_empty() {
+                text += &format!(": {about}");
+            }
+            (Level::Info, text)
+        }
+    };
+    // Messages and the output of scripts must not break the line, or drive a terminal.
+    Told { event, level, text: text.replace(char::is_control, " ") }
+}
+
+/// `03:12:04 UTC`.
+#[must_use]
+pub fn time_of_day(unix_ms: u64) -> String {
+    let seconds = unix_ms / 1000 % 86_400;
+    format!("{:02}:{:02}:{:02} UTC", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+fn level(moved: &Move) -> Level {
+    match moved.cause {
+        _ if moved.to.is_none() => Level::Error,
+        Cause::Expired | Cause::DaemonDied | Cause::Unserviceable | Cause::Yielded => {
+            Level::Warning
+        }
+        Cause::Created
+        | Cause::Stopped
+        | Cause::Moved
+        | Cause::Drained
+        | Cause::Preempted
+        | Cause::Balanced => Level::Info,
+    }
+}
+
+fn of_move(moved: &Move, account: &Account) -> String {
+    let names = names(&moved.instances);
+    let mut text = match (&moved.from, &moved.to) {
+        (Some(from), Some(to)) if from == to => format!("{names} went to {to} anew"),
+        (Some(from), Some(to)) => format!("{names} moved from {from} to {to}"),
+        (Some(from), None) => format!("{names} left {from}, with no successor"),
+        (None, Some(to)) => format!("{names} went to {to}"),
+        (None, None) => format!("{names} stayed without a holder"),
+    };
+    if let Some(silent_ms) = account.silent_ms {
+        // A holder that is no longer heard may have served until its lease ended.
+        let bound = if moved.cause == Cause::Expired { "up to " } else { "" };
+        text += &format!(" (silent for {bound}{})", length(silent_ms));
+    }
+    let from = moved.from.as_deref().unwrap_or("the holder before");
+    let author = moved.author.as_deref().unwrap_or("an operator");
+    let cause = match moved.cause {
+        Cause::Created => "newly configured".to_owned(),
+        Cause::Expired => "the lease expired".to_owned(),
+        Cause::DaemonDied => format!("the daemon of {from} died"),
+        Cause::Stopped => format!("{from} was stopped"),
+        Cause::Moved => format!("{author} asked for it"),
+        Cause::Drained => format!("{author} drained {from}"),
+        Cause::Preempted => "preempted".to_owned(),
+        Cause::Balanced => "to even out the load".to_owned(),
+        Cause::Yielded => "a router outside the cluster is master".to_owned(),
+        Cause::Unserviceable => format!("{from} could not serve"),
+    };
+    match &account.why {
+        Some(why) => format!("{text}: {cause}; {why}"),
+        None => format!("{text}: {cause}"),
+    }
+}
+
+fn of_act(author: &str, act: &Act) -> String {
+    match act {
+        Act::Move { instances, to } => {
+            format!("{author} asked to move {} to {to}", names(instances))
+        }
+        Act::Unpin { instances } => format!("{author} unpinned {}", names(instances)),
+        Act::Drain { node } => format!("{author} drained {node}"),
+        Act::Undrain { node } => format!("{author} undrained {node}"),
+        Act::Join { node } => format!("{node} joined the cluster"),
+        Act::Promote { node } => format!("{author} promoted {node}"),
+        Act::Demote { node } => format!("{author} demoted {node}"),
+        Act::Remove { node } => format!("{author} removed {node} from the cluster"),
+        Act::RealServer { virtual_server, real_server, word } => {
+            format!("{author} set real server {real_server} of {virtual_server}: {word}")
+        }
+        Act::Silence { until_unix_ms, message } => {
+            format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
+        }
+        Act::EndSilence => format!("{author} ended the silence"),
+    }
+}
+
+fn names(instances: &[String]) -> String {
+    match instances.split_at_checked(NAMED_MAX) {
+        Some((named, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", named.join(", "), rest.len())
+        }
+        Some(_) | None => instances.join(", "),
+    }
+}
+
+/// Like [`span`], with tenths where they matter.
+fn length(ms: u64) -> String {
+    match ms {
+        1000..60_000 => format!("{}.{} s", ms / 1000, ms % 1000 / 100),
+        _ => span(ms),
+    }
+}

@@ -1,0 +1,78 @@
+//! What only the leader can tell: who would take over each group, and what is wrong with each member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{GroupId, NodeId, Role};
+use serde::{Deserialize, Serialize};
+
+use super::decide::Board;
+use super::{Director, Lag, Slot, complaints};
+
+/// The most lines for one member.
+const TROUBLES_MAX: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outlook {
+    /// Groups with the same prospect are listed together, so that thousands make a small message.
+    pub prospects: Vec<(Prospect, Vec<GroupId>)>,
+    /// By the member's name.
+    pub troubles: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// What would become of a group without its holder.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Prospect {
+    /// This director would get it.
+    Next(String),
+    /// No other director is eligible, for these reasons.
+    Nobody(String),
+}
+
+impl Outlook {
+    #[must_use]
+    pub fn of(directors: &[Director<'_>], slots: &[Slot<'_>], leader: NodeId) -> Self {
+        let board = Board::new(directors, slots, leader);
+        let name = |node: NodeId| {
+            let known = directors.iter().find(|one| one.node == node);
+            known.map_or_else(|| format!("node {node}"), |one| one.name.to_owned())
+        };
+        let mut prospects: BTreeMap<Prospect, Vec<GroupId>> = BTreeMap::new();
+        for (index, slot) in slots.iter().enumerate() {
+            let is_other = |node| slot.holder != Some(node);
+            let prospect = match board.best(index, |node, _| is_other(node)) {
+                Some(next) => Prospect::Next(name(next)),
+                None => {
+                    let others = directors.iter().zip(board.standings(index));
+                    let others =
+                        others.filter(|(one, _)| one.role == Role::Director && is_other(one.node));
+                    let bars = others.filter_map(|(one, standing)| {
+                        Some(format!("{}: {}", one.name, standing.bars.first()?))
+                    });
+                    Prospect::Nobody(bars.collect::<Vec<_>>().join("; "))
+                }
+            };
+            prospects.entry(prospect).or_default().push(slot.group);
+        }
+        let troubles = directors.iter().map(|one| (one.name.to_owned(), troubles(one, name)));
+        Self { prospects: prospects.into_iter().collect(), troubles: troubles.collect() }
+    }
+
+    #[must_use]
+    pub fn by_group(&self) -> BTreeMap<GroupId, &Prospect> {
+        let all = self.prospects.iter();
+        all.flat_map(|(prospect, groups)| groups.iter().map(move |one| (*one, prospect))).collect()
+    }
+}
+
+fn troubles(director: &Director<'_>, name: impl Fn(NodeId) -> String) -> BTreeSet<String> {
+    let Some(report) = director.report else { return BTreeSet::new() };
+    let lag = (director.lag != Lag::None).then(|| director.lag.to_string());
+    let full = report.full.iter().map(|advice| format!("its disk is full: {advice}"));
+    let lacks = report.ways.as_ref().map(|ways| complaints(ways, name)).unwrap_or_default();
+    let of_instances = [&report.faults, &report.unable, &report.impaired, &report.remarks];
+    let of_instances: BTreeSet<&String> =
+        of_instances.iter().flat_map(|one| one.values()).collect();
+    let all = lag.into_iter().chain(full).chain(lacks).chain(of_instances.into_iter().cloned());
+    all.take(TROUBLES_MAX).collect()
+}

@@ -1,0 +1,258 @@
+//! The latest events, kept in the replicated state: every member has them, with or without a
+//! quorum, and after a restart.
+//!
+//! Moves and operators' commands follow from the log entries themselves. What a member observes
+//! arrives as [`News`]. Earlier versions skip the journal in a snapshot, so members may differ in
+//! how far back theirs goes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use leasehold_model::{Cause, Epoch, GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::{Account, Act, Command, Event, Move, News, State, What};
+
+/// Events that are kept, apart from the [routine](What::is_routine) ones.
+pub const EVENTS_KEPT: usize = 1000;
+const ROUTINE_KEPT: usize = 500;
+
+/// The most names of instances in all events together. It bounds the size of a snapshot.
+const NAMES_KEPT: usize = 20_000;
+
+/// The upper bounds of the buckets of [`Totals::silences`], in milliseconds.
+pub const SILENCES_MS: [u64; 11] = [10, 25, 50, 100, 250, 500, 1000, 1500, 3000, 10_000, 60_000];
+
+/// Events are shared, since the journal is copied whenever it changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Journal {
+    /// The oldest first.
+    events: VecDeque<Arc<Event>>,
+    routine: VecDeque<Arc<Event>>,
+    /// The members that were lost and are not back, by name.
+    pub absent: BTreeMap<String, Absence>,
+    pub totals: Totals,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Absence {
+    pub since_unix_ms: u64,
+    /// The member said that it stops.
+    pub stopped: bool,
+}
+
+/// Counts of instances, over all moves, including those that are no longer kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Totals {
+    pub moves: BTreeMap<Cause, u64>,
+    /// One for each of [`SILENCES_MS`], and one for longer silences.
+    pub silences: [u64; SILENCES_MS.len() + 1],
+    pub silent_ms: u64,
+}
+
+/// Maintenance: mail and alerts wait until then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Silence {
+    pub until_unix_ms: u64,
+    pub author: String,
+    pub message: String,
+}
+
+/// What an entry's events need of the state before it.
+pub(super) struct Before {
+    /// Of each group that the entry may move.
+    holders: BTreeMap<GroupId, Option<NodeId>>,
+    asked: Option<What>,
+}
+
+impl Journal {
+    /// All events. Those of one kind are in the order of the log.
+    pub fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
+        self.events.iter().chain(&self.routine)
+    }
+
+    /// The moves, the latest first.
+    pub fn moves(&self) -> impl Iterator<Item = (&Arc<Event>, &Move)> {
+        self.events.iter().rev().filter_map(|event| Some((event, event.as_move()?)))
+    }
+
+    pub(super) fn record(&mut self, news: &News) {
+        match news {
+            News::Event(event) if self.is_new(event) => self.push(event.clone()),
+            News::Event(_) => {}
+            News::Account { epoch, instance, account } => self.account(*epoch, instance, account),
+        }
+    }
+
+    /// A member repeats its news if it does not learn the outcome, and two leaders in a row may
+    /// miss the same member.
+    fn is_new(&self, event: &Event) -> bool {
+        let is_known = match &event.what {
+            What::MemberLost { node, .. } if self.absent.contains_key(node) => true,
+            What::MemberBack { node } if !self.absent.contains_key(node) => true,
+            What::Moved(_) | What::Asked { .. } | What::Revised { .. } => true,
+            What::MemberLost { .. }
+            | What::MemberBack { .. }
+            | What::Lapsed { .. }
+            | What::QuorumLost { .. }
+            | What::QuorumBack { .. }
+            | What::RealServer { .. }
+            | What::VirtualServer { .. }
+            | What::Repaired { .. }
+            | What::Omitted { .. } => self.events().any(|known| **known == *event),
+        };
+        !is_known
+    }
+
+    fn push(&mut self, event: Event) {
+        if let What::MemberLost { node, stopped } = &event.what {
+            let absence = Absence { since_unix_ms: event.at_unix_ms, stopped: *stopped };
+            self.absent.insert(node.clone(), absence);
+        } else if let What::MemberBack { node } | What::Asked { act: Act::Remove { node }, .. } =
+            &event.what
+        {
+            self.absent.remove(node);
+        } else if let What::Moved(moved) = &event.what {
+            *self.totals.moves.entry(moved.cause).or_default() += moved.instances.len() as u64;
+        }
+        let (events, kept) = match event.what.is_routine() {
+            true => (&mut self.routine, ROUTINE_KEPT),
+            false => (&mut self.events, EVENTS_KEPT),
+        };
+        events.push_back(Arc::new(event));
+        let mut names: usize = events.iter().map(|one| one.what.instances().len()).sum();
+        while events.len() > kept || (names > NAMES_KEPT && events.len() > 1) {
+            names -= events.pop_front().map_or(0, |oldest| oldest.what.instances().len());
+        }
+    }
+
+    fn account(&mut self, epoch: Epoch, instance: &String, account: &Account) {
+        let is_it = |event: &&mut Arc<Event>| {
+            event
+                .as_move()
+                .is_some_and(|one| one.epoch == epoch && one.instances.contains(instance))
+        };
+        let found = self.events.iter_mut().rev().find(is_it);
+        let Some(event) = found.filter(|one| one.account == Account::default()) else { return };
+        Arc::make_mut(event).account = account.clone();
+        if let Some(silent_ms) = account.silent_ms {
+            let count = event.what.instances().len() as u64;
+            self.totals.silences[SILENCES_MS.partition_point(|end| *end < silent_ms)] += count;
+            let all = silent_ms.saturating_mul(count);
+            self.totals.silent_ms = self.totals.silent_ms.saturating_add(all);
+        }
+    }
+
+    /// Who asked for the `move` or `drain` that caused this.
+    fn author_of(&self, moved: &Move) -> Option<String> {
+        let is_behind = |act: &Act| match (moved.cause, act) {
+            (Cause::Moved, Act::Move { instances, .. }) => moved.instances.contains(&instances[0]),
+            (Cause::Drained, Act::Drain { node }) => moved.from.as_ref() == Some(node),
+            _ => false,
+        };
+        self.events.iter().rev().find_map(|event| {
+            let What::Asked { author, act } = &event.what else { return None };
+            is_behind(act).then(|| author.clone())
+        })?
+    }
+}
+
+impl State {
+    /// The silence that is in force at this time.
+    #[must_use]
+    pub fn silence_at(&self, unix_ms: u64) -> Option<&Silence> {
+        self.silence.as_ref().filter(|silence| unix_ms < silence.until_unix_ms)
+    }
+
+    pub(super) fn before(&self, command: &Command) -> Before {
+        let mut holders = BTreeMap::new();
+        for change in command.changes() {
+            if let Command::Grant { group, .. } | Command::Release { group, .. } = change {
+                holders.extend(self.leases.get(group).map(|lease| (*group, lease.holder)));
+            } else if let Command::Started { node, .. } = change {
+                let held = self.leases.iter().filter(|(_, lease)| lease.holder == Some(*node));
+                holders.extend(held.map(|(group, lease)| (*group, lease.holder)));
+            }
+        }
+        let (author, command) = if let Command::Asked { author, command } = command {
+            (Some(author), &**command)
+        } else {
+            (None, command)
+        };
+        let asked = self.act(command).map(|act| What::Asked { author: author.cloned(), act });
+        Before { holders, asked }
+    }
+
+    /// Adds the events of the entry that was just applied.
+    pub(super) fn note(&mut self, at: u64, mut before: Before, is_done: bool) {
+        if let Some(asked) = before.asked.filter(|_| is_done) {
+            Arc::make_mut(&mut self.journal).push(Event::new(at, asked));
+        }
+        let epoch = Epoch(self.applied);
+        before
+            .holders
+            .retain(|group, _| self.leases.get(group).is_some_and(|one| one.epoch == epoch));
+        if before.holders.is_empty() {
+            return;
+        }
+        let mut moves: BTreeMap<_, Vec<String>> = BTreeMap::new();
+        for (instance, group) in self.groups.iter() {
+            if let Some(from) = before.holders.get(group) {
+                let lease = &self.leases[group];
+                moves.entry((*from, lease.holder, lease.cause)).or_default().push(instance.clone());
+            }
+        }
+        for ((from, to, cause), instances) in moves {
+            let [from, to] = [from, to].map(|node| node.map(|node| self.name_of(node)));
+            let mut moved = Move { instances, epoch, from, to, cause, author: None };
+            moved.author = self.journal.author_of(&moved);
+            Arc::make_mut(&mut self.journal).push(Event::new(at, What::Moved(moved)));
+        }
+    }
+
+    fn act(&self, command: &Command) -> Option<Act> {
+        let instances = |group: &GroupId| {
+            let of_group = self.groups.iter().filter(|(_, one)| *one == group);
+            let names: Vec<String> = of_group.map(|(name, _)| name.clone()).collect();
+            (!names.is_empty()).then_some(names)
+        };
+        let name = |node: &NodeId| self.name_of(*node);
+        Some(match command {
+            Command::Pin { group, node } => {
+                Act::Move { instances: instances(group)?, to: name(node) }
+            }
+            Command::Unpin { group } => Act::Unpin { instances: instances(group)? },
+            Command::Drain { node, drained: true } => Act::Drain { node: name(node) },
+            Command::Drain { node, drained: false } => Act::Undrain { node: name(node) },
+            Command::Vote { node, votes: true } => Act::Promote { node: name(node) },
+            Command::Vote { node, votes: false } => Act::Demote { node: name(node) },
+            Command::Admit { name, .. } => Act::Join { node: name.clone() },
+            Command::Remove { node } => Act::Remove { node: name(node) },
+            Command::Override { real_server, word } => Act::RealServer {
+                virtual_server: real_server.virtual_server(),
+                real_server: real_server.address.to_string(),
+                word: word.map_or_else(|| "enable".to_owned(), |word| word.to_string()),
+            },
+            Command::Silence(Some(Silence { until_unix_ms, message, .. })) => {
+                Act::Silence { until_unix_ms: *until_unix_ms, message: message.clone() }
+            }
+            Command::Silence(None) => Act::EndSilence,
+            Command::Found { .. }
+            | Command::Apply { .. }
+            | Command::Revise(_)
+            | Command::Discard
+            | Command::Grant { .. }
+            | Command::Release { .. }
+            | Command::Leases { .. }
+            | Command::Handover { .. }
+            | Command::Retired { .. }
+            | Command::Started { .. }
+            | Command::AddToken { .. }
+            | Command::Address { .. }
+            | Command::Asked { .. }
+            | Command::Record { .. } => return None,
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! The events that follow from log entries, and those that members add.
+
+use super::*;
+use crate::state::{Account, Act, EVENTS_KEPT, Event, Move, News, State, What};
+
+fn latest(log: &Log) -> Move {
+    log.state.journal.moves().next().expect("a move").1.clone()
+}
+
+fn record(log: &mut Log, at: u64, what: What) {
+    log.apply(Command::Record { news: vec![News::Event(Event::new(at, what))] });
+}
+
+#[test]
+fn one_entry_that_moves_many_is_one_event_and_a_stale_one_is_none() {
+    let (mut log, _) = log();
+    let grant =
+        |group| Command::Grant { group, holder: A, replaces: Epoch(0), cause: Cause::Created };
+    log.apply(Command::batch(vec![grant(WEB), grant(MAIL)]));
+    log.apply(grant(WEB));
+    assert_eq!(log.state.journal.moves().count(), 1);
+    let moved = latest(&log);
+    assert_eq!((moved.instances.len(), moved.from, moved.to), (2, None, Some("ds1".to_owned())));
+    log.apply(Command::Started { node: A, incarnation: 1, format: FORMAT });
+    let moved = latest(&log);
+    assert_eq!(
+        (moved.from.as_deref(), moved.to, moved.cause),
+        (Some("ds1"), None, Cause::DaemonDied)
+    );
+    assert_eq!(log.state.journal.totals.moves[&Cause::DaemonDied], 2);
+}
+
+#[test]
+fn a_move_names_who_asked_and_is_accounted_for_once() {
+    let (mut log, b) = log();
+    let epoch = log.grant(WEB, A);
+    let command = Box::new(Command::Pin { group: WEB, node: b });
+    log.apply(Command::Asked { author: "client ops".to_owned(), command });
+    log.apply(Command::Release { group: WEB, epoch, next: Some(b), cause: Cause::Moved });
+    let Move { epoch, author, instances, .. } = latest(&log);
+    assert_eq!(author.as_deref(), Some("client ops"));
+    let account = Account { why: None, silent_ms: Some(25) };
+    let news = News::Account { epoch, instance: instances[0].clone(), account: account.clone() };
+    log.apply(Command::Record { news: vec![news.clone(), news] });
+    let journal = &log.state.journal;
+    assert_eq!(journal.moves().next().unwrap().0.account, account);
+    assert_eq!((&journal.totals.silences[..3], journal.totals.silent_ms), (&[0, 1, 0][..], 25));
+    let read: State = serde_json::from_str(&serde_json::to_string(&log.state).unwrap()).unwrap();
+    assert_eq!(read.journal, log.state.journal);
+}
+
+#[test]
+fn a_refused_command_is_no_event_and_a_member_is_lost_once() {
+    let (mut log, b) = log();
+    let before = log.state.journal.events().count();
+    log.apply(Command::Drain { node: NodeId(99), drained: true });
+    for at in [1, 2] {
+        record(&mut log, at, What::MemberLost { node: "ds2".to_owned(), stopped: false });
+    }
+    assert_eq!(log.state.journal.events().count(), before + 1);
+    assert_eq!(log.state.journal.absent["ds2"].since_unix_ms, 1);
+    log.apply(Command::Remove { node: b });
+    let removed = What::Asked { author: None, act: Act::Remove { node: "ds2".to_owned() } };
+    assert_eq!(log.state.journal.events().last().unwrap().what, removed);
+    assert!(log.state.journal.absent.is_empty());
+}
+
+#[test]
+fn the_journal_is_bounded_and_routine_pushes_no_move_out() {
+    let (mut log, _) = log();
+    log.grant(WEB, A);
+    let node = || "ds1".to_owned();
+    for at in 0..2000 {
+        record(&mut log, at, What::Omitted { node: node(), count: 1 });
+    }
+    assert_eq!(log.state.journal.moves().count(), 1);
+    for at in 0..2000 {
+        record(&mut log, at, What::QuorumBack { node: node(), lost_ms: 1 });
+    }
+    assert_eq!(log.state.journal.events().count(), EVENTS_KEPT + 500);
+    for at in 0..50 {
+        record(
+            &mut log,
+            at,
+            What::Lapsed { instances: vec![node(); 500], node: node(), closed_ms: 1 },
+        );
+    }
+    assert_eq!(log.state.journal.events().count(), 40 + 500);
+}
+
+#[test]
+fn a_command_is_signed_only_when_all_members_read_that() {
+    let (mut log, b) = log();
+    let drain = Command::Drain { node: b, drained: true };
+    log.apply(Command::Started { node: A, incarnation: 1, format: FORMAT });
+    log.apply(Command::Started { node: b, incarnation: 1, format: 3 });
+    assert_eq!(log.state.signed("root", drain.clone()), drain);
+    assert!(log.state.not_understood(&Command::Record { news: vec![] }).is_some());
+    assert_eq!(log.state.format(), FIRST, "the journal needs no later format of a snapshot");
+    log.apply(Command::Started { node: b, incarnation: 2, format: FORMAT });
+    assert!(matches!(log.state.signed("root", drain), Command::Asked { .. }));
+}
