@@ -6,11 +6,11 @@ use std::process::Command;
 
 use leasehold_dataplane_core::service::{
     Drains, Existing, ExistingServer, Key, Load, Op, Put, Server, Settings, Stickiness, Sync,
-    Table, diff,
+    Table, Traffic, diff,
 };
 use leasehold_ipvs::{
     Checksum, Client, Destination, DestinationStatus, Encapsulation, Error, Flags, Persistence,
-    Refusal, Request, Service, ServiceId, ServiceStatus, SyncDaemon, SyncState, Timeouts,
+    Refusal, Request, Service, ServiceId, ServiceStatus, Stats, SyncDaemon, SyncState, Timeouts,
 };
 use leasehold_model::{
     BootNanos, Family, Forward, LvsTimeouts, Protocol, SchedulerFlags, Tunnel, TunnelChecksum,
@@ -367,7 +367,9 @@ fn destination(server: &Server) -> Destination {
 
 fn existing_server(one: &DestinationStatus) -> ExistingServer {
     let Destination { address, forward, weight, upper, lower } = one.destination;
-    let load = Load { active: one.active, inactive: one.inactive };
+    let Stats { connections, in_packets, out_packets, in_bytes, out_bytes, .. } = one.stats;
+    let traffic = Traffic { connections, in_packets, out_packets, in_bytes, out_bytes };
+    let load = Load { active: one.active, inactive: one.inactive, traffic };
     ExistingServer { address, forward: model_forward(forward), weight, upper, lower, load }
 }
 

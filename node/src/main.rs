@@ -9,6 +9,10 @@ mod daemon;
 mod demo;
 mod doctor;
 
+mod http;
+
+mod metrics;
+
 mod api;
 
 mod health;
@@ -23,6 +27,7 @@ mod services;
 mod tracking;
 mod vrrp;
 
+mod events;
 mod script;
 mod thread;
 

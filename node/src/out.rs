@@ -1,6 +1,6 @@
 //! The only place that prints: data to stdout, messages to stderr.
 
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
 /// Prints `text`, ending in a newline. A closed pipe, as with `| head`, is no error.
@@ -19,6 +19,30 @@ pub(crate) fn data(text: &str) -> anyhow::Result<()> {
 /// Like [`data`], but prints no newline for an empty text.
 pub(crate) fn text(text: &str) -> anyhow::Result<()> {
     if text.is_empty() { Ok(()) } else { data(text) }
+}
+
+/// Prints what a command did: one line, or as JSON.
+pub(crate) fn done(message: &str, json: bool) -> anyhow::Result<()> {
+    if json { data(&serde_json::json!({ "message": message }).to_string()) } else { data(message) }
+}
+
+/// The height of the terminal; absent if stdout is none.
+pub(crate) fn terminal_rows() -> Option<usize> {
+    let stdout = std::io::stdout();
+    let rows = rustix::termios::tcgetwinsize(&stdout).ok().filter(|_| stdout.is_terminal())?.ws_row;
+    // A serial line does not know its size.
+    Some(if rows == 0 { 24 } else { rows.into() })
+}
+
+/// Overwrites the terminal with as much of `text` as it shows without scrolling.
+pub(crate) fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
+    let (lines, room) = (text.lines().count(), rows.saturating_sub(2));
+    let more = (lines > room).then(|| format!("and {} more lines", lines - room));
+    let shown = text.lines().take(room).chain(more.as_deref());
+    let shown: String = shown.map(|line| format!("{line}\x1b[K\n")).collect();
+    let mut stdout = std::io::stdout().lock();
+    write!(stdout, "\x1b[H{shown}\x1b[J")?;
+    Ok(stdout.flush()?)
 }
 
 pub(crate) fn note(text: &str) {

@@ -91,7 +91,7 @@ impl NotLeader {
     }
 
     pub(crate) fn no_quorum(limit: Duration) -> Self {
-        Self::Unproven(format!("no quorum answered within {limit:?}"))
+        Self::Unproven(format!("no quorum answered within {} ms", limit.as_millis()))
     }
 }
 
@@ -358,9 +358,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Round<SM> {
                 RaftError::APIError(LinearizableReadError::ForwardToLeader(other)) => {
                     NotLeader::Follows { leader: other.leader_id.map(NodeId) }
                 }
-                error @ (RaftError::APIError(_) | RaftError::Fatal(_)) => {
-                    NotLeader::Unproven(error.to_string())
-                }
+                RaftError::APIError(_) => NotLeader::no_quorum(self.limit),
+                RaftError::Fatal(_) => NotLeader::stopped(),
             })?;
         // The state must hold what earlier leaders committed: an approval judged by an older
         // state could approve a lease that was given away since.

@@ -8,6 +8,7 @@ pub mod clock;
 mod confirm;
 pub mod group;
 pub mod identity;
+pub mod latency;
 pub mod network;
 pub mod store;
 mod types;

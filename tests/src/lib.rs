@@ -1,6 +1,7 @@
 //! Fixtures that the end-to-end tests in `tests/` share.
 
 mod folder;
+pub mod http;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{LabError, Result, find_binary};
-use leasehold_tests::root;
+use leasehold_tests::{root, serving};
 use serde_json::{Value, json};
 
 /// For one run of the client: it ends by itself before.
@@ -94,6 +94,50 @@ fn a_python_client_speaks_it() -> Result<()> {
         cluster.run(director)?;
     }
     client.run(&cluster, follower, &["health", &own, "SERVING"])?;
+    Ok(())
+}
+
+/// The table in docs/api.md is the expectation, so it has to list every call.
+#[test]
+fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
+    let (cluster, _) = serving()?;
+    let client = Client::new(&cluster);
+    let follower = (cluster.wait_for("a leader", Cluster::leader)? + 1) % 3;
+    let status = cluster.status(follower).expect("a status");
+    let (id, node) = (status["cluster"]["id"].as_str().expect("an id"), &status["nodes"][follower]);
+    let name = format!("node-{}.{id}.leasehold", node["id"]);
+    let address = node["address"].as_str().expect("an address");
+    let docs = fs::read_to_string(root().join("docs/api.md")).expect("docs/api.md");
+    let mut allowed = String::new();
+    for role in ["view", "operate", "administer"] {
+        allowed +=
+            docs.lines().find(|line| line.starts_with(&format!("| `{role}` |"))).expect(role);
+        let file = client.work.join(format!("{role}.pem")).display().to_string();
+        let bundle = cluster.cli(0, &["member", "certificate", "ops", "--role", role])?;
+        fs::write(&file, bundle).expect("a file");
+        let said = client.run(&cluster, 0, &["calls", address, &name, &file])?;
+        println!("{role}: {}", said.replace('\n', ", "));
+        let verdicts: Vec<_> = said.lines().filter_map(|line| line.split_once(' ')).collect();
+        assert_eq!(verdicts.len(), proto().matches("  rpc ").count(), "{said}");
+        for (call, verdict) in verdicts {
+            let is_listed = allowed.contains(&format!("`{call}`"));
+            assert_eq!(verdict == "allowed", is_listed, "{call} is {verdict} for {role}");
+        }
+    }
+    // A member that passes a call on names the client, and lends it none of its own rights.
+    let r#move = |role: &str| {
+        let file = client.work.join(format!("{role}.pem")).display().to_string();
+        cluster
+            .cli(0, &["--connect", address, "--certificate", &file, "move", "VI_1", "--to", "ds2"])
+    };
+    let refusal = r#move("view").unwrap_err().to_string();
+    assert!(refusal.contains("client ops has the role view, and Move needs operate"), "{refusal}");
+    r#move("operate")?;
+    cluster.wait_for("its event", |this| {
+        this.cli(0, &["events"])
+            .ok()
+            .filter(|all| all.contains("client ops asked to move VI_1 to ds2"))
+    })?;
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use leasehold_lab::site::{LATER, NatSite, ask, ask_often, table};
 use leasehold_lab::vm::{has_module, with_module};
 use leasehold_lab::{Result, until};
+use leasehold_tests::http::metric;
 
 fn counted(answers: &[String]) -> BTreeMap<&str, usize> {
     answers.iter().fold(BTreeMap::new(), |mut counts, answer| {
@@ -63,7 +64,18 @@ fn with_what_this_kernel_has() -> Result<()> {
 
 #[test]
 fn with_ipvs() -> Result<()> {
-    with_module("ip_vs", "with_ipvs", || balances(&mut NatSite::start()?))
+    with_module("ip_vs", "with_ipvs", || {
+        let mut site = NatSite::start()?;
+        balances(&mut site)?;
+        until("the traffic in the metrics", LATER, || {
+            ask(&site.cluster.client, NatSite::VIP)?;
+            let holder = &site.cluster.nodes()[site.cluster.holder(NatSite::INSTANCE)?].host;
+            let total = |what| metric(holder, &format!("leasehold_real_server_{what}_total"));
+            let (connections, packets) = (total("connections")?, total("in_packets")?);
+            (0.0 < connections && connections < packets && packets < total("in_bytes")?)
+                .then_some(())
+        })
+    })
 }
 
 #[test]

@@ -314,3 +314,50 @@ fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Resul
     cluster.mark_down(holder);
     Ok(())
 }
+
+#[test]
+fn during_a_silence_mail_waits_and_only_what_is_still_true_is_sent_afterwards() -> Result<()> {
+    let folder = Folder::writable();
+    let (pipe, lines) = folder.private_pipe("pipe");
+    let cluster = start(1, "wan")?;
+    let mails = relay(&cluster.client)?;
+    let text = format!(
+        "[global.alerts]\nlvs_notify_fifo = \"{}\"\nsmtp_server = \"{}\"\n\
+         notification_email = [\"ops@example.com\"]\n{}[[virtual_server]]\naddress = \"{VIP}:80\"\n\
+         lb_algo = \"rr\"\nreal_server = [{{ address = \"{REAL}:81\" }}, {{ address = \"{REAL}:82\" }}, \
+         {{ address = \"{REAL}:83\" }}]\n",
+        pipe.display(),
+        address(&cluster.client)?,
+        instance("VI_1", 51, &[VIP.parse().expect("an address")]),
+    );
+    cluster.apply("toml", &text)?;
+    assert!(next(&lines).starts_with("VS "));
+    // The pipe is told at once, silence or not.
+    let set = |word: &str, port: u16| -> Result<()> {
+        cluster.cli(0, &["rs", word, &format!("{VIP}:80"), &format!("{REAL}:{port}")])?;
+        assert!(next(&lines).starts_with(&format!("RS [{REAL}]:tcp:{port} ")));
+        Ok(())
+    };
+    let assert_mail = |port: u16, state: &str| {
+        let subject = next(&mails);
+        assert!(subject.contains(&format!(":{port} ")) && subject.ends_with(state), "{subject}");
+    };
+
+    cluster.cli(0, &["silence", "2h", "-m", "new disks"])?;
+    let status = cluster.cli(0, &["status"])?;
+    assert!(status.contains("by uid 0 (root): new disks"), "{status}");
+    set("disable", 81)?;
+    set("disable", 82)?;
+    set("enable", 81)?;
+    cluster.cli(0, &["silence", "--end"])?;
+    // Mail keeps its order: one about port 81 would have come first.
+    assert_mail(82, "DOWN");
+    assert!(cluster.cli(0, &["events"])?.contains(&format!("{REAL}:81 of {VIP}:80: disable")));
+
+    // A silence also ends by itself.
+    cluster.cli(0, &["silence", "2s", "-m", "briefly"])?;
+    set("enable", 82)?;
+    assert_mail(82, "UP");
+    assert_eq!(cluster.status(0).expect("a status")["cluster"]["silence"], serde_json::Value::Null);
+    Ok(())
+}

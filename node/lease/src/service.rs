@@ -51,6 +51,9 @@ impl Lease for LeaseService {
     ) -> Result<Response<ProposeResponse>, Status> {
         let from = calling_node(request.extensions())?;
         let command: Command = parse(&request.into_inner().command)?;
+        if matches!(command, Command::Record { .. }) && self.governor.reports().has_full_disk() {
+            return Err(Status::invalid_argument("a disk is full: its reserve is for leases"));
+        }
         // A release ends renewals from the moment it arrives, so it goes by way of the governor.
         let (outcome, log_index) = if let Some((leases, cause)) = released(&command) {
             match self.governor.release(from, leases, cause).await {
@@ -123,7 +126,7 @@ impl Lease for LeaseService {
 pub fn calling_node(extensions: &Extensions) -> Result<NodeId, Status> {
     match extensions.get::<Caller>() {
         Some(Caller::Node(node)) => Ok(*node),
-        Some(Caller::Client(_) | Caller::Local) | None => {
+        Some(Caller::Client(..) | Caller::Local) | None => {
             Err(Status::permission_denied("only nodes may call this service"))
         }
     }

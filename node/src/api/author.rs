@@ -34,7 +34,7 @@ impl Authors {
             return Ok(self.user(peer.uid()).await);
         }
         match request.extensions().get::<Caller>() {
-            Some(Caller::Client(name)) => Ok(format!("client {name}")),
+            Some(Caller::Client(name, _)) => Ok(format!("client {name}")),
             Some(Caller::Node(node)) if passed_on.is_empty() => Ok(format!("node {node}")),
             Some(Caller::Node(_)) => Ok(passed_on.to_owned()),
             Some(Caller::Local) | None => Err(Status::unauthenticated("nobody says who calls")),
@@ -65,6 +65,7 @@ impl Authors {
 #[cfg(test)]
 mod tests {
     use leasehold_model::NodeId;
+    use leasehold_raft::identity::Rights;
 
     use super::*;
 
@@ -81,7 +82,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_node_may_speak_for_another() {
-        let ops = || Some(Caller::Client("ops".to_owned()));
+        let ops = || Some(Caller::Client("ops".to_owned(), Rights::View));
         assert_eq!(told(ops(), "").await.unwrap(), "client ops");
         assert_eq!(told(ops(), "uid 0 (root)").await.unwrap(), "client ops");
         let node = || Some(Caller::Node(NodeId(3)));

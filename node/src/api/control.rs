@@ -11,12 +11,13 @@ use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::control_server::Control;
 use leasehold_proto::control::{
     ApplyRequest, ApplyResponse, ChangeMemberRequest, CreateTokenRequest, CreateTokenResponse,
-    Done, DrainRequest, EditRequest, ExplainRequest, ExplainResponse, ExportRequest,
+    Done, DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
     ExportResponse, HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse,
-    MoveRequest, OverrideRealServerRequest, RollbackRequest, StatusRequest, StatusResponse,
-    WatchRequest,
+    MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, RollbackRequest,
+    SilenceRequest, StatusRequest, StatusResponse, WatchRequest,
 };
 use leasehold_raft::clock::unix_ms;
+use leasehold_raft::group::Proposed;
 use leasehold_raft::identity::{Fingerprint, Token};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::Way;
@@ -29,8 +30,7 @@ use super::author::Authors;
 use super::commit::persist;
 use super::peers::Peers;
 use super::status::View;
-use super::{forwarded, heard, kernel_table, member_address, overrides, watch, written};
-use crate::cluster::membership;
+use super::{events, forwarded, heard, kernel_table, overrides, watch, written};
 
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -41,10 +41,7 @@ const TOKEN_SECONDS_MAX: u64 = 604_800;
 pub(super) const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long `move` and `drain` wait to see it done.
-const DONE_WITHIN: Duration = Duration::from_secs(10);
-
-/// How long a member that is to leave may take to hand over what it holds.
-const VACATED_WITHIN: Duration = Duration::from_secs(3);
+pub(super) const DONE_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct ControlService {
@@ -62,7 +59,12 @@ pub(crate) struct ControlService {
 #[tonic::async_trait]
 impl Control for ControlService {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let json = self.view.status().map_err(|error| Status::internal(error.to_string()))?;
+        // The leader is asked only if it has something to explain.
+        let presence = self.view.presence();
+        let is_whole = presence.state.leases.values().all(|lease| presence.is_served(lease));
+        let outlook = if is_whole { None } else { self.fetch_outlook().await };
+        let json = self.view.status(outlook.as_ref());
+        let json = json.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(StatusResponse { json }))
     }
 
@@ -83,13 +85,42 @@ impl Control for ControlService {
         &self,
         request: Request<ExplainRequest>,
     ) -> Result<Response<ExplainResponse>, Status> {
-        if let Some(mut leader) = self.leader().await? {
+        let leader = self.leader().await;
+        // A leader that has lost its quorum still takes itself for one.
+        if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
+            return Err(Status::unavailable(format!(
+                "this node can't hold {}, and without a quorum nobody can: {}",
+                request.get_ref().instance,
+                lost.voters
+            )));
+        }
+        if let Some(mut leader) = leader? {
             return forwarded::question(leader.explain(request.into_inner()).await);
         }
         self.hear_all().await;
         let instance = request.into_inner().instance;
         let (json, text) = self.view.explain(&instance).await?;
         Ok(Response::new(ExplainResponse { json, text }))
+    }
+
+    type EventsStream = events::Stream;
+
+    async fn events(
+        &self,
+        request: Request<EventsRequest>,
+    ) -> Result<Response<events::Stream>, Status> {
+        self.read_events(request.into_inner())
+    }
+
+    async fn outlook(
+        &self,
+        _: Request<OutlookRequest>,
+    ) -> Result<Response<OutlookResponse>, Status> {
+        let outlook =
+            self.own_outlook().ok_or_else(|| Status::unavailable("this node does not lead"))?;
+        let json =
+            serde_json::to_string(&outlook).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(OutlookResponse { json }))
     }
 
     async fn export(
@@ -140,13 +171,15 @@ impl Control for ControlService {
     }
 
     async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Done>, Status> {
-        if request.get_ref().unpin {
-            return self.unpin(request.into_inner()).await;
+        let author = self.authors.of(&request, &request.get_ref().author).await?;
+        let request = MoveRequest { author, ..request.into_inner() };
+        if request.unpin {
+            return self.unpin(request).await;
         }
         if let Some(mut leader) = self.leader().await? {
-            return forwarded::change(leader.r#move(request.into_inner()).await, "status");
+            return forwarded::change(leader.r#move(request).await, "status");
         }
-        let MoveRequest { instance, to, .. } = request.into_inner();
+        let MoveRequest { instance, to, author, .. } = request;
         let state = self.state();
         let Some(group) = state.group_named(&instance) else {
             return Err(no_instance(&state, &instance));
@@ -154,14 +187,14 @@ impl Control for ControlService {
         let node = named(&state, &to)?;
         self.hear_all().await;
         self.patiently(|_| self.view.can_hold(&instance, node)).await?;
-        heard(self.group.propose(Command::Pin { group, node }).await)?;
+        self.propose_for(&author, Command::Pin { group, node }).await?;
         let there = |state: &Arc<State>| {
             state.leases.get(&group).is_some_and(|lease| lease.holder == Some(node))
         };
         let pending = || {
             format!(
                 "{instance} has not reached {to} yet, and will go there as soon as {to} can hold \
-                 it: `leasehold move {instance} --unpin` or `drain {to}` calls that off"
+                 it: `leasehold unpin {instance}` or `drain {to}` calls that off"
             )
         };
         self.wait(there, pending).await?;
@@ -169,9 +202,10 @@ impl Control for ControlService {
     }
 
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
         let DrainRequest { node: name, drain } = request.into_inner();
         let node = named(&self.state(), &name)?;
-        let entry = heard(self.group.propose(Command::Drain { node, drained: drain }).await)?;
+        let entry = self.propose_for(&author, Command::Drain { node, drained: drain }).await?;
         if !drain {
             return Ok(done(format!("{name} may hold instances again")));
         }
@@ -187,16 +221,20 @@ impl Control for ControlService {
         &self,
         request: Request<OverrideRealServerRequest>,
     ) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, &request.get_ref().author).await?;
+        let request = OverrideRealServerRequest { author, ..request.into_inner() };
         // This node may not have heard yet what is configured.
         if let Some(mut leader) = self.leader().await? {
-            return forwarded::change(
-                leader.override_real_server(request.into_inner()).await,
-                "status",
-            );
+            return forwarded::change(leader.override_real_server(request).await, "status");
         }
-        let (command, said) = overrides::wanted(request.get_ref(), &self.state())?;
-        heard(self.group.propose(command).await)?;
+        let (command, said) = overrides::wanted(&request, &self.state())?;
+        self.propose_for(&request.author, command).await?;
         Ok(done(said))
+    }
+
+    async fn silence(&self, request: Request<SilenceRequest>) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.set_silence(request.into_inner(), &author).await
     }
 
     async fn create_token(
@@ -231,62 +269,23 @@ impl Control for ControlService {
         if request.get_ref().change() == Change::Address {
             return self.change_address(request.into_inner()).await;
         }
-        if let Some(mut leader) = self.leader().await? {
-            return forwarded::change(leader.change_member(request.into_inner()).await, "status");
-        }
-        let change = request.get_ref().change();
-        let name = request.into_inner().node;
-        let state = self.state();
-        let node = named(&state, &name)?;
-        match change {
-            Change::Promote => {
-                heard(self.group.propose(Command::Vote { node, votes: true }).await)?;
-                self.membership(node, true).await?;
-                Ok(done(format!("{name} votes")))
-            }
-            Change::Demote | Change::Remove if self.group.node() == node => {
-                self.let_go(&name).await?;
-                let mut leader = self.leader().await?.ok_or_else(|| {
-                    Status::aborted(format!("{name} was elected once more: try again"))
-                })?;
-                let change = change.into();
-                let request = ChangeMemberRequest { node: name, change, ..Default::default() };
-                forwarded::change(leader.change_member(request).await, "status")
-            }
-            Change::Demote => {
-                self.patiently(|asked| self.can_lose(node, asked)).await?;
-                heard(self.group.propose(Command::Vote { node, votes: false }).await)?;
-                self.membership(node, false).await?;
-                Ok(done(format!("{name} no longer votes")))
-            }
-            Change::Remove => {
-                self.patiently(|asked| self.can_lose(node, asked)).await?;
-                let drained = self.vacate(node).await?;
-                heard(self.group.propose(Command::Remove { node }).await).map_err(|status| {
-                    let why = status.message();
-                    let kept = format!("{name} is drained: `leasehold undrain {name}` ends that");
-                    if drained {
-                        Status::new(status.code(), format!("{why}; {kept}"))
-                    } else {
-                        status
-                    }
-                })?;
-                self.membership(node, false).await?;
-                Ok(done(format!(
-                    "{name} is no member any more: wipe its data directory, which holds keys of \
-                     the cluster"
-                )))
-            }
-            Change::Address | Change::Unspecified => {
-                Err(Status::invalid_argument(member_address::UNSPECIFIED))
-            }
-        }
+        let author = self.authors.of(&request, &request.get_ref().author).await?;
+        self.change_membership(ChangeMemberRequest { author, ..request.into_inner() }).await
     }
 }
 
 impl ControlService {
-    pub(super) fn state(&self) -> Arc<State> {
+    pub(crate) fn state(&self) -> Arc<State> {
         self.group.state().borrow().clone()
+    }
+
+    /// Commits an operator's command, so that the journal names its author.
+    pub(super) async fn propose_for(
+        &self,
+        author: &str,
+        command: Command,
+    ) -> Result<Proposed, Status> {
+        heard(self.group.propose(self.state().signed(author, command)).await)
     }
 
     /// The leader, where another node leads: it alone hears the members. Waits for one that is
@@ -307,6 +306,8 @@ impl ControlService {
                 (Some(_), None) | (None, _) => "no leader is known".to_owned(),
             };
             if Instant::now() >= until {
+                let why =
+                    self.view.no_quorum().map_or(why, |lost| format!("no quorum: {}", lost.voters));
                 return Err(Status::unavailable(format!(
                     "{why}; is a majority of the members up? `leasehold status` tells"
                 )));
@@ -316,7 +317,7 @@ impl ControlService {
     }
 
     async fn unpin(&self, request: MoveRequest) -> Result<Response<Done>, Status> {
-        let MoveRequest { instance, to, .. } = request;
+        let MoveRequest { instance, to, author, .. } = request;
         if !to.is_empty() {
             return Err(Status::invalid_argument("set either `to` or `unpin`, not both"));
         }
@@ -326,28 +327,8 @@ impl ControlService {
         if let Some(why) = state.not_understood(&command) {
             return Err(Status::failed_precondition(why));
         }
-        heard(self.group.propose(command).await)?;
+        self.propose_for(&author, command).await?;
         Ok(done(format!("priorities decide where {instance} is")))
-    }
-
-    /// This node, which leads, hands leadership over before it loses its vote.
-    async fn let_go(&self, name: &str) -> Result<(), Status> {
-        let node = self.group.node();
-        let mut leadership = self.group.leadership();
-        let Some(to) = self.group.successor() else {
-            return Err(Status::failed_precondition(format!("{name} is the only voter")));
-        };
-        self.group
-            .transfer_leadership(to)
-            .await
-            .map_err(|error| Status::failed_precondition(format!("{name} leads: {error}")))?;
-        let elsewhere = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != node));
-        match tokio::time::timeout(DONE_WITHIN, elsewhere).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(Status::failed_precondition(format!(
-                "{name} leads, and no other voter took over: nothing was changed"
-            ))),
-        }
     }
 
     /// A leader that was just elected has yet to hear the others, and would call them silent.
@@ -361,7 +342,10 @@ impl ControlService {
     /// A refusal that rests on who is heard: whoever has only just started, or was only just
     /// elected, is heard in a moment.
     /// `look` is told how long ago it was asked for.
-    async fn patiently(&self, look: impl Fn(Duration) -> Result<(), Status>) -> Result<(), Status> {
+    pub(super) async fn patiently(
+        &self,
+        look: impl Fn(Duration) -> Result<(), Status>,
+    ) -> Result<(), Status> {
         let begun = boot_now();
         loop {
             let asked = boot_now().since(begun);
@@ -371,46 +355,6 @@ impl ControlService {
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-    }
-
-    /// Counts only members that have answered since.
-    fn can_lose(&self, node: NodeId, since: Duration) -> Result<(), Status> {
-        if !self.group.members().voters.contains_key(&node) {
-            return Ok(());
-        }
-        match membership::needs(&self.group, since, node) {
-            Some(why) => Err(Status::failed_precondition(why)),
-            None => Ok(()),
-        }
-    }
-
-    /// Has `node` hand over what it holds, where another can take it: a lease that ends with its
-    /// holder's membership has to run out first. True where it was drained for that.
-    async fn vacate(&self, node: NodeId) -> Result<bool, Status> {
-        let empty = |state: &Arc<State>| state.held_by(node).is_empty();
-        if empty(&self.state()) {
-            return Ok(false);
-        }
-        heard(self.group.propose(Command::Drain { node, drained: true }).await)?;
-        let mut state = self.group.state();
-        // What it still holds then, no other director can.
-        let _ = tokio::time::timeout(VACATED_WITHIN, state.wait_for(empty)).await;
-        Ok(true)
-    }
-
-    /// Waits until Raft's own membership says what the state wants.
-    async fn membership(&self, node: NodeId, votes: bool) -> Result<(), Status> {
-        let settled = async {
-            while self.group.members().voters.contains_key(&node) != votes {
-                tokio::time::sleep(LOOK_AGAIN).await;
-            }
-        };
-        let limit = membership::settled(&self.timing) + DONE_WITHIN;
-        tokio::time::timeout(limit, settled).await.map_err(|_| {
-            Status::deadline_exceeded(
-                "it is recorded, and will be done as soon as the member has caught up",
-            )
-        })
     }
 
     async fn wait(

@@ -93,6 +93,7 @@ mod tests {
             real_server: real.to_owned(),
             word: word.into(),
             weight,
+            author: String::new(),
         };
         wanted(&request, state)
     }

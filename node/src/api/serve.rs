@@ -26,6 +26,7 @@ use super::admission::AdmissionService;
 use super::aside::Aside;
 use super::control::ControlService;
 use super::door::{self, Door};
+use super::rights::Checked;
 use super::standard;
 
 /// The largest message: a configuration of 16384 VIPs with room to spare.
@@ -82,7 +83,7 @@ pub(crate) async fn peers(
     let raft = services.group.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
-    let control = Aside { service: control, runtime: services.operators };
+    let control = Checked(Aside { service: control, runtime: services.operators });
     let admission = AdmissionServer::new(services.admission).max_decoding_message_size(JOIN_LIMIT);
     server_builder()
         .max_concurrent_streams(Some(STREAMS))

@@ -6,21 +6,25 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
 use leasehold_model::{Down, Eligibility, GroupId, NodeId, Role};
+use leasehold_node_core::events::{NoQuorum, Outbox};
 use leasehold_node_core::leader::Situation;
 use leasehold_node_core::member::OpenLeases;
-use leasehold_node_core::placement;
+use leasehold_node_core::placement::{self, Outlook, Prospect};
 use leasehold_node_core::real_servers::{self, Witness};
 use leasehold_node_lease::Group;
 use leasehold_node_lease::governor;
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::group::Leadership;
-use leasehold_raft::state::{Lease, State};
+use leasehold_raft::state::{Lease, Member, State};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tonic::Status;
 
 use super::control::no_instance;
+use super::presence::Presence;
 use super::virtual_servers;
 use crate::cluster::address;
+use crate::health::sight::Reasons;
 use crate::lease::Lateness;
 use crate::services::Loads;
 use crate::vrrp::{InstanceView, VrrpView};
@@ -29,11 +33,17 @@ use crate::vrrp::{InstanceView, VrrpView};
 #[derive(Clone)]
 pub(crate) struct View {
     pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) incarnation: u64,
+    pub(crate) is_director: bool,
     pub(crate) group: Group,
     pub(crate) governor: governor::Handle,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) lateness: watch::Receiver<Lateness>,
     pub(crate) health: watch::Receiver<Health>,
+    pub(crate) reasons: watch::Receiver<Reasons>,
+    pub(crate) no_quorum: watch::Receiver<Option<NoQuorum>>,
+    pub(crate) outbox: watch::Receiver<Outbox>,
     pub(crate) down: watch::Receiver<Option<Down>>,
     pub(crate) loads: watch::Receiver<Loads>,
     pub(crate) vrrp: watch::Receiver<VrrpView>,
@@ -49,57 +59,34 @@ struct Document<'a> {
 }
 
 impl View {
-    pub(crate) fn status(&self) -> serde_json::Result<String> {
-        let state = self.group.state().borrow().clone();
+    /// Without an outlook, the document lacks what only the leader knows.
+    pub(crate) fn status(&self, outlook: Option<&Outlook>) -> serde_json::Result<String> {
+        let presence = self.presence();
+        let state = &presence.state;
         let leadership = self.group.leadership().borrow().clone();
         let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
         let last_leader = last_leader.map(|one| &one.name);
         let heard_ms = self.group.leader_heard_ago().map(|ago| ago.as_millis());
-        let voters = self.group.members().voters;
-        let witnesses = self.witnesses(&state);
-        let nodes: Vec<_> = state
-            .members
-            .iter()
-            .map(|(id, member)| {
-                json!({
-                    "id": id, "name": member.name, "address": member.address,
-                    "role": member.role, "voter": voters.contains_key(id),
-                    "state": self.node_state(*id, member.drained, leadership.is_leader),
-                    "drained": member.drained,
-                    "real_servers_down": down_count(&witnesses, &member.name),
-                })
-            })
-            .collect();
+        let witnesses = self.witnesses(state);
         // Copies: nobody waits for this to be written out.
         let vrrp = self.vrrp.borrow().clone();
-        let mut tracking = self.tracking(&state);
-        let instances: Vec<_> = state
-            .instances()
-            .map(|(name, group, instance, lease)| {
-                let vips: Vec<_> = instance
-                    .vips()
-                    .map(|vip| format!("{}/{}", vip.address, vip.prefix))
-                    .collect();
-                let (held, left) = self.lease_state(group, lease);
-                json!({
-                    "name": name, "group": group, "epoch": lease.epoch, "vips": vips,
-                    "holder": lease.holder.and_then(|id| state.members.get(&id)).map(|one| &one.name),
-                    "state": held, "lease_ms_left": left,
-                    "since_unix_ms": lease.since_unix_ms, "cause": lease.cause,
-                    "vrrp": vrrp.instances.get(name).map(adverts),
-                    "tracking": tracking.remove(name).unwrap_or_default(),
-                })
-            })
-            .collect();
         let health = self.health.borrow().clone();
+        let reasons = self.reasons.borrow().clone();
         let loads = self.loads.borrow().clone();
         let virtual_servers = virtual_servers::Facts {
             config: &state.config,
             overrides: &state.overrides,
             health: &health,
+            reasons: &reasons,
             loads: &loads,
             witnesses: &witnesses,
         };
+        let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
+            json!({
+                "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
+                "text": voters.to_string(),
+            })
+        });
         let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
         let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
         let rest = json!({
@@ -107,18 +94,73 @@ impl View {
                 "id": state.cluster, "leader": last_leader.filter(|_| self.group.has_leader()),
                 "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
                 "term": leadership.term, "revision": state.revision, "applied": state.applied,
+                "no_quorum": no_quorum, "silence": state.silence_at(unix_ms()),
             },
             "node": {
-                "id": self.node, "removed": *self.group.removed().borrow(),
+                "id": self.node, "name": self.name, "removed": *self.group.removed().borrow(),
                 "unreached": self.is_unreached(&leadership),
                 "lease_thread_late": self.lateness.borrow().json(),
                 "notice": self.address.notice(), "disk_full": full,
                 "lacks": ways.map(|ways| placement::complaints(&ways, name)),
             },
-            "nodes": nodes, "instances": instances,
+            "nodes": self.nodes(&presence, &witnesses, outlook),
+            "instances": self.instances(&presence, &vrrp, outlook),
             "vrrp_unknown": by_reason(&vrrp.unknown),
         });
         serde_json::to_string(&Document { rest, virtual_servers })
+    }
+
+    fn nodes(
+        &self,
+        presence: &Presence,
+        witnesses: &[Witness<'_>],
+        outlook: Option<&Outlook>,
+    ) -> Vec<Value> {
+        let voters = self.group.members().voters;
+        let node = |(id, member): (&NodeId, &Member)| {
+            json!({
+                "id": id, "name": member.name, "address": member.address,
+                "role": member.role, "voter": voters.contains_key(id),
+                "state": presence.word(*id, member), "absent": presence.absence(*id, member),
+                "drained": member.drained,
+                "real_servers_down": down_count(witnesses, &member.name),
+                "troubles": outlook.and_then(|outlook| outlook.troubles.get(&member.name)),
+            })
+        };
+        presence.state.members.iter().map(node).collect()
+    }
+
+    fn instances(
+        &self,
+        presence: &Presence,
+        vrrp: &VrrpView,
+        outlook: Option<&Outlook>,
+    ) -> Vec<Value> {
+        let state = &presence.state;
+        let mut tracking = self.tracking(state);
+        let prospects = outlook.map(Outlook::by_group).unwrap_or_default();
+        let instances = state.instances().map(|(name, group, instance, lease)| {
+            let vips: Vec<_> =
+                instance.vips().map(|vip| format!("{}/{}", vip.address, vip.prefix)).collect();
+            let (held, left) = self.lease_state(group, lease);
+            let prospect = prospects.get(&group).copied();
+            let mut described = json!({
+                "name": name, "group": group, "epoch": lease.epoch, "vips": vips,
+                "holder": lease.holder.and_then(|id| state.members.get(&id)).map(|one| &one.name),
+                "state": held, "lease_ms_left": left,
+                "unserved": presence.unserved(lease, prospect),
+                "since_unix_ms": lease.since_unix_ms, "cause": lease.cause,
+                "vrrp": vrrp.instances.get(name).map(adverts),
+                "tracking": tracking.remove(name).unwrap_or_default(),
+            });
+            match prospect {
+                Some(Prospect::Next(next)) => described["next"] = json!(next),
+                Some(Prospect::Nobody(why)) => described["no_next"] = json!(why),
+                None => {}
+            }
+            described
+        });
+        instances.collect()
     }
 
     /// The faults and remarks of tracking, by instance and director. Only the leader hears the others.
@@ -144,7 +186,7 @@ impl View {
     fn witnesses<'a>(&self, state: &'a State) -> Vec<Witness<'a>> {
         let reports = self.governor.reports();
         let directors = state.members.iter().filter(|(_, one)| one.role == Role::Director);
-        let witness = |(id, member): (&NodeId, &'a leasehold_raft::state::Member)| {
+        let witness = |(id, member): (&NodeId, &'a Member)| {
             let down = if *id == self.node {
                 self.down.borrow().clone()
             } else {
@@ -153,19 +195,6 @@ impl View {
             Witness { name: &member.name, down }
         };
         directors.map(witness).collect()
-    }
-
-    /// Only the leader hears members; others know of nobody but themselves.
-    fn node_state(&self, node: NodeId, drained: bool, leading: bool) -> &'static str {
-        let report = self.governor.reports();
-        match (drained, node == self.node, leading, report.get(node)) {
-            (true, ..) => "drained",
-            (false, true, ..) => "up",
-            (false, false, true, Some(one)) if one.eligibility.stopping => "stopping",
-            (false, false, true, Some(_)) => "up",
-            (false, false, true, None) => "silent",
-            (false, false, false, _) => "unknown",
-        }
     }
 
     /// The holder itself knows its deadline; others know what the log says.

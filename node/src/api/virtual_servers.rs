@@ -1,5 +1,6 @@
 //! The virtual servers of the status document.
 
+use leasehold_dataplane::checker::Standing;
 use leasehold_dataplane::service::{Health, Key, Load};
 use leasehold_model::{
     Config, Forward, Homes, Overrides, RealName, RealServer, Service, TunnelKind, VirtualServer,
@@ -8,6 +9,7 @@ use leasehold_node_core::real_servers::{Sight, Witness, sight};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use crate::health::sight::Reasons;
 use crate::services::Loads;
 
 /// What there is to say of virtual servers, and who says it.
@@ -16,6 +18,7 @@ pub(super) struct Facts<'a> {
     pub(super) overrides: &'a Overrides,
     /// What this node's checks find.
     pub(super) health: &'a Health,
+    pub(super) reasons: &'a Reasons,
     pub(super) loads: &'a Loads,
     /// What the checks of each director find, as far as it is known here.
     pub(super) witnesses: &'a [Witness<'a>],
@@ -80,6 +83,7 @@ fn real_server(
         "weight": effective.weight,
         "configured_weight": real.weight,
         "state": effective.standing.word(),
+        "why": facts.reasons.get(&name).filter(|_| effective.standing == Standing::Failed),
         "override": word.map(|word| word.to_string()),
         "down_for": down_for,
         "up_for": up_for,
@@ -115,11 +119,8 @@ fn dedup(mut names: Vec<&str>) -> Vec<&str> {
 }
 
 /// The connections by every entrance; absent where none is served here.
-fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
+pub(crate) fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
     let of = |key| loads.get(key)?.servers.iter().find(|one| one.address == real.address);
     let found = keys.iter().filter_map(of).map(|one| one.load);
-    found.reduce(|sum, one| Load {
-        active: sum.active.saturating_add(one.active),
-        inactive: sum.inactive.saturating_add(one.inactive),
-    })
+    found.reduce(Load::plus)
 }

@@ -40,16 +40,39 @@ pub(crate) struct Watching {
 
 impl Watching {
     pub(super) fn begin(&self, from: Revision) -> Result<Response<Events>, Status> {
-        let seat = Arc::clone(&self.seats).try_acquire_owned().map_err(|_| {
+        let seat = self.seat()?;
+        let (sender, events) = mpsc::channel(AHEAD);
+        let watcher =
+            Watcher { state: self.state.clone(), told: from, sender: sender.clone(), _seat: seat };
+        tokio::spawn(until_stop(watcher.tell(), sender, self.ending.clone()));
+        Ok(Response::new(ReceiverStream::new(events)))
+    }
+
+    /// To be kept as long as the stream lasts.
+    pub(super) fn seat(&self) -> Result<OwnedSemaphorePermit, Status> {
+        Arc::clone(&self.seats).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "{WATCHERS} watch this node already: watch another member"
             ))
-        })?;
-        let (sender, events) = mpsc::channel(AHEAD);
-        let watcher = Watcher { state: self.state.clone(), told: from, sender, _seat: seat };
-        tokio::spawn(watcher.run(self.ending.clone()));
-        Ok(Response::new(ReceiverStream::new(events)))
+        })
     }
+}
+
+/// Runs `tell` until it ends, the client goes away, or the daemon stops and says so to `client`.
+pub(super) async fn until_stop<T>(
+    tell: impl Future,
+    client: mpsc::Sender<Result<T, Status>>,
+    mut ending: watch::Receiver<bool>,
+) {
+    tokio::select! {
+        _ = tell => return,
+        () = client.closed() => return,
+        // A sender that is gone means the same.
+        _ = ending.wait_for(|ending| *ending) => {}
+    }
+    let why = Status::unavailable("this node is stopping: watch another member");
+    // One that does not read hears nothing: its stream just ends.
+    let _ = tokio::time::timeout(FAREWELL, client.send(Err(why))).await;
 }
 
 struct Watcher {
@@ -61,21 +84,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn run(mut self, mut ending: watch::Receiver<bool>) {
-        let farewell = self.sender.clone();
-        tokio::select! {
-            // It went away, or the daemon has no state any more.
-            () = self.tell() => return,
-            () = farewell.closed() => return,
-            // A sender that is gone means the same.
-            _ = ending.wait_for(|ending| *ending) => {}
-        }
-        let why = Status::unavailable("this node is stopping: watch another member");
-        // One that does not read hears nothing: its stream just ends.
-        let _ = tokio::time::timeout(FAREWELL, farewell.send(Err(why))).await;
-    }
-
-    async fn tell(&mut self) {
+    async fn tell(mut self) {
         loop {
             let state = Arc::clone(&self.state.borrow_and_update());
             let told = self.told;

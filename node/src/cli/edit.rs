@@ -113,7 +113,16 @@ pub(super) fn edit<K: Kind>(target: &Target, said: &Said<K>) -> anyhow::Result<(
     for warning in &answer.warnings {
         out::note(warning);
     }
-    out::data(&told(said.dry_run, &answer))
+    let message = told(said.dry_run, &answer);
+    if !said.json {
+        return out::data(&message);
+    }
+    let ApplyResponse { revision, changed, warnings, .. } = answer;
+    let done = serde_json::json!({
+        "message": message, "revision": revision, "changed": changed, "warnings": warnings,
+        "dry_run": said.dry_run,
+    });
+    out::data(&done.to_string())
 }
 
 /// For a leader of version 0.1.0: fetches the configuration, edits it, and applies it.

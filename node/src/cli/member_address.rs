@@ -19,15 +19,17 @@ use crate::own_address;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Result<()> {
+/// Returns what was done.
+pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Result<String> {
     check_address(address)?;
     let request = ChangeMemberRequest {
         node: node.to_owned(),
         change: Change::Address.into(),
         address: address.to_owned(),
+        author: String::new(),
     };
     match target.call(async |mut client| client.change_member(request).await) {
-        Ok(answer) => out::data(&answer.into_inner().message),
+        Ok(answer) => Ok(answer.into_inner().message),
         Err(refusal) if refusal.is::<Answer>() => Err(refusal),
         Err(silence) if target.is_remote() => Err(silence),
         // No daemon. This node's own address is changed all the same.
@@ -38,9 +40,9 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
     }
 }
 
-fn note(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<()> {
+fn note(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
     Directory::open(data_dir)?.update(|settings| address.clone_into(&mut settings.listen))?;
-    out::data(&format!(
+    Ok(format!(
         "{node} listens at {address} from its next start, and tells the others then; next: \
          leasehold run --data-dir {}",
         data_dir.display()

@@ -2,59 +2,103 @@
 
 use anyhow::Context;
 use leasehold_proto::control::change_member_request::Change;
+use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
-    ChangeMemberRequest, CreateTokenRequest, DrainRequest, MoveRequest,
+    ChangeMemberRequest, CreateTokenRequest, Done, DrainRequest, MoveRequest, SilenceRequest,
 };
-use leasehold_raft::identity::Identity;
+use leasehold_raft::identity::{Identity, Rights};
+use serde_json::json;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
 
-use super::args::{Member, Role, Token};
+use super::args::{ClientRole, Member, Output, Role, Silence, Token};
 use super::client::Target;
+use super::progress::waiting;
 use super::{member_address, show};
 use crate::out;
 
 pub(super) fn token(target: &Target, command: &Token) -> anyhow::Result<()> {
-    let Token::Create { role, expires } = command;
+    let Token::Create { role, expires, output } = command;
     let role = match role {
         Role::Director => "director",
         Role::Witness => "witness",
     };
     let request = CreateTokenRequest { role: role.to_owned(), ttl_seconds: *expires };
-    let answer = target.call(async |mut client| client.create_token(request).await)?;
-    out::data(&answer.into_inner().token)
+    let token =
+        target.call(async |mut client| client.create_token(request).await)?.into_inner().token;
+    out::data(&if output.json { json!({ "token": token }).to_string() } else { token })
 }
 
 pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
-    let (node, change) = match command {
+    let (node, output, change, doing) = match command {
         Member::List { json } => return show::members(target, *json),
-        Member::Address { node, address } => return member_address::change(target, node, address),
-        Member::Certificate { name } => {
-            let (_, identity) = Identity::read(target.data_dir())?;
-            let issued = identity.authority()?.issue_client(name).context("issuing")?;
-            return out::data(&issued.reveal());
+        Member::Address { node, address, output } => {
+            return out::done(&member_address::change(target, node, address)?, output.json);
         }
-        Member::Promote { node } => (node, Change::Promote),
-        Member::Demote { node } => (node, Change::Demote),
-        Member::Remove { node } => (node, Change::Remove),
+        Member::Certificate { name, role } => return certificate(target, name, *role),
+        Member::Promote { node, output } => (node, output, Change::Promote, "promoting"),
+        Member::Demote { node, output } => (node, output, Change::Demote, "demoting"),
+        Member::Remove { node, output } => (node, output, Change::Remove, "removing"),
     };
-    let (node, change) = (node.clone(), change.into());
-    let request = ChangeMemberRequest { node, change, ..Default::default() };
-    let answer = target.call(async |mut client| client.change_member(request).await)?;
-    out::data(&answer.into_inner().message)
+    let request =
+        ChangeMemberRequest { node: node.clone(), change: change.into(), ..Default::default() };
+    ask(target, &format!("{doing} {node}"), *output, async |mut client| {
+        client.change_member(request).await
+    })
 }
 
+fn certificate(target: &Target, name: &str, role: ClientRole) -> anyhow::Result<()> {
+    let rights = match role {
+        ClientRole::View => Rights::View,
+        ClientRole::Operate => Rights::Operate,
+        ClientRole::Administer => Rights::Administer,
+    };
+    let (_, identity) = Identity::read(target.data_dir())?;
+    out::data(&identity.authority()?.issue_client(name, rights).context("issuing")?.reveal())
+}
+
+/// Without a director to go `to`, priorities decide again.
 pub(super) fn r#move(
     target: &Target,
     instance: String,
     to: Option<String>,
-    unpin: bool,
+    output: Output,
 ) -> anyhow::Result<()> {
-    let request = MoveRequest { instance, to: to.unwrap_or_default(), unpin };
-    let answer = target.call(async |mut client| client.r#move(request).await)?;
-    out::data(&answer.into_inner().message)
+    let doing = format!("{} {instance}", if to.is_some() { "moving" } else { "unpinning" });
+    let request = MoveRequest {
+        instance,
+        unpin: to.is_none(),
+        to: to.unwrap_or_default(),
+        ..Default::default()
+    };
+    ask(target, &doing, output, async |mut client| client.r#move(request).await)
 }
 
-pub(super) fn drain(target: &Target, node: String, drain: bool) -> anyhow::Result<()> {
-    let request = DrainRequest { node, drain };
-    let answer = target.call(async |mut client| client.drain(request).await)?;
-    out::data(&answer.into_inner().message)
+pub(super) fn drain(
+    target: &Target,
+    node: String,
+    drain: bool,
+    output: Output,
+) -> anyhow::Result<()> {
+    let doing = format!("{} {node}", if drain { "draining" } else { "undraining" });
+    ask(target, &doing, output, async |mut client| client.drain(DrainRequest { node, drain }).await)
+}
+
+pub(super) fn silence(target: &Target, args: Silence) -> anyhow::Result<()> {
+    let request = SilenceRequest {
+        seconds: args.duration.unwrap_or(0),
+        message: args.message.unwrap_or_default(),
+    };
+    ask(target, "asking the leader", args.output, async |mut client| client.silence(request).await)
+}
+
+/// Makes a call that changes something, and prints what was done.
+pub(super) fn ask(
+    target: &Target,
+    doing: &str,
+    output: Output,
+    call: impl AsyncFnOnce(ControlClient<Channel>) -> Result<Response<Done>, Status>,
+) -> anyhow::Result<()> {
+    let answer = target.call(async |client| waiting(doing, call(client)).await)?;
+    out::done(&answer.into_inner().message, output.json)
 }

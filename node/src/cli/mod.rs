@@ -8,6 +8,7 @@ mod close;
 mod config;
 mod doctor;
 mod edit;
+mod events;
 mod examples;
 mod found;
 mod include;
@@ -16,12 +17,14 @@ mod leave;
 mod manual;
 mod member_address;
 mod members;
+mod overview;
 mod progress;
 mod realserver;
 mod recover;
 mod revisions;
 mod rs;
 mod run;
+mod sheet;
 mod show;
 mod words;
 
@@ -72,8 +75,13 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Status(args) => show::status(&target, &args),
         Command::Ipvs(args) => ipvs::ipvs(&target, &args),
         Command::Explain(args) => show::explain(&target, &args),
-        Command::Move { instance, to, unpin } => members::r#move(&target, instance, to, unpin),
-        Command::Drain { node } => members::drain(&target, node, true),
-        Command::Undrain { node } => members::drain(&target, node, false),
+        Command::Events(args) => events::events(&target, &args),
+        Command::Move { instance, to, output, .. } => {
+            members::r#move(&target, instance, to, output)
+        }
+        Command::Unpin { instance, output } => members::r#move(&target, instance, None, output),
+        Command::Drain { node, output } => members::drain(&target, node, true, output),
+        Command::Undrain { node, output } => members::drain(&target, node, false, output),
+        Command::Silence(args) => members::silence(&target, args),
     }
 }

@@ -1,4 +1,4 @@
-//! Shows on a terminal how far a long `apply` or `rollback` has come.
+//! Shows on a terminal what a command is waiting for, and for how long.
 
 use std::convert::Infallible;
 use std::io::IsTerminal;
@@ -18,6 +18,22 @@ pub(super) async fn during<T>(node: ControlClient<Channel>, change: impl Future<
     tokio::select! {
         done = change => done,
         never = show(node), if std::io::stderr().is_terminal() => match never {},
+    }
+}
+
+/// Awaits `answer`, and says meanwhile what is being done.
+pub(super) async fn waiting<T>(doing: &str, answer: impl Future<Output = T>) -> T {
+    tokio::select! {
+        done = answer => done,
+        never = count(doing), if std::io::stderr().is_terminal() => match never {},
+    }
+}
+
+async fn count(doing: &str) -> Infallible {
+    let (begun, mut line) = (Instant::now(), StatusLine::default());
+    loop {
+        tokio::time::sleep(EVERY).await;
+        line.show(&format!("{doing} ({} s)", begun.elapsed().as_secs()));
     }
 }
 

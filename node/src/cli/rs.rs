@@ -5,20 +5,20 @@ use leasehold_proto::control::override_real_server_request::Word;
 
 use super::args::Rs;
 use super::client::Target;
-use super::{edit, words};
-use crate::out;
+use super::{edit, members, show, words};
 
 pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
-    let (words, word, weight) = match command {
+    let (words, word, weight, output) = match command {
         Rs::Add(said) => return edit::edit(target, said),
         Rs::Set(said) => return edit::edit(target, said),
         Rs::Rm(said) => return edit::edit(target, said),
-        Rs::Drain(named) => (&named.words[..], Word::Drain, 0),
-        Rs::Disable(named) => (&named.words[..], Word::Disable, 0),
-        Rs::Enable(named) => (&named.words[..], Word::Enable, 0),
-        Rs::Weight { words } => {
+        Rs::List { name, json } => return show::real_servers(target, &name.join(" "), *json),
+        Rs::Drain(named) => (&named.words[..], Word::Drain, 0, named.output),
+        Rs::Disable(named) => (&named.words[..], Word::Disable, 0, named.output),
+        Rs::Enable(named) => (&named.words[..], Word::Enable, 0, named.output),
+        Rs::Weight { words, output } => {
             let (names, weight) = apart(words);
-            (names, Word::Weight, weight_of(weight))
+            (names, Word::Weight, weight_of(weight), *output)
         }
     };
     let (virtual_server, real_server) = apart(words);
@@ -27,9 +27,11 @@ pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
         real_server: real_server.to_owned(),
         word: word.into(),
         weight: weight.into(),
+        author: String::new(),
     };
-    let answer = target.call(async |mut client| client.override_real_server(request).await)?;
-    out::data(&answer.into_inner().message)
+    members::ask(target, "asking the leader", output, async |mut client| {
+        client.override_real_server(request).await
+    })
 }
 
 /// The last word, and those before it.
@@ -62,12 +64,12 @@ mod tests {
 
     #[test]
     fn a_name_of_several_words_needs_no_quotes() {
-        let Ok(Rs::Drain(Named { words })) = parsed("drain fwmark 8 inet6 [fd00::9]:0") else {
+        let Ok(Rs::Drain(Named { words, .. })) = parsed("drain fwmark 8 inet6 [fd00::9]:0") else {
             panic!("it is `rs drain`")
         };
         let (server, real) = apart(&words);
         assert_eq!((server.join(" "), real), ("fwmark 8 inet6".to_owned(), "[fd00::9]:0"));
-        let Ok(Rs::Weight { words }) = parsed("weight 192.168.1.100:80 10.0.0.9:80 5") else {
+        let Ok(Rs::Weight { words, .. }) = parsed("weight 192.168.1.100:80 10.0.0.9:80 5") else {
             panic!("it is `rs weight`")
         };
         let (names, weight) = apart(&words);

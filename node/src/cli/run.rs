@@ -36,6 +36,10 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
         profile: args.profile,
         fence,
         watchdog: watchdog.map(|need| (args.watchdog_device.clone(), need)),
+        http: args
+            .http
+            .0
+            .map(|address| daemon::Http { address, keepalived_names: args.keepalived_metrics }),
         operators: operators.handle().clone(),
     };
     let result = runtime.block_on(daemon::run(settings));

@@ -28,6 +28,7 @@ pub(super) struct Said<K> {
     pub(super) dry_run: bool,
     /// What the change is for.
     pub(super) message: Option<String>,
+    pub(super) json: bool,
     /// The last instance may go.
     pub(super) allow_empty: bool,
     kind: PhantomData<K>,
@@ -86,9 +87,10 @@ impl<K: Kind> clap::Args for Said<K> {
             .long("message")
             .value_name("TEXT")
             .help("What the change is for, as `history` tells it");
+        let json = Arg::new("json").long("json").help("Print JSON").action(ArgAction::SetTrue);
         let mut command = command
             .args(flags(K::NOUN, K::VERB).map(option))
-            .args([words, dry_run, message])
+            .args([words, dry_run, message, json])
             .after_help(HELP);
         if removes_instances::<K>() {
             let allow = Arg::new("allow_empty")
@@ -147,6 +149,7 @@ impl<K: Kind> clap::FromArgMatches for Said<K> {
         Ok(Self {
             words: words.into_iter().map(|(_, word)| word).collect(),
             dry_run: matches.get_flag("dry_run"),
+            json: matches.get_flag("json"),
             message: matches.get_one("message").cloned(),
             allow_empty: removes_instances::<K>() && matches.get_flag("allow_empty"),
             kind: PhantomData,

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::channels::{Channels, Latest};
+use super::start::Http;
 use super::stop::{Running, Serving};
 use crate::api::admission::{AT_ONCE, AdmissionService};
 use crate::api::author::Authors;
@@ -28,12 +29,15 @@ use crate::api::status::View;
 use crate::api::watch::{WATCHERS, Watching};
 use crate::cluster::{address, disk_space, introduction, membership};
 use crate::dial::Dialer;
+use crate::events::{self, Reporter};
 use crate::guard::pipe::GuardPipe;
 use crate::health::sight;
 use crate::paced::{Paced, paced};
 use crate::services::VirtualServers;
 use crate::thread::{self, Thread};
-use crate::{guard, health, kernel, lease, notify, paths, reach, services, tracking, vrrp};
+use crate::{
+    guard, health, http, kernel, lease, metrics, notify, paths, reach, services, tracking, vrrp,
+};
 
 /// Orders that may wait for the lease thread: one for every group.
 const ORDERS: usize = 4096;
@@ -53,6 +57,7 @@ pub(super) struct Parts {
     pub(super) group: Group,
     pub(super) listener: TcpListener,
     pub(super) socket: UnixListener,
+    pub(super) http: Option<Http>,
 }
 
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
@@ -68,6 +73,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
         channels: Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() },
         state: paced(group.state()),
+        reporter: Reporter::new(settings.name.clone()),
         orders,
         settings,
         timing,
@@ -75,7 +81,9 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         dialer: dialer.clone(),
     };
     let (node, eligibility) = (group.node(), daemon.channels.eligibility.writer());
-    disk_space::watch(&directory.store(), eligibility.clone())?;
+    daemon.start_events(operators);
+    let store = directory.store();
+    disk_space::watch(&store, eligibility.clone())?;
     let guarded = guard::Settings {
         data_dir: directory.path().to_owned(),
         daemon: i32::try_from(std::process::id()).context("this process's id")?,
@@ -90,9 +98,25 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         Role::Director => daemon.start_director()?,
         Role::Witness => Vec::new(),
     };
-    let serving = daemon.serve(daemon.view(address.clone()), listeners, parts.socket, operators);
-    let orders = daemon.orders;
-    Ok(Running { address, node, group, eligibility, orders, guard, lease, threads, serving })
+    let (control, ending) = daemon.control(daemon.view(address.clone()));
+    let serving = daemon.serve(control.clone(), ending, listeners, parts.socket, operators);
+    let stopped = serving.stop.subscribe();
+    let http =
+        parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
+    let Daemon { orders, reporter, .. } = daemon;
+    Ok(Running {
+        address,
+        node,
+        group,
+        eligibility,
+        orders,
+        guard,
+        lease,
+        threads,
+        serving,
+        http,
+        reporter,
+    })
 }
 
 /// What the threads share.
@@ -107,6 +131,7 @@ struct Daemon {
     channels: Channels,
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
+    reporter: Reporter,
 }
 
 impl Daemon {
@@ -163,6 +188,7 @@ impl Daemon {
             eligibility: channels.eligibility.writer(),
             bound: channels.bound.writer(),
             claims: channels.claims.writer(),
+            reporter: self.reporter.clone(),
             orders: self.orders.clone(),
         };
         let kernel = thread::spawn("kernel", move || kernel::run(inputs))?;
@@ -174,6 +200,8 @@ impl Daemon {
             eligibility: channels.eligibility.reader(),
             lower_adverts: lower_adverts.1,
             server_changes: server_changes.1,
+            reporter: self.reporter.clone(),
+            tallies: channels.tallies.writer(),
         })?;
         let inputs = vrrp::Inputs {
             node: settings.node,
@@ -203,6 +231,7 @@ impl Daemon {
             state: self.state.clone(),
             eligibility: channels.eligibility.writer(),
             numbers: channels.numbers.writer(),
+            scripts: channels.scripts.writer(),
             orders: self.orders.clone(),
         };
         thread::spawn("tracking", move || tracking::run(inputs))?;
@@ -256,16 +285,57 @@ impl Daemon {
         thread::spawn("services", move || services::run(inputs))
     }
 
+    fn start_events(&self, operators: &Handle) {
+        operators.spawn(events::run(events::Inputs {
+            group: self.group.clone(),
+            governor: self.governor.clone(),
+            timing: self.timing,
+            reporter: self.reporter.clone(),
+            open: self.channels.open.reader(),
+            no_quorum: self.channels.no_quorum.writer(),
+        }));
+    }
+
+    fn start_http(
+        &self,
+        http: Http,
+        control: ControlService,
+        store: PathBuf,
+        mut stopped: watch::Receiver<bool>,
+    ) -> anyhow::Result<Thread> {
+        let sources = metrics::Sources {
+            view: control.view.clone(),
+            store,
+            pin_dir: self.pin_dir.clone(),
+            tallies: self.channels.tallies.reader(),
+            scripts: self.channels.scripts.reader(),
+            keepalived_names: http.keepalived_names,
+        };
+        let site = http::Site::new(control, sources);
+        thread::spawn("http", async move || {
+            tokio::select! {
+                () = http::run(http.address, site) => {}
+                _ = stopped.wait_for(|stop| *stop) => {}
+            }
+        })
+    }
+
     fn view(&self, address: address::Handle) -> View {
         let channels = &self.channels;
         View {
             node: self.settings.node,
+            name: self.settings.name.clone(),
+            incarnation: self.settings.incarnation,
+            is_director: self.settings.role == Role::Director,
             group: self.group.clone(),
             governor: self.governor.clone(),
             address,
             open: channels.open.reader(),
             lateness: channels.lateness.reader(),
             health: channels.health.reader(),
+            reasons: channels.reasons.reader(),
+            no_quorum: channels.no_quorum.reader(),
+            outbox: self.reporter.outbox(),
             down: channels.down.reader(),
             loads: channels.loads.reader(),
             vrrp: channels.vrrp.reader(),
@@ -273,29 +343,36 @@ impl Daemon {
         }
     }
 
-    /// Serves peers on the TLS port, and operators there and on the unix socket.
-    fn serve(
-        &self,
-        view: View,
-        listeners: mpsc::Receiver<TcpListener>,
-        socket: UnixListener,
-        operators: &Handle,
-    ) -> Serving {
-        let Self { settings, dialer, .. } = self;
-        let (group, governor) = (view.group.clone(), view.governor.clone());
-        let identity = dialer.identity.clone();
+    /// The control API, and what tells it that the daemon stops.
+    fn control(&self, view: View) -> (ControlService, watch::Sender<bool>) {
+        let Self { group, dialer, .. } = self;
         let (ending, ends) = watch::channel(false);
         let seats = Arc::new(Semaphore::new(WATCHERS));
         let control = ControlService {
             watching: Watching { state: group.state(), ending: ends, seats },
             group: group.clone(),
             view,
-            ca: identity.ca_fingerprint(),
+            ca: dialer.identity.ca_fingerprint(),
             peers: Peers::new(dialer.clone(), group.silence()),
             authors: Authors::default(),
             writers: Arc::default(),
             timing: self.timing,
         };
+        (control, ending)
+    }
+
+    /// Serves peers on the TLS port, and operators there and on the unix socket.
+    fn serve(
+        &self,
+        control: ControlService,
+        ending: watch::Sender<bool>,
+        listeners: mpsc::Receiver<TcpListener>,
+        socket: UnixListener,
+        operators: &Handle,
+    ) -> Serving {
+        let Self { settings, dialer, .. } = self;
+        let (group, governor) = (self.group.clone(), self.governor.clone());
+        let identity = dialer.identity.clone();
         let services = Services {
             state: group.state(),
             lease: LeaseService { group: group.clone(), governor },

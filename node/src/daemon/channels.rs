@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Down, Eligibility, GroupId};
+use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::member::{Desired, OpenLeases};
 use tokio::sync::watch;
 
 use crate::adverts::Farewell;
 use crate::health::sight::Reasons;
 use crate::lease::Lateness;
+use crate::notify::Tallies;
 use crate::services::Loads;
-use crate::tracking::Numbers;
+use crate::tracking::{Numbers, ScriptResults};
 use crate::vrrp::VrrpView;
 
 /// Dropped once the threads run, so that a channel closes when the thread that writes it ends.
@@ -39,7 +41,7 @@ pub(super) struct Channels {
     pub(super) numbers: Latest<Numbers>,
     /// health → services, sight, status: which real servers pass their checks.
     pub(super) health: Latest<Health>,
-    /// health → sight: why each real server failed.
+    /// health → sight, status: why each real server failed.
     pub(super) reasons: Latest<Reasons>,
     /// sight → status: the failed real servers, as reported to the leader.
     pub(super) down: Latest<Option<Down>>,
@@ -49,6 +51,12 @@ pub(super) struct Channels {
     pub(super) vrrp: Latest<VrrpView>,
     /// lease → status: how late the lease thread wakes.
     pub(super) lateness: Latest<Lateness>,
+    /// events → status: since when this node has had no quorum.
+    pub(super) no_quorum: Latest<Option<NoQuorum>>,
+    /// notify → metrics: each instance's state and transitions.
+    pub(super) tallies: Latest<Tallies>,
+    /// tracking → metrics: which tracked scripts succeed.
+    pub(super) scripts: Latest<ScriptResults>,
 }
 
 /// Both ends of a [`watch`] channel.

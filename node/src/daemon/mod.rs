@@ -6,4 +6,4 @@ mod channels;
 mod start;
 mod stop;
 
-pub(crate) use start::{FenceKind, Settings, run};
+pub(crate) use start::{FenceKind, Http, Settings, run};

@@ -1,5 +1,6 @@
 //! Starts the daemon. Every check that can refuse the start runs before any lease is held.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -32,8 +33,16 @@ pub(crate) struct Settings {
     pub(crate) fence: FenceKind,
     /// The watchdog device to use, if any.
     pub(crate) watchdog: Option<(PathBuf, watchdog::Need)>,
+    pub(crate) http: Option<Http>,
     /// Where operators' calls run.
     pub(crate) operators: Handle,
+}
+
+/// The listener for metrics, probes and the status page.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Http {
+    pub(crate) address: SocketAddr,
+    pub(crate) keepalived_names: bool,
 }
 
 /// What stops a director from answering for VIPs, even if its processes hang or die.
@@ -104,6 +113,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         group,
         listener,
         socket,
+        http: settings.http,
     };
     let running = assemble(parts, &settings.operators)?;
     // Spawned as a task, or the main thread would wake at each change of openraft's metrics.

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::cluster::address;
+use crate::events::Reporter;
 use crate::paths::pin_dir;
 use crate::remainders;
 use crate::thread::{Thread, die};
@@ -36,6 +37,8 @@ pub(crate) struct Running {
     /// In the order in which they end: each ends when earlier ones have dropped their channels.
     pub(super) threads: Vec<(&'static str, Thread)>,
     pub(super) serving: Serving,
+    pub(super) http: Option<Thread>,
+    pub(super) reporter: Reporter,
 }
 
 pub(crate) struct Serving {
@@ -80,8 +83,19 @@ fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
 }
 
 async fn stop(running: Running) -> anyhow::Result<()> {
-    let Running { address, node, group, eligibility, orders, lease, threads, serving, .. } =
-        running;
+    let Running {
+        address,
+        node,
+        group,
+        eligibility,
+        orders,
+        lease,
+        threads,
+        serving,
+        http,
+        reporter,
+        ..
+    } = running;
     serving.ending.send_replace(true);
     eligibility.send_modify(|one| one.stopping = true);
     let mut state = group.state();
@@ -109,6 +123,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     if let Err(error) = remainders::free(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
+    reporter.farewell(&group).await;
     serving.stop.send_replace(true);
     group.shutdown().await;
     serving.peers.abort();
@@ -116,6 +131,9 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     let mut local = serving.local;
     if tokio::time::timeout(FAREWELL_WITHIN, &mut local).await.is_err() {
         local.abort();
+    }
+    if let Some(http) = http {
+        join(http, "http").await?;
     }
     tracing::info!("stopped");
     Ok(())

@@ -29,9 +29,10 @@ use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_lease::holding::Order;
-use leasehold_raft::state::State;
+use leasehold_raft::state::{State, What};
 use tokio::sync::{mpsc, watch};
 
+use crate::events::Reporter;
 use crate::thread::die;
 use crate::wake;
 use aftercare::Aftercare;
@@ -73,6 +74,7 @@ pub(crate) struct Inputs {
     pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
     pub(crate) ttl: Duration,
     pub(crate) sources: Sources,
+    pub(crate) reporter: Reporter,
 }
 
 /// Runs until the lease thread ends.
@@ -114,11 +116,14 @@ struct KernelThread {
     judged: Option<Arc<Config>>,
     /// The interfaces as they were last seen.
     links: BTreeMap<String, Link>,
+    /// The indices of those that the last pass left the fence on.
+    guarded: BTreeSet<u32>,
     /// VIPs that other nodes' fences drop, each with a message for the operator.
     fenced: BTreeMap<Zoned, String>,
     /// VIPs that are this machine's own addresses as well.
     own_vips: BTreeSet<IpAddr>,
     aftercare: Aftercare,
+    reporter: Reporter,
 }
 
 impl KernelThread {
@@ -153,8 +158,10 @@ impl KernelThread {
             unable: Unable::default(),
             judged: None,
             links: BTreeMap::new(),
+            guarded: BTreeSet::new(),
             fenced: BTreeMap::new(),
             own_vips: BTreeSet::new(),
+            reporter: inputs.reporter,
         })
     }
 
@@ -315,7 +322,8 @@ impl KernelThread {
                     told.retain(|group| whole.bindings.iter().any(|one| one.group == *group));
                     told.len() != before
                 });
-                told(&report, &before);
+                told(&report, &before, &self.reporter);
+                self.tell_of_fence(&report);
                 let bound: BTreeSet<Zoned> = report.bound.into_iter().collect();
                 taken(&desired, &bound, &self.taken)
             }
@@ -374,20 +382,36 @@ impl KernelThread {
         }
     }
 
+    /// Tells of interfaces that had lost the fence. A new interface gets it as a matter of course.
+    fn tell_of_fence(&mut self, report: &Report) {
+        for name in &report.fenced {
+            let index = self.links.get(name).map(|link| link.index);
+            if index.is_some_and(|index| self.guarded.contains(&index)) {
+                let repair = format!("the fence was taken off {name}: it is attached again");
+                tracing::warn!("{repair}");
+                self.reporter.report(|node| What::Repaired { node, repair });
+            }
+        }
+        self.guarded =
+            self.links.values().filter(|link| !link.ours).map(|link| link.index).collect();
+    }
+
     fn order(&self, order: Order) {
         // Where the queue is full, the surrender comes again with the next pass.
         let _ = self.orders.try_send(order);
     }
 }
 
-/// Logs repairs: VIPs that were bound `before` and had vanished, and VIPs that were reordered.
-fn told(report: &Report, before: &BTreeSet<Zoned>) {
+/// Tells of repairs: VIPs that were bound `before` and had vanished, and VIPs that were reordered.
+fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
     let changed = |vip: &Zoned| report.unbound.contains(vip);
     let gone = report.bound.iter().filter(|one| before.contains(*one) && !changed(one));
     for Zoned { address, .. } in gone {
-        tracing::warn!(
+        let repair = format!(
             "{address} was gone, with its interface or by another's hand: it is bound again"
         );
+        tracing::warn!("{repair}");
+        reporter.report(|node| What::Repaired { node, repair });
     }
     for Zoned { address, .. } in &report.reordered {
         tracing::info!(

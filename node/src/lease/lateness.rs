@@ -6,19 +6,21 @@ use serde_json::{Value, json};
 
 /// The upper bounds of the histogram's buckets, in microseconds. One more bucket counts all later
 /// wake-ups.
-const CLASSES_US: [u64; 13] =
+pub(crate) const CLASSES_US: [u64; 13] =
     [10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000];
 
 /// A histogram of all wake-ups since the daemon started.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lateness {
     max_ns: u64,
-    counts: [u64; CLASSES_US.len() + 1],
+    pub(crate) sum: Duration,
+    pub(crate) counts: [u64; CLASSES_US.len() + 1],
 }
 
 impl Lateness {
     pub(crate) fn count(&mut self, late: Duration) {
         self.max_ns = self.max_ns.max(u64::try_from(late.as_nanos()).unwrap_or(u64::MAX));
+        self.sum = self.sum.saturating_add(late);
         let class = CLASSES_US.partition_point(|end| Duration::from_micros(*end) < late);
         self.counts[class] += 1;
     }

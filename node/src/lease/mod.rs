@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use crate::adverts::Farewell;
 use crate::guard::pipe::GuardPipe;
 
-pub(crate) use lateness::Lateness;
+pub(crate) use lateness::{CLASSES_US, Lateness};
 pub(crate) use suspend::Suspends;
 
 /// How long a stop waits for the kernel thread to unbind. The fence is closed by then.

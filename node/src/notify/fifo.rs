@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::Way;
 use super::news::{Field, Key, Keys, Lasting, News, is_known};
 use crate::script::{self, Ended, Job, RunAs};
 use crate::wake;
@@ -306,6 +307,7 @@ impl Fifo {
         if self.backlog.len() > BACKLOG.max(2 * self.states.len()) {
             self.backlog.pop_front();
             self.dropped += 1;
+            Way::Queue.failed();
             // A pipe without a reader would otherwise fill the log too.
             if self.dropped.is_power_of_two() {
                 tracing::warn!(
@@ -326,6 +328,7 @@ impl Fifo {
                 Ok(_) => drop(self.backlog.pop_front()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) => {
+                    Way::Fifo.failed();
                     tracing::error!("{}: {error}: opening it again", self.settings.path);
                     self.pipe = None;
                     self.open_at = Instant::now() + REOPEN_AFTER;
@@ -351,6 +354,7 @@ impl Fifo {
                 }
             }
             Err(error) => {
+                Way::Fifo.failed();
                 tracing::error!("{} {}: {error}", self.settings.which.name(), self.settings.path);
                 self.open_at = Instant::now() + REOPEN_AFTER;
             }

@@ -4,6 +4,7 @@
 //! publish: nothing that a script, a mail relay or a file server does can delay a lease or a
 //! check. The ways of telling don't wait for each other either.
 
+mod counts;
 mod fifo;
 mod mail;
 mod news;
@@ -28,7 +29,9 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
+use crate::events::Reporter;
 use crate::paced::Paced;
+pub(crate) use counts::{Tallies, Tally, Way};
 pub(crate) use server::{ServerChange, ServerChangeSender, ServerChanges, server_changes};
 use transition::Change;
 use ways::Ways;
@@ -45,6 +48,9 @@ pub(crate) struct Inputs {
     pub(crate) lower_adverts: mpsc::Receiver<String>,
     /// What becomes of real servers and quorums.
     pub(crate) server_changes: ServerChanges,
+    pub(crate) reporter: Reporter,
+    /// For metrics.
+    pub(crate) tallies: watch::Sender<Tallies>,
 }
 
 /// Until this director first said how its interfaces are. They are all down before that.
@@ -52,6 +58,9 @@ const REPORT_WITHIN: Duration = Duration::from_secs(5);
 
 /// When all were told to stop, what is under way gets this long (keepalived's `child_wait_time`).
 const END_WITHIN: Duration = Duration::from_secs(5);
+
+/// A silence ends by the wall clock, which may be set meanwhile.
+const SILENCE_LOOK: Duration = Duration::from_secs(10);
 
 /// Starts the thread. It ends when the daemon was told to stop and everyone knows.
 pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()>> {
@@ -107,6 +116,7 @@ impl Teller {
         self.look().await;
         let mut heard = true;
         while !self.is_over() {
+            let silent_for = self.follow_silence();
             tokio::select! {
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
@@ -140,9 +150,18 @@ impl Teller {
                     continue;
                 }
                 () = self.ways.turn() => continue,
+                () = tokio::time::sleep(silent_for.unwrap_or_default()), if silent_for.is_some() => continue,
             }
             self.look().await;
         }
+    }
+
+    /// Holds mail back during a silence, and sends it afterwards. Returns when to look again.
+    fn follow_silence(&mut self) -> Option<Duration> {
+        let now = unix_ms();
+        let until = self.inputs.state.borrow().silence_at(now).map(|one| one.until_unix_ms);
+        self.ways.set_silenced(until.is_some(), &self.config.global);
+        until.map(|until| Duration::from_millis(until - now).min(SILENCE_LOOK))
     }
 
     /// Whether there is nothing more to tell.
@@ -174,6 +193,7 @@ impl Teller {
         if !Arc::ptr_eq(&before, &self.config) {
             self.ways.follow(&self.config, &before).await;
         }
+        self.follow_silence();
         let held = |name: &str| {
             let group = state.groups.get(name)?;
             let cause = || state.leases.get(group).map(|one| one.cause.to_string());
@@ -189,9 +209,14 @@ impl Teller {
                 cause = %transition.cause,
                 "{transition}"
             );
+            self.inputs.tallies.send_modify(|tallies| counts::count(tallies, &transition));
             let change = Change::new(transition, &state, &before, &self.inputs.name, unix_ms());
             let global = &self.config.global;
             self.ways.tell(change.news(&global.alerts), global).await;
+        }
+        if !Arc::ptr_eq(&before, &self.config) {
+            let is_configured = |name: &String| self.config.instances.contains_key(name);
+            self.inputs.tallies.send_modify(|all| all.retain(|name, _| is_configured(name)));
         }
     }
 
@@ -205,6 +230,7 @@ impl Teller {
         if self.inputs.state.is_outdated() {
             self.look().await;
         }
+        change.report(&self.inputs.reporter);
         let cluster = self.inputs.state.borrow().cluster.clone();
         let global = &self.config.global;
         let news = change.news(&cluster, &self.inputs.name, &global.alerts);

@@ -71,6 +71,14 @@ pub(super) struct Letter {
     pub(super) body: String,
 }
 
+impl News {
+    /// As webhooks get it during a silence, so that one that pages people can keep quiet.
+    pub(super) fn silenced(&self) -> Self {
+        let fields = self.json.strip_suffix('}').expect("a post is a JSON object");
+        Self { json: format!("{fields},\"silenced\":true}}"), ..self.clone() }
+    }
+}
+
 impl Key {
     pub(super) fn field(&self) -> Field {
         match self {

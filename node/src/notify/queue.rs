@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::Way;
+
 /// What the other side gets to take one thing once nothing more comes.
 const LAST_TRY_WITHIN: Duration = Duration::from_secs(1);
 
@@ -37,6 +39,7 @@ impl<T> Queue<T> {
         if full {
             line.waiting.pop_front();
             line.dropped += 1;
+            Way::Queue.failed();
         }
         let dropped = line.dropped;
         // The other side waits for no log.

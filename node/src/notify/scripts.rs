@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
+use super::Way;
 use super::news::{Call, Key, News};
 use crate::script::{self, Ended, Job};
 use crate::wake;
@@ -81,7 +82,10 @@ impl Scripts {
                     job.words.extend(arguments.iter().cloned());
                     self.plan(&news.key, Planned { word, line: news.line.clone(), job });
                 }
-                Err(error) => tracing::error!("{word} for {}: {error}", news.line),
+                Err(error) => {
+                    Way::Script.failed();
+                    tracing::error!("{word} for {}: {error}", news.line);
+                }
             }
         }
         self.start();
@@ -129,6 +133,7 @@ impl Scripts {
                 self.ready.remove(at);
             }
         }
+        Way::Queue.failed();
         // A flood must not fill the log too.
         if self.dropped.is_power_of_two() {
             tracing::warn!(
@@ -201,6 +206,9 @@ impl Scripts {
 
 fn report(planned: &Planned, ended: &Ended) {
     let Planned { word, line, job } = planned;
+    if !matches!(ended, Ended::Exited(0)) {
+        Way::Script.failed();
+    }
     match ended {
         Ended::Exited(0) => tracing::debug!("{word} for {line} is done"),
         Ended::TimedOut => {

@@ -2,19 +2,24 @@
 
 use std::sync::Arc;
 
-use leasehold_dataplane::checker::{Event, Subject};
+use leasehold_dataplane::checker::{Cause, Event, Standing, Subject};
 use leasehold_model::{Alerts, Epoch};
 use leasehold_node_config::document::{MAX_DESTINATIONS, MAX_SERVICES};
 use leasehold_raft::clock::unix_ms;
+use leasehold_raft::state::What;
 use serde::Serialize;
 
 use super::news::{Call, Key, Lasting, Letter, News, environment};
 use super::queue::Queue;
+use crate::events::Reporter;
 
 /// Changes that may wait to be told, some 300 bytes each: two of every real server and every
 /// virtual server that there may be, so that a site that goes down as a whole, and comes back, is
 /// told.
 pub(super) const WAITING: usize = 2 * (MAX_DESTINATIONS + MAX_SERVICES);
+
+/// The longest reason in the journal, in bytes.
+const REASON_MAX: usize = 200;
 
 /// Whatever is known of it where it was seen.
 #[derive(Clone, Debug)]
@@ -69,6 +74,34 @@ struct Post<'a> {
 impl ServerChange {
     pub(crate) fn new(event: Event, cause: String, epoch: Epoch) -> Self {
         Self { event, cause, epoch, unix_ms: unix_ms() }
+    }
+
+    /// Leaves it for the journal, if this director serves the virtual server: every director
+    /// checks, and the journal needs it once. Operators' commands are events of their own.
+    pub(super) fn report(&self, reporter: &Reporter) {
+        let Event { server: (service, protocol), subject, up, cause, .. } = &self.event;
+        let is_news = match cause {
+            Cause::Standing(standing) => *standing != Standing::Disabled,
+            Cause::Quorum => true,
+            Cause::Began | Cause::Removed | Cause::GivenUp => false,
+        };
+        if !is_news || self.epoch == Epoch::default() {
+            return;
+        }
+        let (virtual_server, up) = (service.name(*protocol), *up);
+        reporter.report(|node| match subject {
+            Subject::VirtualServer => What::VirtualServer { node, virtual_server, up },
+            Subject::RealServer(address) => {
+                let reason = self.cause[..self.cause.floor_char_boundary(REASON_MAX)].to_owned();
+                What::RealServer {
+                    node,
+                    virtual_server,
+                    real_server: address.to_string(),
+                    up,
+                    reason,
+                }
+            }
+        });
     }
 
     pub(super) fn news(&self, cluster: &str, node: &str, alerts: &Alerts) -> News {

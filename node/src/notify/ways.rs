@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::fifo::{self, Fifo, States, ToPipe, Which};
 use super::mail::{self, Mail, Mailed};
-use super::news::{Field, Keys, News};
+use super::news::{Field, Key, Keys, Lasting, News};
 use super::queue::Queue;
 use super::scripts::{PARALLEL, Scripts};
 use super::webhook;
@@ -46,6 +46,8 @@ struct Apart {
     scripts: Scripts,
     mails: Arc<Queue<Mail>>,
     mailed: Mailed,
+    /// During a silence: the latest news of each subject, to be mailed afterwards.
+    held: Option<BTreeMap<Key, Arc<News>>>,
     webhooks: BTreeMap<String, Arc<Queue<Arc<News>>>>,
 }
 
@@ -91,6 +93,18 @@ impl Ways {
             if which.takes(&news.key) {
                 // It always takes them in, whatever the pipe does: it keeps a backlog.
                 let _ = pipe.tell.send(ToPipe::News(news.clone())).await;
+            }
+        }
+    }
+
+    /// During a silence mail waits. Scripts, pipes and webhooks go on, since they may move
+    /// addresses or fence a machine.
+    pub(super) fn set_silenced(&mut self, is_silenced: bool, global: &Global) {
+        for apart in [&mut self.vrrp, &mut self.lvs] {
+            if is_silenced {
+                apart.held.get_or_insert_default();
+            } else if let Some(held) = apart.held.take() {
+                held.values().for_each(|news| apart.mail(news, global));
             }
         }
     }
@@ -159,17 +173,31 @@ impl Apart {
             scripts: Scripts::new(SCRIPT_WITHIN, scripts_apart, starting),
             mails,
             mailed: Mailed::default(),
+            held: None,
             webhooks: BTreeMap::new(),
         }
     }
 
     fn tell(&mut self, news: &Arc<News>, global: &Global) {
         self.scripts.handle_news(news, &global.alerts);
-        if let Some(mail) = self.mailed.compose(news, global) {
-            self.mails.push(mail);
+        let mut post = news.clone();
+        match &mut self.held {
+            None => self.mail(news, global),
+            Some(held) => {
+                hold(held, news);
+                if !self.webhooks.is_empty() {
+                    post = Arc::new(news.silenced());
+                }
+            }
         }
         for queue in self.webhooks.values() {
-            queue.push(news.clone());
+            queue.push(post.clone());
+        }
+    }
+
+    fn mail(&mut self, news: &News, global: &Global) {
+        if let Some(mail) = self.mailed.compose(news, global) {
+            self.mails.push(mail);
         }
     }
 
@@ -197,5 +225,19 @@ impl Apart {
         for queue in self.webhooks.values() {
             queue.close();
         }
+    }
+}
+
+/// Keeps what will still be news when the silence is over.
+fn hold(held: &mut BTreeMap<Key, Arc<News>>, news: &Arc<News>) {
+    if news.lasting == Lasting::Moment {
+        return;
+    }
+    let earlier = held.remove(&news.key);
+    // A real server is up or down, so its second change undoes the first.
+    let is_undone =
+        news.key.field() == Field::Lvs && earlier.is_some_and(|one| one.state != news.state);
+    if news.lasting == Lasting::State && !is_undone {
+        held.insert(news.key.clone(), news.clone());
     }
 }

@@ -46,6 +46,9 @@ enum Observed {
 /// The number in each tracked file, by name. Files that were not read yet are missing.
 pub(crate) type Numbers = Arc<BTreeMap<String, i64>>;
 
+/// Whether each tracked script succeeds. Scripts without a result are missing.
+pub(crate) type ScriptResults = BTreeMap<String, bool>;
+
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
     pub(crate) name: String,
@@ -55,11 +58,13 @@ pub(crate) struct Inputs {
     pub(crate) orders: mpsc::Sender<Order>,
     /// To the health thread, for `FILE_CHECK`.
     pub(crate) numbers: watch::Sender<Numbers>,
+    /// For metrics.
+    pub(crate) scripts: watch::Sender<ScriptResults>,
 }
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
-    let Inputs { node, name, mut state, eligibility, orders, numbers } = inputs;
+    let Inputs { node, name, mut state, eligibility, orders, numbers, scripts } = inputs;
     let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
     let (tell, mut told) = mpsc::channel(OBSERVED);
     let mut reported = eligibility.subscribe();
@@ -79,6 +84,7 @@ pub(crate) async fn run(inputs: Inputs) {
         if !std::mem::take(&mut only_leases_moved) {
             tracker.report(&eligibility);
             tracker.tell(&numbers);
+            scripts.send_replace(tracker.script_results());
         }
         if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
             // A copy: Raft can't publish a state while this one is borrowed.
@@ -314,6 +320,11 @@ impl Tracker {
             }
             differs
         });
+    }
+
+    fn script_results(&self) -> ScriptResults {
+        let known = self.facts.scripts.iter().filter(|(_, one)| **one != Condition::Unknown);
+        known.map(|(name, one)| (name.clone(), *one == Condition::Well)).collect()
     }
 
     /// Judges each instance, and reports its fault, priority change and remark if they changed.

@@ -44,6 +44,7 @@ impl World {
             eligibility: eligibility.clone(),
             orders: order,
             numbers: number,
+            scripts: watch::Sender::default(),
         }));
         let mut config = Config::default();
         config.instances.insert("VI_1".to_owned(), Instance::new(51, "eth0"));

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use super::Group;
-use crate::clock::unix_ms;
+use crate::clock::{boot_now, unix_ms};
 use crate::network::Lane;
 use crate::types::Proposal;
-use crate::{CommittedLeaderId, TypeConfig};
+use crate::{CommittedLeaderId, TypeConfig, latency};
 
 /// Pause between attempts while the group has no leader that answers.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -169,9 +169,13 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             return Err(ProposeError::Rejected(why));
         }
         let proposal = Proposal::new(Entry { at_unix_ms: unix_ms(), command });
+        let begun = boot_now();
         let Ok(written) = timeout_at(until, self.write(term, proposal)).await else {
             return Err(ProposeError::Unknown("no quorum stored it in time".to_owned()));
         };
+        if written.is_ok() {
+            latency::COMMIT.count(boot_now().since(begun));
+        }
         match written {
             Ok(written) => match written.data.0 {
                 Some(outcome) => Ok(Proposed { outcome, index: written.log_id.index }),

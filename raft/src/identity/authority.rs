@@ -12,7 +12,7 @@ use rcgen::{
 };
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 
-use super::{Error, Fingerprint, names, pem};
+use super::{Error, Fingerprint, Rights, names, pem};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Of the CA and of nodes. Membership, not age, is what ends a node's certificate.
@@ -110,11 +110,11 @@ impl Authority {
     }
 
     /// A key and certificate for a person or program that commands the cluster from afar.
-    pub fn issue_client(&self, name: &str) -> Result<ClientCertificate, Error> {
+    pub fn issue_client(&self, name: &str, rights: Rights) -> Result<ClientCertificate, Error> {
         names::check_client(name)?;
         let key = new_key()?;
         let mut params = params(&format!("Leasehold client {name}"), CLIENT_VALIDITY);
-        params.subject_alt_names = vec![dns(names::client(&self.cluster, name))?];
+        params.subject_alt_names = vec![dns(names::client(&self.cluster, name, rights))?];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         Ok(ClientCertificate {
             ca_pem: self.certificate_pem.clone(),

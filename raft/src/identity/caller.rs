@@ -11,15 +11,15 @@ use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
 use tracing::warn;
 
-use super::Identity;
 use super::names::{self, Who};
+use super::{Identity, Rights};
 
 /// A caller whose certificate TLS has verified, or who may open the control socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
     Node(NodeId),
     /// Holds a client certificate of this name.
-    Client(String),
+    Client(String, Rights),
     /// Came over the control socket, which only the daemon's own user can open.
     Local,
 }
@@ -39,7 +39,7 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
     match names::of_certificate(first) {
         Some(subject) if subject.cluster == cluster => Ok(match subject.who {
             Who::Node(node) => Caller::Node(node),
-            Who::Client(name) => Caller::Client(name),
+            Who::Client(name, rights) => Caller::Client(name, rights),
         }),
         Some(_) | None => Err(Status::unauthenticated(format!(
             "the certificate names neither a node nor a client of cluster {cluster}"
@@ -101,10 +101,10 @@ impl<M: Fn(NodeId) -> bool> Gate<M> {
                 "node {node} is not a member of cluster {}",
                 self.cluster
             ))),
-            Caller::Client(_) | Caller::Local if self.only_nodes => {
+            Caller::Client(..) | Caller::Local if self.only_nodes => {
                 Err(Status::permission_denied("only nodes may call this service"))
             }
-            Caller::Client(_) | Caller::Local => Ok(caller),
+            Caller::Client(..) | Caller::Local => Ok(caller),
         }
     }
 }

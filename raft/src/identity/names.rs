@@ -1,5 +1,5 @@
 //! The names that certificates carry: `node-<id>.<cluster>.leasehold` and
-//! `client-<name>.<cluster>.leasehold`.
+//! `client-<name>.<cluster>.leasehold`. A client with fewer [`Rights`] has another word for `client`.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::Error;
+use super::{Error, Rights};
 
 const ZONE: &str = "leasehold";
 
@@ -22,14 +22,14 @@ pub(super) struct Subject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Who {
     Node(NodeId),
-    Client(String),
+    Client(String, Rights),
 }
 
 impl fmt::Display for Who {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(node) => write!(f, "node {node}"),
-            Self::Client(name) => write!(f, "client {name}"),
+            Self::Client(name, _) => write!(f, "client {name}"),
         }
     }
 }
@@ -51,8 +51,8 @@ pub(super) fn node_uri(cluster: &str, node: NodeId) -> String {
     format!("{ZONE}://{cluster}/node/{node}")
 }
 
-pub(super) fn client(cluster: &str, name: &str) -> String {
-    format!("client-{name}.{cluster}.{ZONE}")
+pub(super) fn client(cluster: &str, name: &str, rights: Rights) -> String {
+    format!("{}-{name}.{cluster}.{ZONE}", rights.prefix())
 }
 
 /// A client's name is part of a DNS label.
@@ -93,11 +93,11 @@ fn parse(text: &str) -> Option<Subject> {
         ("node", id) => {
             Who::Node(NodeId(id.parse().ok().filter(|parsed: &u64| parsed.to_string() == id)?))
         }
-        ("client", name) => {
+        (prefix, name) => {
+            let rights = Rights::ALL.into_iter().find(|rights| rights.prefix() == prefix)?;
             check_client(name).ok()?;
-            Who::Client(name.to_owned())
+            Who::Client(name.to_owned(), rights)
         }
-        _ => return None,
     };
     Some(Subject { cluster: cluster.to_owned(), who })
 }
@@ -111,10 +111,16 @@ mod unit {
         let cluster = "0123456789abcdef";
         let node7 = Subject { cluster: cluster.into(), who: Who::Node(NodeId(7)) };
         assert_eq!(parse(&node(cluster, NodeId(7))), Some(node7));
-        let ops = Subject { cluster: cluster.into(), who: Who::Client("ops-1".into()) };
-        assert_eq!(parse(&client(cluster, "ops-1")), Some(ops));
+        let ops =
+            |rights| Subject { cluster: cluster.into(), who: Who::Client("ops-1".into(), rights) };
+        for rights in Rights::ALL {
+            assert_eq!(parse(&client(cluster, "ops-1", rights)), Some(ops(rights)));
+        }
+        // As the first release wrote it.
+        assert_eq!(parse("client-ops-1.0123456789abcdef.leasehold"), Some(ops(Rights::Administer)));
         for wrong in [
             "node-7.leasehold",
+            "root-ops.0123456789abcdef.leasehold",
             "node-07.0123456789abcdef.leasehold",
             "node-+7.0123456789abcdef.leasehold",
             "node-.0123456789abcdef.leasehold",

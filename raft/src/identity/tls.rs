@@ -122,7 +122,7 @@ impl ServerCertVerifier for AnyNode {
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
         match names::of_certificate(end_entity).map(|subject| subject.who) {
             Some(Who::Node(_)) => Ok(ServerCertVerified::assertion()),
-            Some(Who::Client(_)) | None => Err(refuse("the server's certificate is no node's")),
+            Some(Who::Client(..)) | None => Err(refuse("the server's certificate is no node's")),
         }
     }
 

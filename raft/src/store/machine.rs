@@ -106,6 +106,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
+        let begun = boot_now();
         let mut answers = Vec::new();
         let mut result = Ok(());
         while let Some(next) = entries.next().await {
@@ -121,6 +122,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
         }
         self.publish.send_replace(Arc::clone(&self.state));
+        crate::latency::APPLY.count(boot_now().since(begun));
         for (responder, answer) in answers {
             responder.send(answer);
         }

@@ -2,6 +2,8 @@
 
 client.py WORK socket PATH            all of it, over the unix socket of one director
 client.py WORK tls HOST:PORT NAME PEM the same checks of health and reflection, over mutual TLS
+client.py WORK calls HOST:PORT NAME PEM
+                                      makes every call, empty, and says which are refused
 client.py WORK stranger HOST:PORT     without a certificate: each call is refused
 client.py WORK health PATH STATUS     waits until health says STATUS
 client.py WORK member HOST:PORT NAME PEM COMMAND
@@ -177,7 +179,7 @@ def conversation(channel):
 
 def main():
     way, where = sys.argv[2], sys.argv[3]
-    if way in ("tls", "member"):
+    if way in ("tls", "calls", "member"):
         name, bundle = sys.argv[4], open(sys.argv[5], "rb").read()
         parts = split(bundle)
         credentials = grpc.ssl_channel_credentials(parts["ca"], parts["key"], parts["own"])
@@ -185,6 +187,8 @@ def main():
         channel = grpc.secure_channel(where, credentials, options)
         if way == "tls":
             standard(channel)
+        elif way == "calls":
+            every_call(channel)
         else:
             propose(channel, sys.argv[6].encode())
     elif way == "stranger":
@@ -201,6 +205,19 @@ def main():
             standard(channel)
             conversation(channel)
     print("done")
+
+
+def every_call(channel):
+    for method in control_pb2.DESCRIPTOR.services_by_name["Control"].methods:
+        call = channel.unary_stream("/%s/%s" % (CONTROL, method.name))(b"", timeout=WITHIN)
+        try:
+            next(call)
+            code = grpc.StatusCode.OK
+        except grpc.RpcError as error:
+            code = error.code()
+        call.cancel()
+        assert code.name not in ("UNAUTHENTICATED", "UNIMPLEMENTED"), (method.name, code)
+        print(method.name, "refused" if code.name == "PERMISSION_DENIED" else "allowed")
 
 
 def propose(channel, command):

@@ -15,6 +15,36 @@ pub struct Load {
     pub active: u32,
     /// Opening, or closed and not forgotten yet. With UDP, all.
     pub inactive: u32,
+    pub traffic: Traffic,
+}
+
+/// What went through a real server since it entered the kernel's table. `in` is from clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub connections: u64,
+    pub in_packets: u64,
+    pub out_packets: u64,
+    pub in_bytes: u64,
+    pub out_bytes: u64,
+}
+
+impl Load {
+    /// The load of a real server that serves by two entrances.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        let sum = |of: fn(&Traffic) -> u64| of(&self.traffic).saturating_add(of(&other.traffic));
+        Self {
+            active: self.active.saturating_add(other.active),
+            inactive: self.inactive.saturating_add(other.inactive),
+            traffic: Traffic {
+                connections: sum(|one| one.connections),
+                in_packets: sum(|one| one.in_packets),
+                out_packets: sum(|one| one.out_packets),
+                in_bytes: sum(|one| one.in_bytes),
+                out_bytes: sum(|one| one.out_bytes),
+            },
+        }
+    }
 }
 
 /// A connection that was being opened is established by then, or never.

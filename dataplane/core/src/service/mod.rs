@@ -21,7 +21,7 @@ use leasehold_model::{Entrance, Family, Forward, GroupId, Protocol, SchedulerFla
 pub use crate::health::{Finding, Findings, Health, Name, Verdict};
 pub use desired::{Table, desired};
 pub use diff::{Op, Put, amend, diff};
-pub use drain::{Drains, Load};
+pub use drain::{Drains, Load, Traffic};
 pub use nft::{Unservable, refused, ruleset, unservable};
 pub use returning::{Returning, returning};
 pub use sync::{Sync, sync};

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::Output;
 use crate::cli::words::{
     AddInstance, AddRealServer, AddVirtualServer, RmInstance, RmRealServer, RmVirtualServer,
     SetGlobal, SetInstance, SetRealServer, SetVirtualServer,
@@ -74,6 +75,7 @@ pub(crate) enum Vs {
     /// Change settings of a virtual server.
     Set(SetVirtualServer),
     /// Remove a virtual server with its real servers.
+    #[command(visible_alias = "remove")]
     Rm(RmVirtualServer),
     /// List virtual servers and their real servers, in the words that `add` takes.
     List {
@@ -93,6 +95,7 @@ pub(crate) enum Instance {
     /// Change settings of an instance.
     Set(SetInstance),
     /// Remove an instance with its virtual addresses.
+    #[command(visible_alias = "remove")]
     Rm(RmInstance),
     /// List instances, in the words that `add` takes.
     List {
@@ -123,7 +126,17 @@ pub(crate) enum Rs {
     /// Change settings of a real server.
     Set(SetRealServer),
     /// Remove a real server, after its connections have drained.
+    #[command(visible_alias = "remove")]
     Rm(RmRealServer),
+    /// List real servers with their state, weight and connections, and why one is down.
+    List {
+        /// Those of this virtual server only, named as status shows it.
+        #[arg(value_name = "VS")]
+        name: Vec<String>,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
     /// Send a real server no new connections; existing ones continue.
     Drain(Named),
     /// Treat a real server as down, whatever its checks say.
@@ -135,6 +148,8 @@ pub(crate) enum Rs {
         /// The virtual server, as status shows it, and the real server; then the weight.
         #[arg(required = true, num_args = 3..=5, value_names = ["VS", "RS", "N"])]
         words: Vec<String>,
+        #[command(flatten)]
+        output: Output,
     },
 }
 
@@ -145,4 +160,6 @@ pub(crate) struct Named {
     /// the real server: ADDRESS:PORT.
     #[arg(required = true, num_args = 2..=4, value_names = ["VS", "RS"])]
     pub(crate) words: Vec<String>,
+    #[command(flatten)]
+    pub(crate) output: Output,
 }

@@ -9,7 +9,7 @@ mod show;
 
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub(super) use config::*;
@@ -49,6 +49,14 @@ pub(super) struct Arguments {
     /// The client certificate to show to `--connect` (see `leasehold member certificate`).
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE")]
     pub(super) certificate: Option<PathBuf>,
+}
+
+/// Of the commands that change something.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Output {
+    /// Print JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -92,12 +100,14 @@ pub(super) enum Command {
     Diff(Diff),
     /// Put an earlier revision's configuration in force again, as a new revision.
     Rollback(Rollback),
-    /// Show members and instances.
+    /// Show members, instances and virtual servers, and first what is wrong.
     Status(Status),
     /// Show the kernel's table of virtual servers on this node, as ipvsadm -Ln does.
     Ipvs(Ipvs),
     /// Say why an instance is where it is.
     Explain(Explain),
+    /// Show what happened: failovers and their causes, members, quorum, real servers, commands.
+    Events(Events),
     /// Move an instance to a node. It stays there until that node can't hold it.
     Move {
         /// The instance or sync group.
@@ -105,20 +115,35 @@ pub(super) enum Command {
         /// The director that takes it.
         #[arg(long, value_name = "NODE", required_unless_present = "unpin")]
         to: Option<String>,
-        /// Undo an earlier move: priorities decide again.
+        /// The same as `leasehold unpin`.
         #[arg(long, conflicts_with = "to")]
         unpin: bool,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Undo a move: priorities decide again where an instance is.
+    Unpin {
+        /// The instance or sync group.
+        instance: String,
+        #[command(flatten)]
+        output: Output,
     },
     /// Move everything off a node and give it nothing more.
     Drain {
         /// The director.
         node: String,
+        #[command(flatten)]
+        output: Output,
     },
     /// Let a drained node hold instances again.
     Undrain {
         /// The director.
         node: String,
+        #[command(flatten)]
+        output: Output,
     },
+    /// Hold back mail and alerts during maintenance. Events are kept, and scripts still run.
+    Silence(Silence),
     /// Add, change and remove virtual servers, in words of ipvsadm, keepalived and the document.
     Vs {
         #[command(subcommand)]
@@ -134,7 +159,7 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: Global,
     },
-    /// Add, change, remove, drain, disable and weigh real servers.
+    /// List, add, change, remove, drain, disable and weigh real servers.
     ///
     /// `add`, `set` and `rm` change the configuration. `drain`, `disable` and `weight` set an
     /// override, which survives failovers and restarts. It ends with `rs enable`, or when the real

@@ -1,5 +1,6 @@
 //! The arguments of the commands that set up, run and examine one node.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -53,6 +54,28 @@ pub(crate) struct Run {
     /// How much to log. The default is what RUST_LOG says, or else info.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) log_level: Option<LogLevel>,
+    /// Where to serve metrics, probes and the status page, read-only and without authentication. A
+    /// port alone is on loopback.
+    #[arg(long, default_value = "127.0.0.1:9740", value_name = "[IP:]PORT|off", value_parser = http)]
+    pub(crate) http: Http,
+    /// Add the metrics of keepalived-exporter, for dashboards and alerts that expect those.
+    #[arg(long)]
+    pub(crate) keepalived_metrics: bool,
+}
+
+/// Where the HTTP listener is, if there is one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Http(pub(crate) Option<SocketAddr>);
+
+fn http(text: &str) -> Result<Http, String> {
+    if text == "off" {
+        return Ok(Http(None));
+    }
+    let port = text.parse().map(|port: u16| (Ipv4Addr::LOCALHOST, port).into());
+    match port.or_else(|_| text.parse::<SocketAddr>()) {
+        Ok(address) if address.port() != 0 => Ok(Http(Some(address))),
+        Ok(_) | Err(_) => Err("write a port, an address such as 0.0.0.0:9740, or off".to_owned()),
+    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

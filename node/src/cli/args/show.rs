@@ -1,5 +1,7 @@
 //! The arguments of the commands that show what the cluster does.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -7,7 +9,7 @@ pub(crate) struct Status {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Print again every second until interrupted.
+    /// Show it again every second until interrupted; on a terminal, in place.
     #[arg(long)]
     pub(crate) watch: bool,
 }
@@ -19,6 +21,33 @@ pub(crate) struct Explain {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Events {
+    /// Begin this long ago (90m, 1h, 2d), or at this time in UTC ("2026-11-21 03:00:00").
+    #[arg(long, value_name = "WHEN", value_parser = unix_ms)]
+    pub(crate) since: Option<u64>,
+    /// Only what concerns this instance or sync group.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) instance: Option<String>,
+    /// Go on printing events as they happen.
+    #[arg(short, long)]
+    pub(crate) follow: bool,
+    /// Print JSON, one event on each line.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+fn unix_ms(text: &str) -> Result<u64, String> {
+    let at = match humantime::parse_duration(text) {
+        Ok(ago) => SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH),
+        Err(_) => humantime::parse_rfc3339_weak(text).map_err(|_| {
+            "write a length of time, such as 1h, or a time in UTC, such as \"2026-11-21 03:00:00\""
+        })?,
+    };
+    let since_epoch = at.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[derive(Debug, Args)]

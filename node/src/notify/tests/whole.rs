@@ -40,6 +40,8 @@ impl Daemon {
         let (lower_adverts, heard) = mpsc::channel(8);
         let (line, server_changes) = server_changes();
         let inputs = Inputs {
+            reporter: crate::events::Reporter::default(),
+            tallies: watch::Sender::default(),
             name: "ds1".to_owned(),
             state: paced(states),
             open: opened,

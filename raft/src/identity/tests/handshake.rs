@@ -176,7 +176,7 @@ async fn the_same_ca_under_another_name_is_another_cluster() {
     let node = serve(false).await;
     let key = node.identity.authority().unwrap().key_pem();
     let other = Authority::load("0123456789abcdef", &node.identity.ca_pem, &key).unwrap();
-    let client = other.issue_client("ops").unwrap();
+    let client = other.issue_client("ops", Rights::Administer).unwrap();
     let channel = client.endpoint(&node.address()).unwrap().connect().await.unwrap();
     let status = renew(channel).await.unwrap_err();
     assert_eq!(status.code(), Code::Unauthenticated);
@@ -214,7 +214,7 @@ async fn showing_the_right_ca_is_not_enough() {
     let right = serve(true).await.identity;
     let temp = tempfile::tempdir().unwrap();
     let wrong = found_in(temp.path()).directory.identity();
-    let client = right.authority().unwrap().issue_client("ops").unwrap();
+    let client = right.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let pairs = [
         (wrong.certificate_pem.clone(), wrong.key_pem.clone()),
         (client.certificate_pem, client.key_pem),
@@ -236,12 +236,14 @@ async fn showing_the_right_ca_is_not_enough() {
 #[tokio::test]
 async fn a_client_may_command_but_not_pose_as_a_node() {
     let (open, closed) = (serve(false).await, serve(true).await);
-    let client = open.identity.authority().unwrap().issue_client("ops").unwrap();
+    let client =
+        open.identity.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let channel = client.endpoint(&open.address()).unwrap().connect().await.unwrap();
     renew(channel).await.unwrap();
-    assert_eq!(*open.callers.lock().unwrap(), [Caller::Client("ops".into())]);
+    assert_eq!(*open.callers.lock().unwrap(), [Caller::Client("ops".into(), Rights::Administer)]);
 
-    let client = closed.identity.authority().unwrap().issue_client("ops").unwrap();
+    let client =
+        closed.identity.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let channel = client.endpoint(&closed.address()).unwrap().connect().await.unwrap();
     let status = renew(channel).await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied);

@@ -120,7 +120,7 @@ fn nothing_secret_is_shown_by_debug() {
     let text = token.reveal();
     let pending = prepare_join(&temp.path().join("2"), "ds2", "192.0.2.2:7400", token).unwrap();
     let answer = admit(&first, &pending, NodeId(7), Role::Director);
-    let client = first.authority().unwrap().issue_client("ops").unwrap();
+    let client = first.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let shown = format!(
         "{founded:?} {first:?} {:?} {pending:?} {:?} {answer:?} {client:?} {:?}",
         first.authority(),
@@ -140,10 +140,10 @@ fn nothing_secret_is_shown_by_debug() {
 fn a_client_file_is_read_back_whole() {
     let temp = tempfile::tempdir().unwrap();
     let first = found_in(temp.path()).directory.identity();
-    let client = first.authority().unwrap().issue_client("ops").unwrap();
+    let client = first.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let text = client.reveal();
     assert_eq!(ClientCertificate::parse(&text).unwrap(), client);
     assert!(ClientCertificate::parse(&text[..text.len() / 2]).is_err());
     assert!(ClientCertificate::parse("").is_err());
-    assert!(first.authority().unwrap().issue_client("Ops.1").is_err());
+    assert!(first.authority().unwrap().issue_client("Ops.1", Rights::Administer).is_err());
 }

@@ -47,7 +47,7 @@ fn members_meet_in_the_midst_of_every_step() {
     let third = tempfile::tempdir().unwrap();
     let joined = join_in(third.path(), &founder.identity(), NodeId(3), Role::Director);
     assert!(meet(&joined, &witness));
-    let old = first.authority().unwrap().issue_client("ops").unwrap();
+    let old = first.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let key = rcgen::KeyPair::from_pem(&old.key_pem).unwrap();
     let believed = &founder.identity().ca_pem;
     let why =

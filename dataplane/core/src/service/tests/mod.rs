@@ -91,6 +91,6 @@ impl Kernel {
     fn load(&mut self, service: &str, address: &str, active: u32, inactive: u32) {
         let service = self.services.get_mut(&key(service)).expect("a service");
         let server = service.servers.iter_mut().find(|one| one.address == at(address));
-        server.expect("a real server").load = Load { active, inactive };
+        server.expect("a real server").load = Load { active, inactive, ..Load::default() };
     }
 }

@@ -1,0 +1,104 @@
+# Prometheus alert rules for Leasehold. They expect every member to be scraped by the job
+# `leasehold`, and one cluster for each value of the label `cluster` (or no such label).
+groups:
+  - name: leasehold
+    rules:
+      # `leasehold silence` holds back every alert below.
+      - record: cluster:leasehold_alerts_silenced:max
+        expr: max by (cluster) (leasehold_alerts_silenced) == 1
+
+      - alert: LeaseholdVipNotHeld
+        expr: |
+          max by (cluster, vrrp_instance) (leasehold_instance_held) == 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Nobody holds {{ $labels.vrrp_instance }}: see `leasehold status`."
+
+      - alert: LeaseholdNoQuorum
+        expr: |
+          leasehold_quorum == 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no quorum, and holds no VIP."
+
+      - alert: LeaseholdVirtualServerDown
+        expr: |
+          max by (cluster, virtual_server) (leasehold_virtual_server_quorum) == 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.virtual_server }} has too few real servers."
+
+      - alert: LeaseholdNotScraped
+        expr: |
+          up{job="leasehold"} == 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+
+      - alert: LeaseholdMemberLost
+        expr: |
+          max by (cluster, member) (leasehold_member_up and on (cluster, instance) leasehold_raft_is_leader == 1) == 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader does not hear {{ $labels.member }}."
+
+      - alert: LeaseholdFailover
+        expr: |
+          max by (cluster, cause) (increase(leasehold_moves_total{cause=~"expired|daemon_died|unserviceable"}[10m])) > 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        labels: { severity: warning }
+        annotations:
+          summary: "A VIP failed over ({{ $labels.cause }}): see `leasehold events`."
+
+      - alert: LeaseholdRealServerDown
+        expr: |
+          max by (cluster, virtual_server, real_server) (leasehold_real_server_up) == 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.real_server }} of {{ $labels.virtual_server }} is down: see `leasehold rs list`."
+
+      - alert: LeaseholdLeaseThreadLate
+        expr: |
+          increase(leasehold_lease_thread_lateness_seconds_count[10m])
+            - ignoring (le) increase(leasehold_lease_thread_lateness_seconds_bucket{le="0.1"}[10m]) > 3
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} renews its leases over 100 ms late: it is overloaded, or is being paused."
+
+      - alert: LeaseholdNotifyFailing
+        expr: |
+          increase(leasehold_notify_failures_total[15m]) > 0
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        labels: { severity: warning }
+        annotations:
+          summary: "Notifications fail on {{ $labels.instance }} ({{ $labels.way }}): see its log."
+
+      - alert: LeaseholdDiskFull
+        expr: |
+          leasehold_disk_full == 1
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, and the configuration cannot be changed."
+
+      - alert: LeaseholdCertificateExpiring
+        expr: |
+          leasehold_certificate_expiry_timestamp_seconds - time() < 90 * 86400
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 90 days."

@@ -1,0 +1,39 @@
+//! The leader's outlook, made here or fetched from there.
+
+use std::time::Duration;
+
+use leasehold_node_core::leader::Situation;
+use leasehold_node_core::placement::Outlook;
+use leasehold_proto::control::OutlookRequest;
+
+use super::control::ControlService;
+
+/// A status is shown without the outlook rather than later than this.
+const FETCHED_WITHIN: Duration = Duration::from_millis(300);
+
+impl ControlService {
+    /// Absent without a leader that answers at once and knows the call.
+    pub(crate) async fn fetch_outlook(&self) -> Option<Outlook> {
+        let leadership = self.group.leadership().borrow().clone();
+        if leadership.is_leader || !self.group.has_leader() {
+            return self.own_outlook();
+        }
+        let fetch = async {
+            let leader = self.peers.reach(leadership.leader?, leadership.leader_address.as_ref()?);
+            let answer = leader.await.ok()?.outlook(OutlookRequest {}).await.ok()?;
+            serde_json::from_str(&answer.into_inner().json).ok()
+        };
+        tokio::time::timeout(FETCHED_WITHIN, fetch).await.ok()?
+    }
+
+    /// Absent unless this node leads, with a quorum behind it.
+    pub(super) fn own_outlook(&self) -> Option<Outlook> {
+        let leads = self.group.leadership().borrow().is_leader;
+        if !leads || !self.group.has_leader() {
+            return None;
+        }
+        let (state, reports) = (self.state(), self.view.governor.reports());
+        let situation = Situation::new(&state, &reports, |_, _| false);
+        Some(Outlook::of(&situation.directors(), &situation.slots(), self.group.node()))
+    }
+}

@@ -1,0 +1,67 @@
+//! Checks the role in a client's certificate before any call of the control API is even decoded.
+
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+
+use futures::future::{Either, Ready, ready};
+use leasehold_raft::identity::{Caller, Rights};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tonic::server::NamedService;
+use tower::Service;
+
+/// The control service, behind a gate that has named the [`Caller`].
+#[derive(Clone)]
+pub(super) struct Checked<S>(pub(super) S);
+
+/// A call that is not listed here, such as one added later, is for administrators.
+fn needed(call: &str) -> Rights {
+    match call {
+        "Status" | "KernelTable" | "Explain" | "Events" | "Outlook" | "History" | "Watch" => {
+            Rights::View
+        }
+        "Move" | "Drain" | "OverrideRealServer" | "Silence" => Rights::Operate,
+        // `Export` too: the document has passwords and the URLs of webhooks.
+        _ => Rights::Administer,
+    }
+}
+
+fn check(caller: Option<&Caller>, path: &str) -> Result<(), Status> {
+    let call = path.rsplit('/').next().unwrap_or(path);
+    match (caller, needed(call)) {
+        (Some(Caller::Client(name, rights)), needed) if *rights < needed => {
+            Err(Status::permission_denied(format!(
+                "the certificate of client {name} has the role {rights}, and {call} needs \
+                 {needed}: `leasehold member certificate --role {needed}` issues one"
+            )))
+        }
+        // A node that passes a call on has checked its client.
+        (Some(Caller::Client(..) | Caller::Node(_) | Caller::Local), _) => Ok(()),
+        (None, _) => Err(Status::unauthenticated("nobody says who calls")),
+    }
+}
+
+impl<S: NamedService> NamedService for Checked<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S, B> Service<Request<B>> for Checked<S>
+where
+    S: Service<Request<B>, Response = Response<Body>, Error = Infallible>,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Either<S::Future, Ready<Result<Response<Body>, Infallible>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        match check(request.extensions().get(), request.uri().path()) {
+            Ok(()) => Either::Left(self.0.call(request)),
+            Err(refusal) => Either::Right(ready(Ok(refusal.into_http()))),
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! The status document as people read it: what is wrong first, then the tables.
+
+use std::collections::BTreeMap;
+
+use leasehold_node_core::events::time_of_day;
+use serde_json::Value;
+
+use super::sheet::{Cell, Sheet, Tone, heading, plain};
+use crate::utc::utc;
+
+pub(super) fn status(sheet: &mut Sheet, status: &Value) {
+    unserved(sheet, status);
+    let cluster = &status["cluster"];
+    let (id, term, revision) = (word(&cluster["id"]), &cluster["term"], &cluster["revision"]);
+    let leader = leader(cluster);
+    sheet.say(
+        Tone::Plain,
+        &format!("cluster {id}  leader {leader}  term {term}  revision {revision}"),
+    );
+    sheet.gap();
+    notices(sheet, status);
+    nodes(sheet, status);
+    sheet.gap();
+    instances(sheet, status);
+    tracking(sheet, status);
+    adverts(sheet, status);
+    virtual_servers(sheet, each(&status["virtual_servers"]));
+}
+
+/// The VIPs that nobody holds: one line for each reason.
+fn unserved(sheet: &mut Sheet, status: &Value) {
+    let lost = &status["cluster"]["no_quorum"];
+    if let Some(since) = lost["since_unix_ms"].as_u64() {
+        sheet.say(Tone::Bad, &format!("NO QUORUM since {}: {}", utc(since), word(&lost["text"])));
+        let rest =
+            "This node holds no VIP, and nobody does unless the other voters reach each other.";
+        sheet.say(Tone::Plain, rest);
+        return sheet.gap();
+    }
+    let mut reasons: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
+    for instance in each(&status["instances"]) {
+        if let Some(why) = instance["unserved"].as_str() {
+            reasons.entry(why).or_default().push(instance);
+        }
+    }
+    for (why, instances) in &reasons {
+        sheet.say(Tone::Bad, &format!("NOBODY HOLDS {}: {why}", some(instances)));
+        sheet.gap();
+    }
+}
+
+fn notices(sheet: &mut Sheet, status: &Value) {
+    let (node, silence) = (&status["node"], &status["cluster"]["silence"]);
+    let flag = |field: &str, text: &str| (node[field] == true).then(|| text.to_owned());
+    let notices = [
+        flag("removed", "This node was removed from the cluster. What follows is what it knew."),
+        flag("unreached", "The leader can't reach this node: `leasehold doctor` tells more."),
+        node["notice"].as_str().map(str::to_owned),
+        node["disk_full"].as_str().map(|why| {
+            format!("This node's disk is full, and the configuration can't be changed: {why}.")
+        }),
+        silence["until_unix_ms"].as_u64().map(|until| {
+            let (author, message) = (word(&silence["author"]), word(&silence["message"]));
+            format!("Alerts are silenced until {} by {author}: {message}", utc(until))
+        }),
+    ];
+    for notice in notices.into_iter().flatten() {
+        sheet.say(Tone::Warning, &notice);
+        sheet.gap();
+    }
+}
+
+/// The one that leads; where none does, the last one that was known.
+fn leader(cluster: &Value) -> String {
+    if let Some(leader) = cluster["leader"].as_str() {
+        return leader.to_owned();
+    }
+    let none = "none: no quorum, or an election under way";
+    match (cluster["last_leader"].as_str(), cluster["leader_heard_ms_ago"].as_u64()) {
+        (Some(last), Some(ago)) => {
+            format!("{none} (last {last}, {}.{} s ago)", ago / 1000, ago % 1000 / 100)
+        }
+        (Some(_) | None, _) => none.to_owned(),
+    }
+}
+
+pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
+    let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", ""])];
+    for node in each(&status["nodes"]) {
+        let absent = &node["absent"];
+        let state = if absent["stopped"] == true { "stopped" } else { word(&node["state"]) };
+        let since = absent["since_unix_ms"].as_u64().map(|at| format!("since {}", time_of_day(at)));
+        rows.push([
+            plain(word(&node["name"])),
+            plain(node["id"].to_string()),
+            plain(word(&node["role"])),
+            plain(if node["voter"] == true { "yes" } else { "no" }),
+            toned(state),
+            plain(word(&node["address"])),
+            plain(since.unwrap_or_default()),
+        ]);
+    }
+    sheet.table(&rows);
+}
+
+fn instances(sheet: &mut Sheet, status: &Value) {
+    let mut rows = vec![heading(["INSTANCE", "HOLDER", "EPOCH", "STATE", "LEFT", "VIPS"])];
+    for instance in each(&status["instances"]) {
+        let left = instance["lease_ms_left"].as_u64();
+        let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
+        rows.push([
+            plain(word(&instance["name"])),
+            plain(word(&instance["holder"])),
+            plain(instance["epoch"].to_string()),
+            toned(if is_stale { "unserved" } else { word(&instance["state"]) }),
+            plain(left.map_or_else(|| "-".to_owned(), |left| format!("{left} ms"))),
+            plain(each(&instance["vips"]).map(word).collect::<Vec<_>>().join(" ")),
+        ]);
+    }
+    sheet.table(&rows);
+}
+
+/// What tracking finds wrong: one line for each director and finding, however many instances have it.
+fn tracking(sheet: &mut Sheet, status: &Value) {
+    let mut found: BTreeMap<(&String, &str), Vec<&Value>> = BTreeMap::new();
+    for instance in each(&status["instances"]) {
+        for (director, texts) in instance["tracking"].as_object().into_iter().flatten() {
+            for text in each(texts) {
+                found.entry((director, word(text))).or_default().push(instance);
+            }
+        }
+    }
+    for ((director, text), instances) in found {
+        sheet.gap();
+        sheet.say(Tone::Warning, &format!("{} at {director}: {text}", some(&instances)));
+    }
+}
+
+/// What is wrong with adverts, as this node hears and sends them.
+fn adverts(sheet: &mut Sheet, status: &Value) {
+    for instance in each(&status["instances"]) {
+        let (name, vrrp) = (word(&instance["name"]), &instance["vrrp"]);
+        let foreign = vrrp["foreign_master"]["address"].as_str().map(|address| {
+            let priority = &vrrp["foreign_master"]["priority"];
+            format!("{address}, which is no director, speaks for it with priority {priority}")
+        });
+        let unsent = vrrp["unsent"].as_str().map(|why| format!("no advert is sent: {why}"));
+        let dropped = vrrp["dropped"].as_object().into_iter().flatten();
+        let dropped = dropped.map(|(reason, count)| format!("{count} adverts dropped: {reason}"));
+        for text in foreign.into_iter().chain(unsent).chain(dropped) {
+            sheet.gap();
+            sheet.say(Tone::Warning, &format!("{name}: {text}"));
+        }
+    }
+}
+
+/// One line for each real server, under its virtual server's, with what is to be noted of it.
+pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<Item = &'a Value>) {
+    let mut rows = vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "NOTE"])];
+    let count = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
+    let bare = |name: String, state: &str| {
+        [plain(name), plain(""), plain(""), toned(state), plain(""), plain("")]
+    };
+    for server in servers {
+        let name = format!("{} {}", word(&server["name"]), word(&server["scheduler"]));
+        rows.push(bare(name, if server["quorum"] == true { "up" } else { "no quorum" }));
+        for real in each(&server["real_servers"]) {
+            rows.push([
+                plain(format!("  -> {}", word(&real["address"]))),
+                plain(word(&real["forward"])),
+                plain(count(&real["weight"])),
+                // Unlike a lease, a real server that is `held` is kept down.
+                if real["state"] == "held" {
+                    (Tone::Warning, "held".to_owned())
+                } else {
+                    toned(word(&real["state"]))
+                },
+                plain(format!("{}/{}", count(&real["active"]), count(&real["inactive"]))),
+                plain(note(real)),
+            ]);
+        }
+        if let Some(sorry) = server["sorry_server"]["address"].as_str() {
+            let state = if server["sorry_server"]["serves"] == true { "serves" } else { "waits" };
+            let mut row = bare(format!("  -> {sorry}"), state);
+            row[5] = plain("(sorry server)");
+            rows.push(row);
+        }
+    }
+    if rows.len() > 1 {
+        sheet.gap();
+        sheet.table(&rows);
+    }
+}
+
+/// Why a real server is down, what an operator said of it, and who sees it otherwise than others.
+fn note(real: &Value) -> String {
+    let mut notes = Vec::from_iter(real["why"].as_str().map(str::to_owned));
+    if let Some(said) = real["override"].as_str() {
+        notes.push(format!("operator: {said}"));
+    }
+    let down: Vec<_> = each(&real["down_for"]).map(|one| word(&one["director"])).collect();
+    let up: Vec<_> = each(&real["up_for"]).map(word).collect();
+    if !down.is_empty() && !up.is_empty() {
+        notes.push(format!("down for {}, up for {}", down.join(" "), up.join(" ")));
+    }
+    notes.join("; ")
+}
+
+fn toned(state: &str) -> Cell {
+    let tone = match state {
+        "up" | "held" | "assigned" => Tone::Good,
+        "silent" | "down" | "unassigned" | "unserved" | "no quorum" => Tone::Bad,
+        "unknown" | "waits" => Tone::Plain,
+        _ => Tone::Warning,
+    };
+    (tone, state.to_owned())
+}
+
+/// The first instance's name, and how many follow.
+fn some(instances: &[&Value]) -> String {
+    let first = word(&instances[0]["name"]);
+    match instances.len() - 1 {
+        0 => first.to_owned(),
+        more => format!("{first} and {more} more"),
+    }
+}
+
+pub(super) fn each(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn word(value: &Value) -> &str {
+    value.as_str().unwrap_or("-")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_that_fell_silent_is_shown_as_the_last_one() {
+        let shown = |leader: Value, last: Value, ago: Value| {
+            let cluster =
+                json!({"leader": leader, "last_leader": last, "leader_heard_ms_ago": ago});
+            super::leader(&cluster)
+        };
+        assert_eq!(shown(json!("ds1"), json!("ds1"), json!(80)), "ds1");
+        let none = "none: no quorum, or an election under way";
+        let last = format!("{none} (last ds1, 12.3 s ago)");
+        assert_eq!(shown(Value::Null, json!("ds1"), json!(12_345)), last);
+        assert_eq!(shown(Value::Null, Value::Null, Value::Null), none);
+    }
+
+    #[test]
+    fn a_real_server_is_shown_with_what_is_said_of_it_and_who_sees_it_otherwise() {
+        let real = |address: &str, said: Value, down: Value, up: Value| {
+            json!({"address": address, "forward": "DR", "weight": 1, "state": "up",
+                   "active": 0, "inactive": null, "override": said, "down_for": down, "up_for": up})
+        };
+        let refused = json!([{"director": "ds1", "why": "refused"}]);
+        let real_servers = [
+            json!({"address": "10.0.0.7:53", "forward": "DR", "state": "down", "why": "refused"}),
+            real("10.0.0.8:53", json!("weight 5"), refused.clone(), json!(["ds2", "ds3"])),
+            real("10.0.0.9:53", json!("drain"), refused.clone(), json!([])),
+        ];
+        let server = json!({
+            "name": "192.168.1.100:53/udp", "scheduler": "wlc", "quorum": true,
+            "real_servers": real_servers,
+        });
+        let mut sheet = Sheet::default();
+        virtual_servers(&mut sheet, [&server]);
+        assert_eq!(
+            sheet.text,
+            "\
+VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
+192.168.1.100:53/udp wlc               up
+  -> 10.0.0.7:53          DR   -       down   -/-        refused
+  -> 10.0.0.8:53          DR   1       up     0/-
+     operator: weight 5; down for ds1, up for ds2 ds3
+  -> 10.0.0.9:53          DR   1       up     0/-        operator: drain
+"
+        );
+    }
+}

@@ -1,0 +1,169 @@
+//! Collects what this member observes, and adds it to the cluster's journal. It also watches the
+//! quorum. None of this holds up a lease: news waits, or is dropped.
+
+use std::time::Duration;
+
+use leasehold_node_core::events::{Lapses, NoQuorum, Outbox, QuorumWatch, Voters, tell};
+use leasehold_node_core::member::OpenLeases;
+use leasehold_node_lease::{Group, governor};
+use leasehold_raft::clock::{boot_now, unix_ms};
+use leasehold_raft::lease::Timing;
+use leasehold_raft::state::{Command, EVENTS, Event, News, What};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{broadcast, watch};
+use tokio::time::MissedTickBehavior;
+
+/// Between two log entries of one member's news.
+const RECORDS_APART: Duration = Duration::from_millis(500);
+
+/// How long a stop waits for its last news to be recorded.
+const FAREWELL_WITHIN: Duration = Duration::from_millis(300);
+
+/// Where any thread leaves events. It never waits for the log.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reporter {
+    node: String,
+    outbox: watch::Sender<Outbox>,
+}
+
+pub(crate) struct Inputs {
+    pub(crate) group: Group,
+    pub(crate) governor: governor::Handle,
+    pub(crate) timing: Timing,
+    pub(crate) reporter: Reporter,
+    pub(crate) open: watch::Receiver<OpenLeases>,
+    pub(crate) no_quorum: watch::Sender<Option<NoQuorum>>,
+}
+
+impl Reporter {
+    pub(crate) fn new(node: String) -> Self {
+        Self { node, outbox: watch::Sender::default() }
+    }
+
+    /// Reports what has just happened. `what` is given this member's name.
+    pub(crate) fn report(&self, what: impl FnOnce(String) -> What) {
+        self.push(News::Event(Event::new(unix_ms(), what(self.node.clone()))));
+    }
+
+    /// What the log does not have yet.
+    pub(crate) fn outbox(&self) -> watch::Receiver<Outbox> {
+        self.outbox.subscribe()
+    }
+
+    /// Records that this member stops, and what else is waiting, if that is quick.
+    pub(crate) async fn farewell(&self, group: &Group) {
+        if group.state().borrow().members.contains_key(&group.node()) {
+            self.report(|node| What::MemberLost { node, stopped: true });
+            let _ = tokio::time::timeout(FAREWELL_WITHIN, self.record(group)).await;
+        }
+    }
+
+    fn push(&self, news: News) {
+        self.outbox.send_modify(|outbox| outbox.push(news));
+    }
+
+    /// Proposes the oldest news. What fails stays in the outbox.
+    async fn record(&self, group: &Group) {
+        let is_read = group.state().borrow().format_read() >= EVENTS;
+        if !is_read || !group.has_leader() {
+            return;
+        }
+        let news = self.outbox.borrow().next_entry();
+        match group.propose(Command::Record { news: news.clone() }).await {
+            Ok(_) => {
+                self.outbox.send_modify(|all| all.handle_recorded(&news, &self.node, unix_ms()))
+            }
+            Err(error) => tracing::debug!(%error, "events are not recorded yet"),
+        }
+    }
+}
+
+/// Runs as long as the daemon does.
+pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
+    let Inputs { group, governor, timing, reporter, open, no_quorum } = inputs;
+    // Subscribed now, so that nothing is missed until the task runs.
+    let news = governor.news();
+    async move {
+        tokio::join!(
+            record(&group, &governor, &reporter),
+            collect(news, &reporter),
+            watch_leases(&group, open, &reporter),
+            watch_quorum(&group, &timing, &reporter, &no_quorum),
+        );
+    }
+}
+
+async fn record(group: &Group, governor: &governor::Handle, reporter: &Reporter) {
+    let mut outbox = reporter.outbox();
+    while outbox.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
+        // What a full disk has in reserve is for leases.
+        if !governor.reports().has_full_disk() {
+            reporter.record(group).await;
+        }
+        tokio::time::sleep(RECORDS_APART).await;
+    }
+}
+
+async fn collect(mut news: broadcast::Receiver<News>, reporter: &Reporter) {
+    loop {
+        match news.recv().await {
+            Ok(news) => reporter.push(news),
+            Err(RecvError::Lagged(_)) => {}
+            Err(RecvError::Closed) => return,
+        }
+    }
+}
+
+async fn watch_leases(group: &Group, mut open: watch::Receiver<OpenLeases>, reporter: &Reporter) {
+    let mut lapses = Lapses::default();
+    while open.changed().await.is_ok() {
+        let epochs = {
+            let open = open.borrow_and_update();
+            let epochs = || open.iter().map(|(group, lease)| (*group, lease.epoch));
+            // Mostly it is the deadlines that moved.
+            if lapses.knows(epochs()) {
+                continue;
+            }
+            epochs().collect()
+        };
+        let state = group.state().borrow().clone();
+        for lapse in lapses.handle_open(epochs, group.node(), &state, boot_now()) {
+            reporter.report(|_| lapse);
+        }
+    }
+}
+
+/// Leadership is lost by silence, which no event tells of: so this looks four times in a ttl.
+async fn watch_quorum(
+    group: &Group,
+    timing: &Timing,
+    reporter: &Reporter,
+    no_quorum: &watch::Sender<Option<NoQuorum>>,
+) {
+    let mut watch = QuorumWatch::new(reporter.node.clone(), timing, boot_now());
+    let mut looks = tokio::time::interval(timing.ttl / 4);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while !*group.removed().borrow() {
+        looks.tick().await;
+        let event = match group.leader_heard_ago().filter(|_| group.has_leader()) {
+            Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),
+            None => watch.handle_no_leader(voters(group), boot_now(), unix_ms()),
+        };
+        no_quorum.send_replace(watch.lost().cloned());
+        let Some(event) = event else { continue };
+        match watch.lost() {
+            Some(lost) => tracing::error!(
+                "quorum lost: {}; this node holds no VIP until a majority of the voters is back",
+                lost.voters
+            ),
+            None => tracing::warn!("quorum is back: {}", tell(&event).text),
+        }
+        reporter.push(News::Event(event));
+    }
+}
+
+fn voters(group: &Group) -> Voters {
+    let (voters, silent) = (group.members().voters, group.silent_peers());
+    let silent = voters.iter().filter(|(node, _)| silent.contains(node));
+    Voters { voters: voters.len(), silent: silent.map(|(_, peer)| peer.name.clone()).collect() }
+}

@@ -1,0 +1,65 @@
+//! Shares one answer among all who ask at about the same time.
+
+use std::sync::Arc;
+
+use hyper::body::Bytes;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// An answer is kept for so many times as long as it took to make. So each document takes a tenth
+/// of a core at most, however many ask, and a small one is always fresh.
+const KEPT_TIMES: u32 = 9;
+
+#[derive(Clone, Default)]
+pub(super) struct Cache(Arc<Mutex<Option<Bytes>>>);
+
+impl Cache {
+    /// The kept answer, or else a new one. Absent if `make` fails.
+    pub(super) async fn get(
+        &self,
+        make: impl Future<Output = Option<String>> + Send + 'static,
+    ) -> Option<Bytes> {
+        let mut kept = self.0.clone().lock_owned().await;
+        if kept.is_some() {
+            return kept.clone();
+        }
+        let cache = self.clone();
+        // A task, so that a client that hangs up can't have the work begun again and again.
+        let made = tokio::spawn(async move {
+            let begun = Instant::now();
+            *kept = make.await.map(Bytes::from);
+            let until = Instant::now() + begun.elapsed() * KEPT_TIMES;
+            tokio::spawn(async move {
+                tokio::time::sleep_until(until).await;
+                *cache.0.lock().await = None;
+            });
+            kept.clone()
+        });
+        made.await.ok()?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_hundred_who_ask_together_share_one_answer_and_then_it_is_freed() {
+        let (cache, made) = (Cache::default(), Arc::new(AtomicU32::new(0)));
+        let ask = || {
+            let made = made.clone();
+            cache.get(async move { Some(made.fetch_add(1, Ordering::Relaxed).to_string()) })
+        };
+        let answers = futures::future::join_all((0..100).map(|_| ask())).await;
+        assert!(answers.iter().all(|answer| answer.as_deref() == Some(b"0")));
+        let freed = async {
+            while cache.0.lock().await.is_some() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(30), freed).await.expect("freed");
+        assert_eq!(ask().await.as_deref(), Some(&b"1"[..]));
+    }
+}

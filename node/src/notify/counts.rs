@@ -1,0 +1,74 @@
+//! What the metrics show of notifications: those that failed, and each instance's transitions.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use leasehold_node_core::notify::{Kind, State, Transition};
+
+static FAILURES: [AtomicU64; Way::ALL.len()] = [const { AtomicU64::new(0) }; _];
+
+/// Where a notification can fail.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Way {
+    Script,
+    Fifo,
+    Mail,
+    Webhook,
+    /// Too many waited, and the oldest was dropped.
+    Queue,
+}
+
+/// By instance.
+pub(crate) type Tallies = BTreeMap<String, Tally>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tally {
+    /// The last that was told.
+    pub(crate) state: Option<State>,
+    pub(crate) became_master: u64,
+    pub(crate) released_master: u64,
+}
+
+impl Way {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Script, Self::Fifo, Self::Mail, Self::Webhook, Self::Queue];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Script => "script",
+            Self::Fifo => "fifo",
+            Self::Mail => "mail",
+            Self::Webhook => "webhook",
+            Self::Queue => "queue",
+        }
+    }
+
+    /// Since the daemon started.
+    pub(crate) fn failures(self) -> u64 {
+        FAILURES[self as usize].load(Ordering::Relaxed)
+    }
+
+    pub(super) fn failed(self) {
+        FAILURES[self as usize].fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+pub(super) fn count(tallies: &mut Tallies, transition: &Transition) {
+    match (transition.kind, transition.state) {
+        (Kind::Instance, state @ (State::Master | State::Backup | State::Fault | State::Stop)) => {
+            let tally = tallies.entry(transition.name.clone()).or_default();
+            let (was, is) = (tally.state == Some(State::Master), state == State::Master);
+            tally.became_master += u64::from(is && !was);
+            tally.released_master += u64::from(was && !is);
+            tally.state = Some(state);
+        }
+        (
+            Kind::Instance,
+            State::Deleted
+            | State::MasterRxLowerPri
+            | State::MasterPriority
+            | State::BackupPriority,
+        )
+        | (Kind::Group, _) => {}
+    }
+}

@@ -1,0 +1,39 @@
+//! Histograms of how long consensus takes in this process. Counting takes no lock.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// From a proposal on the leader until it is committed and applied there.
+pub static COMMIT: Latency = Latency::new();
+
+/// Applying one batch of committed entries.
+pub static APPLY: Latency = Latency::new();
+
+/// The upper bounds of the buckets, in microseconds. One more bucket counts all that took longer.
+pub const BOUNDS_US: [u64; 11] =
+    [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000];
+
+#[derive(Debug)]
+pub struct Latency {
+    counts: [AtomicU64; BOUNDS_US.len() + 1],
+    sum_us: AtomicU64,
+}
+
+impl Latency {
+    const fn new() -> Self {
+        Self { counts: [const { AtomicU64::new(0) }; _], sum_us: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn count(&self, took: Duration) {
+        let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.counts[BOUNDS_US.partition_point(|end| *end < took)].fetch_add(1, Ordering::Relaxed);
+        self.sum_us.fetch_add(took, Ordering::Relaxed);
+    }
+
+    /// The count of each bucket alone, and the sum of all that was counted.
+    #[must_use]
+    pub fn read(&self) -> ([u64; BOUNDS_US.len() + 1], Duration) {
+        let counts = self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+        (counts, Duration::from_micros(self.sum_us.load(Ordering::Relaxed)))
+    }
+}

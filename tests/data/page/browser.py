@@ -1,0 +1,96 @@
+"""Opens the status page in Chromium, by the DevTools protocol over a pipe.
+
+browser.py PROFILE URL            as a telephone: prints the page's text, whenever that changes
+browser.py PROFILE URL DIRECTORY  writes light.png, dark.png and phone.png there
+"""
+
+import base64
+import itertools
+import json
+import os
+import subprocess
+import sys
+import time
+
+PROFILE, URL = sys.argv[1:3]
+# No test takes so long.
+LOOKS = 1200
+
+FLAGS = """--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking
+--disable-component-update --disable-sync --disable-extensions --disable-crash-reporter
+--no-proxy-server --hide-scrollbars --remote-debugging-pipe""".split()
+
+SEEN = """[
+  document.documentElement.scrollWidth > document.documentElement.clientWidth ? 'too wide' : 'fits',
+  document.querySelector('img') ? 'markup' : 'only text',
+  document.body?.innerText.replace(/\\s+/g, ' '),
+].join('; ')"""
+
+
+def start():
+    flags = FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else [])
+    # Chromium reads commands from descriptor 3, and answers on 4.
+    command = ["sh", "-c", 'exec chromium "$@" 3<&0 4>&1 >/dev/null 2>&1', "sh"]
+    command += flags + ["--user-data-dir=" + PROFILE, "about:blank"]
+    environment = dict(os.environ, HOME=PROFILE, TMPDIR=PROFILE)
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
+
+
+def messages():
+    rest = b""
+    while data := chromium.stdout.read1():
+        *whole, rest = (rest + data).split(b"\0")
+        yield from map(json.loads, whole)
+
+
+def call(method, **params):
+    request = dict(session, id=next(numbers), method=method, params=params)
+    chromium.stdin.write(json.dumps(request).encode() + b"\0")
+    chromium.stdin.flush()
+    answer = next(one for one in answers if one.get("id") == request["id"])
+    return answer.get("result", {})
+
+
+def value(expression):
+    return call("Runtime.evaluate", expression=expression).get("result", {}).get("value")
+
+
+def screen(width, height, scheme="light"):
+    call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+    size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+    call("Emulation.setDeviceMetricsOverride", **size)
+
+
+def texts():
+    last = None
+    for _ in range(LOOKS):
+        seen = value(SEEN)
+        if seen and seen != last:
+            yield seen
+        last = seen
+        time.sleep(0.1)
+
+
+def photograph(directory):
+    next(text for text in texts() if "seen from" in text)
+    for name, width, scheme in ("light", 1180, "light"), ("dark", 1180, "dark"), ("phone", 375, "dark"):
+        screen(width, 400, scheme)
+        screen(width, value("document.documentElement.scrollHeight"), scheme)
+        with open(os.path.join(directory, name + ".png"), "wb") as file:
+            file.write(base64.b64decode(call("Page.captureScreenshot")["data"]))
+
+
+chromium = start()
+numbers, answers, session = itertools.count(1), messages(), {}
+target = call("Target.createTarget", url="about:blank")["targetId"]
+session = call("Target.attachToTarget", targetId=target, flatten=True)
+screen(375, 667)
+call("Page.navigate", url=URL)
+if len(sys.argv) > 3:
+    photograph(sys.argv[3])
+else:
+    for text in texts():
+        print(text, flush=True)
+# It ends when its pipe does.
+chromium.stdin.close()
+chromium.wait()

@@ -1,0 +1,34 @@
+//! Asks a member's HTTP listener, as a scraper on its machine does.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use leasehold_lab::Host;
+use leasehold_lab::cluster::SOON;
+
+/// Where a daemon listens by default.
+pub const HTTP: &str = "127.0.0.1:9740";
+
+/// The status code and the body of the answer to this request; absent if there is none.
+pub fn exchange(host: &Host, request: &str) -> Option<(u16, String)> {
+    let mut stream = host.enter(|| TcpStream::connect(HTTP)).ok()?.ok()?;
+    stream.set_read_timeout(Some(SOON)).ok()?;
+    stream.write_all(request.as_bytes()).ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).ok()?;
+    let (head, body) = answer.split_once("\r\n\r\n")?;
+    Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
+}
+
+pub fn get(host: &Host, path: &str) -> Option<(u16, String)> {
+    exchange(host, &format!("GET {path} HTTP/1.1\r\nHost: {HTTP}\r\n\r\n"))
+}
+
+/// The sum of the samples whose name and labels begin with `series`; absent if there is none.
+pub fn metric(host: &Host, series: &str) -> Option<f64> {
+    let (_, text) = get(host, "/metrics")?;
+    let samples = text.lines().filter(|line| line.starts_with(series));
+    samples
+        .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
+        .reduce(|sum: f64, one| sum + one)
+}

@@ -1,0 +1,175 @@
+//! What happened, as any member tells it afterwards: events, and a lost quorum in every place.
+
+use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance};
+use leasehold_lab::{Program, Result, find_binary};
+use leasehold_tests::http::{get, metric};
+use leasehold_tests::{Folder, INSTANCE, serving};
+use serde_json::Value;
+
+fn events(cluster: &Cluster, member: usize, words: &[&str]) -> Option<Vec<Value>> {
+    let text = cluster.cli(member, &[&["events", "--json"], words].concat()).ok()?;
+    text.lines().map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+/// The latest event of `member` whose text has all of these parts.
+fn wait_for_event(cluster: &Cluster, member: usize, parts: &[&str]) -> Result<Value> {
+    let has_all = |event: &Value| {
+        event["text"].as_str().is_some_and(|text| parts.iter().all(|part| text.contains(part)))
+    };
+    cluster
+        .wait_for(&parts.join(" ... "), |this| {
+            events(this, member, &[])?.into_iter().rfind(has_all)
+        })
+        .inspect_err(|_| eprintln!("{}", cluster.cli(member, &["events"]).unwrap_or_default()))
+}
+
+fn wait_for_status(
+    cluster: &Cluster,
+    member: usize,
+    is_it: impl Fn(&str) -> bool,
+) -> Result<String> {
+    cluster
+        .wait_for("a status", |this| this.cli(member, &["status"]).ok().filter(|text| is_it(text)))
+}
+
+fn name(cluster: &Cluster, member: usize) -> String {
+    cluster.nodes()[member].name.clone()
+}
+
+#[test]
+fn every_member_tells_who_moved_a_vip_and_why_also_after_a_restart() -> Result<()> {
+    let (mut cluster, _) = serving()?;
+    let first = cluster.wait_for_holder(INSTANCE)?;
+    let (second, third) = ((first + 1) % 3, (first + 2) % 3);
+    let to = name(&cluster, second);
+    let follower = Program::new("events", find_binary()?)
+        .arg("--data-dir")
+        .arg(&cluster.nodes()[third].data_dir)
+        .args(["events", "--follow", "--instance", INSTANCE])
+        .start(&cluster.nodes()[third].host)?;
+    follower.wait_for_line("newly configured", SOON)?;
+
+    let done = cluster.cli(first, &["move", INSTANCE, "--to", &to, "--json"])?;
+    assert_eq!(done.trim(), format!(r#"{{"message":"{INSTANCE} is on {to}"}}"#));
+    let moved = wait_for_event(&cluster, third, &["(silent for", "uid 0 (root) asked for it"])?;
+    assert_eq!((&moved["to"], &moved["author"]), (&to.as_str().into(), &"uid 0 (root)".into()));
+    follower.wait_for_line("uid 0 (root) asked for it", SOON)?;
+    cluster.cli(third, &["unpin", INSTANCE])?;
+    follower.wait_for_line(&format!("uid 0 (root) unpinned {INSTANCE}"), SOON)?;
+    let lines = follower.output();
+    assert_eq!(lines.iter().filter(|line| line.contains("asked to move")).count(), 1, "{lines:#?}");
+
+    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let (lost, other) = (name(&cluster, holder), (holder + 1) % 3);
+    Fault::KillAll.inject(&cluster, INSTANCE, holder)?;
+    let heard = format!("the lease expired; {lost} was last heard at");
+    let expired = wait_for_event(&cluster, other, &[&heard])?;
+    assert!(expired["silent_ms"].as_u64() >= Some(900), "a ttl at least: {expired}");
+    wait_for_event(&cluster, other, &[&format!("{lost} is lost")])?;
+    let host = &cluster.nodes()[other].host;
+    assert!(metric(host, r#"leasehold_moves_total{cause="expired"}"#) >= Some(1.0));
+    assert!(metric(host, "leasehold_move_silence_seconds_sum") >= Some(0.9));
+
+    cluster.mark_down(holder);
+    cluster.run(holder)?;
+    wait_for_event(&cluster, holder, &[&format!("{lost} is back")])?;
+    assert!(events(&cluster, holder, &[]).expect("events").contains(&expired));
+    let later = events(&cluster, holder, &["--since", "2999-01-01 00:00:00"]);
+    assert_eq!(later, Some(Vec::new()));
+    let refusal = cluster.cli(holder, &["events", "--instance", "VI_9"]).unwrap_err().to_string();
+    assert!(refusal.contains("no instance is called VI_9"), "{refusal}");
+    Ok(())
+}
+
+#[test]
+fn a_lost_quorum_is_said_everywhere_and_so_is_its_return() -> Result<()> {
+    let (mut cluster, _) = serving()?;
+    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let others = [(holder + 1) % 3, (holder + 2) % 3];
+    cluster.stop(others[0])?;
+    let stopped = name(&cluster, others[0]);
+    for member in [holder, others[1]] {
+        cluster.wait_for("leader and follower to miss it", |this| {
+            let nodes = this.status(member)?["nodes"].as_array()?.clone();
+            let is = |index: usize, state: &str| nodes[index]["state"] == state;
+            (is(holder, "up") && is(others[1], "up") && is(others[0], "silent")).then_some(())
+        })?;
+    }
+
+    // Whoever is left has the VIP, and will get it back without a new grant.
+    let mark = cluster.daemon(holder)?.mark();
+    Fault::Partition.inject(&cluster, INSTANCE, holder)?;
+    let status = wait_for_status(&cluster, holder, |text| text.contains("1 of 3 voters"))?;
+    assert!(status.starts_with("NO QUORUM since ") && !status.contains('\x1b'), "{status}");
+    assert!(
+        status.lines().any(|line| line.starts_with(&stopped) && line.contains("since")),
+        "{status}"
+    );
+    wait_for_event(&cluster, holder, &["has no quorum"])?;
+    let host = cluster.nodes()[holder].host.clone();
+    assert_eq!(metric(&host, "leasehold_quorum"), Some(0.0));
+    assert_eq!(metric(&host, "leasehold_instance_held"), Some(0.0));
+    assert_eq!(get(&host, "/readyz").map(|answer| answer.0), Some(503));
+    assert_eq!(get(&host, "/healthz").map(|answer| answer.0), Some(200));
+    let desk = cluster.desk(holder);
+    let [explain, history] = [desk.send(&["explain", INSTANCE]), desk.send(&["history"])]
+        .map(|errand| errand.answer(SOON).expect("an answer").unwrap_err().to_string());
+    assert!(explain.contains("nobody can: 1 of 3 voters"), "{explain}");
+    assert!(history.contains("no quorum") && !history.contains('{'), "{history}");
+
+    cluster.lan.heal_all()?;
+    cluster.daemon(holder)?.wait_for_line_after(mark, "quorum is back", SOON)?;
+    let log = cluster.daemon(holder)?.output();
+    let said = log[mark..].iter().take_while(|line| !line.contains("quorum is back"));
+    let said: Vec<_> = said.filter(|line| line.contains("quorum lost")).collect();
+    assert!(said.len() == 1 && said[0].contains("ERROR"), "{said:#?}");
+    // What it saw alone reaches the others.
+    let alone = name(&cluster, holder);
+    wait_for_event(&cluster, others[1], &[&format!("{alone} has no quorum")])?;
+    wait_for_event(&cluster, others[1], &[&format!("{alone} has a quorum again")])?;
+    cluster.wait_for("the VIP's silence to be on record", |this| {
+        let all = events(this, others[1], &["--instance", INSTANCE])?;
+        let silent = |event: &Value| event["closed_ms"].as_u64().or(event["silent_ms"].as_u64());
+        all.iter().any(|event| silent(event) >= Some(1000)).then_some(())
+    })?;
+    cluster.wait_for("readiness", |_| get(&host, "/readyz").filter(|answer| answer.0 == 200))?;
+    Ok(())
+}
+
+#[test]
+fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Result<()> {
+    let folder = Folder::writable();
+    let cluster = Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?;
+    let flag = folder.join("flag");
+    let text = format!(
+        "{}track_script = {{ chk_app = {{ weight = -30 }} }}\ndirector.ds1.priority = 101\n\
+         [script.chk_app]\ninterval_ms = 100\ntimeout_ms = 5000\nscript = \"/bin/true\"\n\
+         script_at.ds1 = \"/usr/bin/test ! -e {}\"\n",
+        instance(INSTANCE, 51, &["192.168.1.100".parse().expect("an address")]),
+        flag.display()
+    );
+    cluster.apply_with("toml", &text, &["-m", "track the application"])?;
+    cluster.wait_for("ds1 to hold it", |this| this.holder(INSTANCE).filter(|one| *one == 0))?;
+    wait_for_event(&cluster, 1, &["applied revision", "track the application"])?;
+
+    cluster.wait_for("a repair", |this| {
+        // It is no repair while the address is still being bound, and an error before that.
+        let _ = this.nodes()[0].host.ip("addr del 192.168.1.100/24 dev eth0");
+        this.cli(1, &["events"]).ok().filter(|all| all.contains("ds1: 192.168.1.100 was gone"))
+    })?;
+
+    std::fs::write(&flag, "").expect("a flag");
+    let cause = "ds1 has priority 71 (-30: script chk_app exited with 1";
+    wait_for_event(&cluster, 1, &["moved from ds1 to ds2", cause, "ds2 has 100"])?;
+
+    let homeless = instance("VI_2", 52, &["192.168.1.101".parse().expect("an address")]);
+    for node in cluster.nodes() {
+        node.host.ip("link add down0 type veth peer name down1")?;
+    }
+    cluster.apply("toml", &(text + &homeless.replace("eth0", "down0")))?;
+    for member in 0..2 {
+        let first = "NOBODY HOLDS VI_2: no director is eligible (ds1: interface down0 is down";
+        wait_for_status(&cluster, member, |text| text.starts_with(first))?;
+    }
+    Ok(())
+}
