@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::stream;
 use leasehold_model::NodeId;
-use leasehold_proto::peer::RaftMessage;
 use leasehold_proto::peer::raft_client::RaftClient;
+use leasehold_proto::peer::{Piece, RaftMessage};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
@@ -15,17 +15,20 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Response, Status};
 
 use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
 use super::{Lane, Pace, Parcel, Peers, Way};
-use crate::TypeConfig;
 use crate::types::Peer;
+use crate::{Entry, TypeConfig};
 
 type RpcError = RPCError<TypeConfig>;
+
+/// The pause between two knocks at a member that is down and needs a snapshot.
+const KNOCK_EVERY: Duration = Duration::from_millis(100);
 
 /// Makes openraft's clients.
 #[derive(Debug)]
@@ -111,6 +114,56 @@ impl Client {
         })
     }
 
+    async fn append(
+        &self,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+        limit: Duration,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        let message = self.carry(RPCTypes::AppendEntries, wire::encode(rpc)).await?;
+        let mut service = self.service(self.lane)?;
+        self.answer(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
+    }
+
+    /// Takes large entries of earlier terms out of `rpc` if the peer has them.
+    ///
+    /// A new leader finds out how far a peer's log goes by sending it entries, the last ones all
+    /// over again, and commits nothing until it knows. An empty request asks the same.
+    async fn drop_known(
+        &self,
+        rpc: &mut AppendEntriesRequest<TypeConfig>,
+        limit: Duration,
+    ) -> Result<(), RpcError> {
+        let term = rpc.vote.leader_id.term;
+        let earlier = rpc.entries.partition_point(|entry| entry.log_id.leader_id.term < term);
+        let bytes = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => proposal.bytes(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        };
+        if rpc.entries[..earlier].iter().map(bytes).sum::<usize>() <= self.pace.unpaced() {
+            return Ok(());
+        }
+        let prev_log_id = Some(rpc.entries[earlier - 1].log_id);
+        let question = AppendEntriesRequest { prev_log_id, entries: Vec::new(), ..*rpc };
+        if self.append(&question, limit).await?.is_success() {
+            rpc.prev_log_id = prev_log_id;
+            rpc.entries.drain(..earlier);
+        }
+        Ok(())
+    }
+
+    /// Finds out with an empty piece whether the peer answers.
+    async fn knock(&self) -> Result<(), RpcError> {
+        let (action, limit) = (RPCTypes::InstallSnapshot, self.append_limit);
+        let mut service = self.service(self.lane)?;
+        match tokio::time::timeout(limit, service.upload(Piece::default())).await {
+            Ok(Ok(_)) => Ok(()),
+            // That is the answer of a version without parcels.
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(()),
+            Ok(Err(status)) => Err(self.refusal(action, limit, &status)),
+            Err(_) => Err(RPCError::Timeout(self.timeout(action, limit))),
+        }
+    }
+
     /// Awaits `call` for at most `limit` and reads its answer.
     async fn answer<A, F>(&self, action: RPCTypes, limit: Duration, call: F) -> Result<A, RpcError>
     where
@@ -163,16 +216,19 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
+        mut rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let limit = match self.lane {
             Lane::Log => option.hard_ttl().max(self.append_limit),
             Lane::Urgent | Lane::Snapshot | Lane::Lease => option.hard_ttl(),
         };
-        let message = self.carry(RPCTypes::AppendEntries, wire::encode(&rpc)).await?;
-        let mut service = self.service(self.lane)?;
-        self.answer(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
+        let asked = rpc.entries.len();
+        self.drop_known(&mut rpc, limit).await?;
+        if asked > 0 && rpc.entries.is_empty() {
+            return Ok(AppendEntriesResponse::Success);
+        }
+        self.append(&rpc, limit).await
     }
 
     async fn vote(
@@ -216,6 +272,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let length = u64::try_from(bytes.len()).expect("usize fits in u64");
         let head = wire::encode(&SnapshotHead { vote, meta: snapshot.meta, length });
         let send = async {
+            // After each error openraft reads the snapshot again, and it would be compressed again.
+            // So the error is held back until the peer is there to take the newest one.
+            if let Err(absent) = self.knock().await {
+                drop(bytes);
+                while self.knock().await.is_err() {
+                    tokio::time::sleep(KNOCK_EVERY).await;
+                }
+                return Err(absent);
+            }
             let body = self.carry(RPCTypes::InstallSnapshot, bytes).await?;
             let mut all = vec![self.message(head)];
             all.extend(body.payload.chunks(SNAPSHOT_CHUNK).map(|one| self.message(one.to_vec())));

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use leasehold_model::NodeId;
 use leasehold_proto::peer::RaftMessage;
 use leasehold_proto::peer::raft_client::RaftClient;
+use leasehold_raft_core::state::Command;
 use openraft::type_config::alias::VoteOf;
 use tonic::Code;
 
@@ -222,4 +223,24 @@ async fn a_decision_of_an_earlier_term_is_refused_though_the_same_node_leads_aga
     let proposed = within(group.propose_in(current, token(2))).await.unwrap();
     cluster.applied(proposed.index).await;
     assert_eq!(group.state().borrow().tokens.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_does_not_send_large_entries_to_members_that_have_them() {
+    let cluster = Cluster::of(3).await;
+    for _ in 0..16 {
+        // Random, so that compression does not hide them.
+        let hash = (0..3000).map(|_| rand::random::<u64>().to_string()).collect();
+        let role = leasehold_model::Role::Director;
+        let large = Command::AddToken { hash, role, expires_unix_ms: u64::MAX };
+        let proposed = within(cluster.group(1).propose(large)).await.unwrap();
+        cluster.applied(proposed.index).await;
+    }
+    let before = cluster.wires.sent();
+    within(cluster.group(1).transfer_leadership(NodeId(2))).await.unwrap();
+    let leader = cluster.led_by_another(1).await;
+    let proposed = within(cluster.group(leader.0).propose(token(1))).await.unwrap();
+    cluster.applied(proposed.index).await;
+    let sent = cluster.wires.sent() - before;
+    assert!(sent < before / 5, "{sent} bytes after the election, and {before} before it");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use hyper_util::rt::TokioIo;
 use leasehold_model::NodeId;
@@ -25,6 +25,7 @@ pub(super) struct Wires {
 struct Inner {
     cut: BTreeSet<(NodeId, NodeId)>,
     waiting: Vec<Waker>,
+    sent: usize,
 }
 
 impl Wires {
@@ -46,6 +47,11 @@ impl Wires {
         let mut inner = self.inner.lock().unwrap();
         inner.cut.clear();
         inner.waiting.drain(..).for_each(Waker::wake);
+    }
+
+    /// The bytes of all requests so far.
+    pub(super) fn sent(&self) -> usize {
+        self.inner.lock().unwrap().sent
     }
 
     fn is_cut(&self, link: (NodeId, NodeId), context: &Context<'_>) -> bool {
@@ -122,7 +128,9 @@ impl AsyncWrite for Wire {
         if self.wires.is_cut(self.link, context) {
             return Poll::Pending;
         }
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
+        self.wires.inner.lock().unwrap().sent += written;
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,5 +1,7 @@
 //! From learner to voter and out again.
 
+use std::time::Duration;
+
 use leasehold_model::NodeId;
 
 use super::cluster::{Cluster, token, within};
@@ -33,9 +35,8 @@ async fn only_the_leader_changes_members_and_never_takes_itself_out() {
     assert_eq!(refused, MembershipError::Leads(NodeId(1)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_newcomer_gets_a_snapshot_of_what_the_log_no_longer_holds() {
-    let mut cluster = Cluster::of(1).await;
+/// Commits so many entries at node 1 that a snapshot replaces the first ones. Returns the last index.
+async fn outgrow_the_log(cluster: &Cluster) -> u64 {
     let mut last = 0;
     for batch in 0..50 {
         let some = (0..100).map(|one| cluster.group(1).propose(token(batch * 100 + one)));
@@ -43,10 +44,32 @@ async fn a_newcomer_gets_a_snapshot_of_what_the_log_no_longer_holds() {
             last = last.max(proposed.unwrap().index);
         }
     }
+    last
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newcomer_gets_a_snapshot_of_what_the_log_no_longer_holds() {
+    let mut cluster = Cluster::of(1).await;
+    let last = outgrow_the_log(&cluster).await;
     cluster.join(2).await;
     cluster.applied(last).await;
     assert_eq!(cluster.group(2).state().borrow().tokens.len(), 5000);
     assert!(cluster.nodes[&NodeId(2)].disk.has_snapshot());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.join(2).await;
+    cluster.wires.isolate(NodeId(2), [NodeId(1)]);
+    let last = outgrow_the_log(&cluster).await;
+    let mut reads = cluster.nodes[&NodeId(1)].disk.snapshot_reads();
+    let first = *within(reads.wait_for(|reads| *reads > 0)).await.unwrap();
+    // Sleeps for as long as several attempts take to fail.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(*reads.borrow(), first);
+    cluster.wires.heal();
+    cluster.applied(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,6 +32,7 @@ struct Disk {
     purged: Option<LogIdOf<C>>,
     committed: Option<LogIdOf<C>>,
     snapshot: Option<(SnapshotMetaOf<C>, Vec<u8>)>,
+    snapshot_reads: watch::Sender<usize>,
 }
 
 /// One node's disk.
@@ -53,6 +54,11 @@ impl Memory {
 
     pub(super) fn has_snapshot(&self) -> bool {
         self.disk.lock().unwrap().snapshot.is_some()
+    }
+
+    /// How often a snapshot was read to be sent.
+    pub(super) fn snapshot_reads(&self) -> watch::Receiver<usize> {
+        self.disk.lock().unwrap().snapshot_reads.subscribe()
     }
 
     pub(super) fn open(&self) -> Stores<Self, Machine> {
@@ -212,7 +218,9 @@ impl RaftStateMachine<C> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, Vec<u8>>>> {
-        let stored = self.disk.lock().unwrap().snapshot.clone();
+        let disk = self.disk.lock().unwrap();
+        let stored = disk.snapshot.clone();
+        disk.snapshot_reads.send_modify(|reads| *reads += usize::from(stored.is_some()));
         Ok(stored.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
