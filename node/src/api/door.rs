@@ -260,7 +260,11 @@ impl AsyncRead for Guest {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.may_stay(cx)?;
-        if self.patience.is_some() && self.pass.is_strangers() {
+        // Once it is recognised, it stays so: later reads need not take the door's lock.
+        if self.patience.is_some() && !self.pass.is_strangers() {
+            self.patience = None;
+        }
+        if self.patience.is_some() {
             let Self { stream, turn, pass, .. } = &mut *self;
             ready!(stream.poll_read_ready(cx))?;
             ready!(turn.poll(&pass.door.turns, neighbourhood(pass.ends.1.ip()), cx));
