@@ -74,11 +74,20 @@ fn times(pid: i32) -> Result<[u64; 4]> {
 }
 
 pub(super) fn rss_mib(pid: i32) -> Result<f64> {
+    memory_mib(pid, "VmRSS:")
+}
+
+/// The most that a process has had resident since its start.
+pub(super) fn peak_mib(pid: i32) -> Result<f64> {
+    memory_mib(pid, "VmHWM:")
+}
+
+fn memory_mib(pid: i32, field: &str) -> Result<f64> {
     let path = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&path)
         .map_err(|error| LabError::Argument(format!("{path}: {error}")))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = text.lines().find_map(|line| line.strip_prefix(field));
     let kib =
         line.and_then(|rest| rest.split_whitespace().next()).and_then(|n| n.parse::<f64>().ok());
-    kib.map(|kib| kib / 1024.0).ok_or_else(|| LabError::Argument(format!("{path}: no VmRSS")))
+    kib.map(|kib| kib / 1024.0).ok_or_else(|| LabError::Argument(format!("{path}: no {field}")))
 }

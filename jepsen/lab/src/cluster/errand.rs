@@ -79,6 +79,7 @@ impl Cluster {
     pub fn desk(&self, index: usize) -> Desk {
         let node = &self.nodes[index];
         let (host, data_dir) = (node.host.clone(), node.data_dir.clone());
-        Desk { host, data_dir, program: self.binary.display().to_string() }
+        let program = node.binary.as_ref().unwrap_or(&self.binary).display().to_string();
+        Desk { host, data_dir, program }
     }
 }

@@ -79,6 +79,8 @@ pub struct Node {
     pub host: Host,
     pub port: Port,
     pub data_dir: PathBuf,
+    /// Its own program, where that is not the plan's.
+    binary: Option<PathBuf>,
     daemon: Option<Process>,
     starts: usize,
     _pins: Option<PinDir>,
@@ -169,8 +171,9 @@ impl Cluster {
         let wall_clock = self.wall_clocks.then(|| WallClock::make(&self.directory, name));
         let wall_clock = wall_clock.transpose()?;
         let (name, daemon) = (name.to_owned(), None);
+        let (binary, starts, _pins) = (None, 0, None);
         let node =
-            Node { name, host, port, data_dir, daemon, starts: 0, _pins: None, disk, wall_clock };
+            Node { name, host, port, data_dir, binary, daemon, starts, _pins, disk, wall_clock };
         self.nodes.push(node);
         let name = self.nodes[index].name.clone();
         let name = name.as_str();
@@ -207,7 +210,7 @@ impl Cluster {
     pub fn launch(&mut self, index: usize, words: &[&str]) -> Result<()> {
         let node = &mut self.nodes[index];
         node.starts += 1;
-        let program = Program::new(&node.name, &self.binary);
+        let program = Program::new(&node.name, node.binary.as_ref().unwrap_or(&self.binary));
         let mut program = match &self.pair {
             None => program.arg("--data-dir").arg(&node.data_dir).arg("run").args(words),
             Some(_) => pair::words(program, &node.data_dir),
@@ -221,6 +224,11 @@ impl Cluster {
         }
         node.daemon = Some(program.start(&node.host)?);
         Ok(())
+    }
+
+    /// Replaces one member's program, for its commands and for the next start of its daemon.
+    pub fn replace_binary(&mut self, index: usize, binary: &Path) {
+        self.nodes[index].binary = Some(binary.to_owned());
     }
 
     /// As the plan has it, without waiting.

@@ -108,6 +108,7 @@ impl Cluster {
                 host,
                 port,
                 data_dir,
+                binary: None,
                 daemon,
                 starts: 0,
                 _pins: None,

@@ -2,23 +2,27 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
-use leasehold_lab::{LabError, Result, vm};
+use leasehold_lab::{Result, vm};
 use leasehold_proto::control::{EditRequest, edit_request::Word};
 
+use super::failed;
 use super::leasehold::{connect, toml};
-use crate::bench::usage::{Meter, rss_mib};
+use super::netlink::Tap;
+use crate::bench::usage::{Meter, peak_mib, rss_mib};
 use crate::bench::{pass, spread};
 
-pub const HEAD: &str = "| virtual servers | call ms | command ms | until ipvsadm shows it, ms | \
-    CPU ms | kB sent | RSS MiB | restart s | RSS MiB after it |\n\
-    | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
+pub const HEAD: &str = "| virtual servers | call ms | command ms | until the kernel has it, ms | \
+    netlink requests | CPU ms | kB sent | RSS MiB | restart s | peak MiB of it | RSS MiB after it |\n\
+    | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
 const SERVER: &str = "10.92.1.1:1";
 const REAL: &str = "10.93.0.1:80";
-const COMMANDS: usize = 21;
+/// How many changes are timed one by one, and the pause after each.
+const SINGLE: u32 = 21;
+const PAUSE: Duration = Duration::from_millis(130);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Changes a weight `changes` times, then kills and starts all members. Returns a row of the table.
@@ -27,72 +31,116 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// If the cluster does not come up, or refuses a change.
 pub fn run(binary: PathBuf, servers: usize, changes: usize) -> Result<String> {
     let vip = IpAddr::from([192, 168, 1, 100]);
-    let mut cluster = Cluster::start(&Plan::new(binary))?;
+    // The machine with another kernel is too slow for short leases.
+    let profile = if vm::inside() { "wan" } else { "default" };
+    let mut cluster = Cluster::start(&Plan { profile, ..Plan::new(binary) })?;
     let has_ipvs = vm::has_module("ip_vs");
     let interface = if has_ipvs { "eth0" } else { "none" };
+    for node in cluster.nodes() {
+        // A director that does not forward counts as impaired.
+        node.host.sysctl("net.ipv4.ip_forward", "1")?;
+    }
     let document = instance("VI_1", 88, &[vip]) + &toml(servers, 2).replace("none", interface);
     cluster.apply("toml", &document)?;
-    let holder = has_ipvs.then(|| cluster.wait_for_holder("web")).transpose()?;
     let settle = Duration::from_millis(3000 + servers as u64 / 5);
     pass(settle)?;
     let leader = cluster.wait_for("a leader", Cluster::leader)?;
 
     let daemons = [cluster.daemon(0)?, cluster.daemon(1)?, cluster.daemon(2)?];
     let (meters, sent_before) = (daemons.map(Meter::start), sent(&cluster)?);
-    let calls = calls(&cluster, leader, changes)?;
+    let weights = (2..1002).cycle().take(changes);
+    let calls: Vec<f64> = set(&cluster, leader, weights, None)?.iter().map(|one| one.ms).collect();
     let cpu: f64 = meters.iter().zip(daemons).map(|(meter, one)| meter.cpu_seconds(one)).sum();
     let cpu_ms = cpu * 1e3 / changes as f64;
     let kb = (sent(&cluster)? - sent_before) / 1e3 / changes as f64;
 
-    let (mut commands, mut shown) = (Vec::new(), Vec::new());
-    for weight in (60_000..).take(COMMANDS) {
+    let mut commands = Vec::new();
+    for weight in 50_000..50_000 + SINGLE {
         let begun = Instant::now();
         cluster.cli(leader, &["rs", "set", SERVER, REAL, &format!("weight={weight}")])?;
-        commands.push(ms(begun));
-        if let Some(holder) = holder {
-            let list = || cluster.nodes()[holder].host.run("ipvsadm", &["-Ln", "-t", SERVER]).ok();
-            let has_it = || list().filter(|table| table.contains(&weight.to_string()));
-            cluster.wait_longer_for("the kernel to have the weight", PATIENCE, has_it)?;
-            shown.push(ms(begun));
-        }
-        pass(Duration::from_millis(70))?;
+        commands.push(begun.elapsed().as_secs_f64() * 1e3);
+        pass(PAUSE)?;
     }
-    let resident = largest_rss(&cluster)?;
+    let (delays, requests) = if has_ipvs { follow(&cluster, leader)? } else { Default::default() };
+    let resident = largest(&cluster, rss_mib)?;
     let restart = restart(&mut cluster, vip)?;
     pass(settle)?;
     Ok(format!(
-        "| {servers} | {} | {} | {} | {cpu_ms:.1} | {kb:.1} | {resident:.0} | {restart:.1} | {:.0} |",
+        "| {servers} | {} | {} | {} | {} | {cpu_ms:.1} | {kb:.1} | {resident:.0} | {restart:.1} | \
+         {:.0} | {:.0} |",
         spread(&calls),
         spread(&commands),
-        if has_ipvs { spread(&shown) } else { "-".to_owned() },
-        largest_rss(&cluster)?
+        spread(&delays),
+        spread(&requests),
+        largest(&cluster, peak_mib)?,
+        largest(&cluster, rss_mib)?
     ))
 }
 
-/// The duration of each of `count` calls of `Edit`, one after the other on one connection.
-fn calls(cluster: &Cluster, leader: usize, count: usize) -> Result<Vec<f64>> {
+/// One call of `Edit`.
+struct Call {
+    weight: u32,
+    /// By the wall clock, which captured packets have too.
+    begun: SystemTime,
+    ms: f64,
+}
+
+/// Sets one weight after the other, on one connection.
+fn set(
+    cluster: &Cluster,
+    leader: usize,
+    weights: impl Iterator<Item = u32>,
+    pause: Option<Duration>,
+) -> Result<Vec<Call>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(failed)?.block_on(async {
         let mut control = connect(&cluster.nodes()[leader].data_dir).await?;
-        let mut times = Vec::new();
-        for nth in 0..count {
-            let words = [SERVER.to_owned(), REAL.to_owned(), format!("weight={}", nth % 1000 + 2)];
+        let mut calls = Vec::new();
+        for weight in weights {
+            let words = [SERVER.to_owned(), REAL.to_owned(), format!("weight={weight}")];
             let words = words.map(|text| Word { option: None, value: Some(text) }).into();
             let request = EditRequest { command: "rs set".to_owned(), words, ..Default::default() };
-            let begun = Instant::now();
+            let (begun, watch) = (SystemTime::now(), Instant::now());
             control.edit(request).await.map_err(failed)?;
-            times.push(ms(begun));
+            calls.push(Call { weight, begun, ms: watch.elapsed().as_secs_f64() * 1e3 });
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
         }
-        Ok(times)
+        Ok(calls)
     })
+}
+
+/// Follows single changes to the holder's kernel. For each, returns the milliseconds from the call
+/// until IPVS was given that weight or a later one, and the requests to IPVS until the next call.
+fn follow(cluster: &Cluster, leader: usize) -> Result<(Vec<f64>, Vec<f64>)> {
+    let host = &cluster.nodes()[cluster.wait_for_holder("web")?].host;
+    let tap = Tap::start(host)?;
+    let weights = 60_000..60_000 + SINGLE;
+    let last = (weights.end - 1).to_string();
+    let calls = set(cluster, leader, weights, Some(PAUSE))?;
+    let ends: Vec<_> =
+        calls.iter().skip(1).map(|one| one.begun).chain([SystemTime::now()]).collect();
+    let has_it =
+        || host.run("ipvsadm", &["-Ln", "-t", SERVER]).ok().filter(|it| it.contains(&last));
+    cluster.wait_longer_for("the kernel to have the last weight", PATIENCE, has_it)?;
+    let requests = tap.stop()?;
+    let one = |(call, end): (&Call, SystemTime)| {
+        let given = requests.iter().find(|one| one.weight >= Some(call.weight));
+        let given = given.ok_or_else(|| failed(format!("weight {} was not seen", call.weight)))?;
+        let delay = given.at.duration_since(call.begun).map_err(failed)?;
+        let count = requests.iter().filter(|one| (call.begun..end).contains(&one.at)).count();
+        Ok((delay.as_secs_f64() * 1e3, count as f64))
+    };
+    calls.iter().zip(ends).map(one).collect()
 }
 
 /// The seconds from the start of all members until the VIP answers.
 fn restart(cluster: &mut Cluster, vip: IpAddr) -> Result<f64> {
     (0..3).try_for_each(|index| cluster.daemon(index)?.kill_tree())?;
-    // Until the old lease has run out.
-    pass(Duration::from_secs(3))?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    // Until the old lease has run out.
+    observer.wait_for_silence(vip, Duration::from_secs(2), PATIENCE)?;
     let begun = Instant::now();
     (0..3).try_for_each(|index| cluster.launch_again(index))?;
     observer.wait_for(vip, None, PATIENCE)?;
@@ -109,14 +157,6 @@ fn sent(cluster: &Cluster) -> Result<f64> {
     each.sum()
 }
 
-fn largest_rss(cluster: &Cluster) -> Result<f64> {
-    (0..3).try_fold(0.0, |most, index| Ok(rss_mib(cluster.daemon(index)?.pid())?.max(most)))
-}
-
-fn ms(since: Instant) -> f64 {
-    since.elapsed().as_secs_f64() * 1e3
-}
-
-fn failed(error: impl std::fmt::Display) -> LabError {
-    LabError::Argument(error.to_string())
+fn largest(cluster: &Cluster, mib: fn(i32) -> Result<f64>) -> Result<f64> {
+    (0..3).try_fold(0.0, |most, index| Ok(mib(cluster.daemon(index)?.pid())?.max(most)))
 }

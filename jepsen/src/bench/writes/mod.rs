@@ -8,6 +8,9 @@ pub mod changes;
 mod documents;
 mod etcd;
 mod leasehold;
+pub mod narrow;
+mod netlink;
+pub mod upgrade;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -82,6 +85,10 @@ impl std::fmt::Display for Row {
             cpu.as_secs_f64() * 1e6
         )
     }
+}
+
+fn failed(error: impl std::fmt::Display) -> LabError {
+    LabError::Argument(error.to_string())
 }
 
 /// Whoever takes values, each in place of the one before.

@@ -1,0 +1,153 @@
+//! What a client sees of a VIP while a large configuration crosses narrow links.
+//!
+//! The new virtual servers belong to an instance that nobody can hold, so no kernel gets them.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use leasehold_lab::cluster::{Cluster, Plan as ClusterPlan, SOON, instance};
+use leasehold_lab::{Result, Returns, now_ns};
+
+use super::failed;
+use super::leasehold::toml;
+use crate::bench::pass;
+use crate::bench::usage::ticks;
+
+const VIP: [u8; 4] = [192, 168, 1, 100];
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The members are at rest if together they use less than half a core for this long.
+const REST: Duration = Duration::from_millis(200);
+const REST_TICKS: u64 = 10;
+
+/// One cluster, and the documents and rates that it is put through.
+#[derive(Clone, Debug)]
+pub struct Plan<'a> {
+    pub profile: &'static str,
+    /// How many of the three members run.
+    pub up: usize,
+    pub services: &'a [u16],
+    pub mbit: &'a [u32],
+    pub at_follower: bool,
+}
+
+/// One document at one rate.
+#[derive(Clone, Debug)]
+pub struct Row {
+    /// The first four columns.
+    cell: String,
+    /// How long `apply` took, or its error.
+    applied: std::result::Result<Duration, String>,
+    /// The longest silence until every member has the document and is at rest.
+    silence_ns: u64,
+    /// The part of it in which the observer was too late to ask.
+    unasked_ns: u64,
+    /// The longest silence while the virtual servers are removed again.
+    removal_ns: u64,
+    terms: u64,
+    duplicates: usize,
+}
+
+impl Row {
+    pub const HEAD: &'static str = "| profile | members up | virtual servers | Mbit/s | apply s | \
+        longest silence ms | of it unasked | at their removal | elections | duplicates |\n\
+        | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
+
+    #[must_use]
+    pub fn is_good(&self) -> bool {
+        self.applied.is_ok() && self.duplicates == 0
+    }
+}
+
+impl std::fmt::Display for Row {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Row { cell, terms, duplicates, .. } = self;
+        let applied = match &self.applied {
+            Ok(took) => format!("{:.1}", took.as_secs_f64()),
+            Err(error) => error.replace('\n', " "),
+        };
+        let [silence, unasked, removal] =
+            [self.silence_ns, self.unasked_ns, self.removal_ns].map(|ns| ns as f64 / 1e6);
+        write!(
+            f,
+            "| {cell} | {applied} | {silence:.0} | {unasked:.0} | {removal:.0} | {terms} | {duplicates} |"
+        )
+    }
+}
+
+/// Adds each number of virtual servers at each rate, and removes them again.
+///
+/// # Errors
+/// If the cluster does not come up, or does not recover from a document.
+pub fn run(binary: PathBuf, plan: &Plan<'_>, mut row: impl FnMut(&Row)) -> Result<()> {
+    let mut cluster =
+        Cluster::start(&ClusterPlan { profile: plan.profile, ..ClusterPlan::new(binary) })?;
+    cluster.apply("toml", &small())?;
+    (plan.up..3).try_for_each(|index| cluster.stop(index))?;
+    cluster.wait_for_holder("VI_1")?;
+    // The leadership moves away from the holder in the first seconds.
+    pass(Duration::from_secs(3))?;
+    for servers in plan.services {
+        let file = cluster.nodes()[0].data_dir.with_file_name("large.toml");
+        std::fs::write(&file, small() + &toml(usize::from(*servers), 2)).map_err(failed)?;
+        for mbit in plan.mbit {
+            let words =
+                format!("qdisc replace dev eth0 root tbf rate {mbit}mbit burst 64kb latency 50ms");
+            for node in cluster.nodes() {
+                node.host.run("tc", &words.split(' ').collect::<Vec<_>>())?;
+            }
+            let cell = format!("{} | {} | {servers} | {mbit}", plan.profile, plan.up);
+            row(&measure(&cluster, plan, cell, &file.display().to_string())?);
+        }
+    }
+    Ok(())
+}
+
+fn small() -> String {
+    instance("VI_1", 88, &[VIP.into()]) + "director.ds1.priority = 150\n"
+}
+
+fn measure(cluster: &Cluster, plan: &Plan<'_>, cell: String, file: &str) -> Result<Row> {
+    let vip = IpAddr::from(VIP);
+    let term = || cluster.wait_for("a term", |_| cluster.status(0)?["cluster"]["term"].as_u64());
+    let leader = cluster.wait_for("a leader", Cluster::leader)?;
+    let at = (leader + usize::from(plan.at_follower)) % plan.up;
+    let before = term()?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    observer.wait_for(vip, None, SOON)?;
+
+    let begun = Instant::now();
+    let applied = cluster.cli(at, &["apply", file]).map(|_| begun.elapsed());
+    settle(cluster, plan.up)?;
+    observer.wait_for(vip, None, SOON)?;
+    let added = observer.snapshot().outage(vip, 0).ok_or_else(|| failed("nobody answered"))?;
+
+    let removing = now_ns();
+    cluster.apply("toml", &small())?;
+    settle(cluster, plan.up)?;
+    let seen = observer.stop()?;
+    Ok(Row {
+        cell,
+        applied: applied.map_err(|error| error.to_string()),
+        silence_ns: added.length_ns,
+        unasked_ns: added.unasked_ns,
+        removal_ns: seen.outage(vip, removing).map_or(0, |outage| outage.length_ns),
+        terms: term()? - before,
+        duplicates: seen.duplicates_total(Returns::ANY),
+    })
+}
+
+/// Waits until all members that run have the same revision, and have done all that follows from it.
+fn settle(cluster: &Cluster, up: usize) -> Result<()> {
+    let used =
+        || (0..up).map(|index| ticks(cluster.daemon(index)?.pid())).sum::<Result<u64>>().ok();
+    let history = |index| cluster.cli(index, &["history", "--local", "--json"]).ok();
+    cluster.wait_longer_for("all members to have the revision", PATIENCE, || {
+        let first = history(0)?;
+        let agree = (1..up).all(|index| history(index).as_ref() == Some(&first));
+        let before = used()?;
+        pass(REST).ok()?;
+        (agree && used()? - before < REST_TICKS).then_some(())
+    })
+}

@@ -1,0 +1,241 @@
+//! An upgrade from version 0.1.0 node by node, and the way back, under a load of changes.
+//!
+//! Real servers are added all the time, on one member after the other and with its own binary.
+//! Every one that was acknowledged must be in the configuration after each step.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Desk, Plan, SOON, instance};
+use leasehold_lab::{Observer, Result, Returns, now_ns};
+
+use super::failed;
+use super::leasehold::toml;
+use crate::bench::pass;
+
+const MEMBERS: usize = 3;
+const VIPS: [[u8; 4]; 2] = [[192, 168, 1, 100], [192, 168, 1, 101]];
+
+/// They make a document of some 80 kB, so that fifty changes are enough for a snapshot.
+const SERVERS: usize = 200;
+
+/// A step ends when each member has acknowledged so many changes since its work was done.
+const CHANGES: usize = 3;
+
+/// The log is purged two seconds after a snapshot.
+const PURGED_WITHIN: Duration = Duration::from_secs(4);
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// What one step cost.
+#[derive(Clone, Debug)]
+pub struct Row {
+    step: String,
+    acknowledged: usize,
+    /// Refused or in doubt, as all are on a member that is down.
+    failed: usize,
+    /// Of all that were acknowledged so far.
+    lost: usize,
+    silence_ns: u64,
+    /// Since the beginning.
+    duplicates: usize,
+}
+
+impl Row {
+    pub const HEAD: &'static str = "| step | changes acknowledged | failed | lost | \
+        longest silence ms | duplicates |\n| --- | --- | --- | --- | --- | --- |";
+
+    #[must_use]
+    pub fn is_good(&self) -> bool {
+        self.lost == 0 && self.duplicates == 0
+    }
+}
+
+impl std::fmt::Display for Row {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Row { step, acknowledged, failed, lost, silence_ns, duplicates } = self;
+        let silence = *silence_ns as f64 / 1e6;
+        write!(f, "| {step} | {acknowledged} | {failed} | {lost} | {silence:.0} | {duplicates} |")
+    }
+}
+
+/// The changes that were asked of one member.
+struct Writer {
+    desk: Desk,
+    /// The real servers that it has added.
+    added: Vec<String>,
+    failed: usize,
+}
+
+struct Upgrade<'a> {
+    cluster: Cluster,
+    observer: Observer,
+    writers: &'a [Mutex<Writer>],
+    row: &'a mut dyn FnMut(&Row),
+}
+
+/// Upgrades two members and puts them back, then upgrades all three.
+///
+/// # Errors
+/// If a step can't be done, changes do not get through after it, or the members end up different.
+pub fn run(old: &Path, new: &Path, mut row: impl FnMut(&Row)) -> Result<()> {
+    let old = old.canonicalize().map_err(|error| failed(format!("{}: {error}", old.display())))?;
+    let cluster = Cluster::start(&Plan::new(old.clone()))?;
+    cluster.apply("toml", &document())?;
+    let observer = cluster.lan.observe(&cluster.client, &VIPS.map(IpAddr::from))?;
+    observer.wait_for_all(SOON)?;
+    let writer = |index| Writer { desk: cluster.desk(index), added: Vec::new(), failed: 0 };
+    let writers: Vec<_> = (0..MEMBERS).map(writer).map(Mutex::new).collect();
+    let mut upgrade = Upgrade { cluster, observer, writers: &writers, row: &mut row };
+    let done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| write(&writers, &done));
+        let result = upgrade.steps(&old, new);
+        done.store(true, Ordering::Relaxed);
+        result
+    })?;
+    upgrade.agree()
+}
+
+/// Both VIPs prefer ds1, so that they move together.
+fn document() -> String {
+    let served = |(vrid, vip): (u8, [u8; 4])| {
+        instance(&format!("VI_{vrid}"), vrid, &[vip.into()]) + "director.ds1.priority = 150\n"
+    };
+    let padded = format!("virtualhost = \"{}\"\nlb_algo", "a".repeat(200));
+    (1..).zip(VIPS).map(served).collect::<String>() + &toml(SERVERS, 2).replace("lb_algo", &padded)
+}
+
+/// One change at a time: the old version edits on the client, and would lose every race with the new.
+fn write(writers: &[Mutex<Writer>], done: &AtomicBool) {
+    let turns = (0..62_500).zip(writers.iter().cycle());
+    for (nth, writer) in turns.take_while(|_| !done.load(Ordering::Relaxed)) {
+        let server = format!("10.92.1.1:{}", nth % SERVERS + 1);
+        let real = format!("10.200.{}.{}:80", nth / 250, nth % 250 + 1);
+        let desk = lock(writer).desk.clone();
+        match desk.cli(&["rs", "add", &server, &real]) {
+            Ok(_) => lock(writer).added.push(real),
+            Err(_) => lock(writer).failed += 1,
+        }
+    }
+}
+
+impl Upgrade<'_> {
+    fn steps(&mut self, old: &Path, new: &Path) -> Result<()> {
+        self.step("all run the old version", |_| Ok(()))?;
+        for index in [0, 1] {
+            self.step(&format!("ds{} is upgraded", index + 1), |this| this.replace(index, new))?;
+        }
+        self.step("ds3 gets a snapshot from the new version", |this| this.miss_a_snapshot(2))?;
+        for index in [1, 0] {
+            self.step(&format!("ds{} goes back", index + 1), |this| this.replace(index, old))?;
+        }
+        for index in 0..MEMBERS {
+            self.step(&format!("ds{} is upgraded", index + 1), |this| this.replace(index, new))?;
+        }
+        self.step("the old version refuses the new log of ds3", |this| this.refuse(2, old, new))?;
+        self.step("all are killed and started", |this| {
+            (0..MEMBERS).try_for_each(|index| this.cluster.daemon(index)?.kill_tree())?;
+            (0..MEMBERS).try_for_each(|index| this.cluster.launch_again(index))
+        })
+    }
+
+    fn step(&mut self, name: &str, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let (begun, before) = (now_ns(), self.counts());
+        work(self)?;
+        self.cluster.wait_for_voters()?;
+        let so_far = self.counts();
+        self.cluster.wait_longer_for("changes through every member", PATIENCE, || {
+            let mut pairs = self.counts().into_iter().zip(&so_far);
+            pairs.all(|(now, then)| now.0 >= then.0 + CHANGES).then_some(())
+        })?;
+        self.observer.wait_for_all(SOON)?;
+        let (lost, seen) = (self.lost()?, self.observer.snapshot());
+        let pairs = || self.counts().into_iter().zip(&before);
+        let row = Row {
+            step: name.to_owned(),
+            acknowledged: pairs().map(|(now, then)| now.0 - then.0).sum(),
+            failed: pairs().map(|(now, then)| now.1 - then.1).sum(),
+            lost,
+            silence_ns: seen.worst_outage(begun).map_or(0, |outage| outage.length_ns),
+            duplicates: seen.duplicates_total(Returns::ANY),
+        };
+        (self.row)(&row);
+        Ok(())
+    }
+
+    /// How many changes of each writer were acknowledged, and how many failed.
+    fn counts(&self) -> Vec<(usize, usize)> {
+        self.writers.iter().map(lock).map(|writer| (writer.added.len(), writer.failed)).collect()
+    }
+
+    fn lost(&self) -> Result<usize> {
+        let added: Vec<String> =
+            self.writers.iter().flat_map(|one| lock(one).added.clone()).collect();
+        let export = self.cluster.wait_for("an export", |this| this.cli(0, &["export"]).ok())?;
+        let words: BTreeSet<&str> = export.split('"').collect();
+        Ok(added.iter().filter(|real| !words.contains(real.as_str())).count())
+    }
+
+    /// Restarts a drained member with another binary.
+    fn replace(&mut self, index: usize, binary: &Path) -> Result<()> {
+        let name = self.cluster.nodes()[index].name.clone();
+        self.cluster.cli(index, &["drain", &name])?;
+        self.cluster.stop(index)?;
+        self.cluster.replace_binary(index, binary);
+        lock(&self.writers[index]).desk = self.cluster.desk(index);
+        self.cluster.run(index)?;
+        self.cluster.wait_for_voters()?;
+        self.cluster.cli(index, &["undrain", &name]).map(drop)
+    }
+
+    /// Keeps a member away until the others have replaced their logs by snapshots.
+    fn miss_a_snapshot(&mut self, away: usize) -> Result<()> {
+        let written = |cluster: &Cluster, index: usize| {
+            let snapshot = cluster.nodes()[index].data_dir.join("store/raft/snapshot");
+            snapshot.metadata().and_then(|file| file.modified()).ok()
+        };
+        self.cluster.stop(away)?;
+        // A snapshot that was begun before the stop is finished meanwhile.
+        pass(PURGED_WITHIN)?;
+        let before: Vec<_> = (0..MEMBERS).map(|index| written(&self.cluster, index)).collect();
+        let has_new = |cluster: &Cluster, index: usize| written(cluster, index) > before[index];
+        self.cluster.wait_longer_for("the others to write snapshots", PATIENCE, || {
+            (0..MEMBERS).all(|index| index == away || has_new(&self.cluster, index)).then_some(())
+        })?;
+        pass(PURGED_WITHIN)?;
+        self.cluster.run(away)?;
+        let arrived = || has_new(&self.cluster, away).then_some(());
+        self.cluster.wait_longer_for("a snapshot to arrive", PATIENCE, arrived)
+    }
+
+    /// The old binary must end at once. That also shows that the log has entries of the new form.
+    fn refuse(&mut self, index: usize, old: &Path, new: &Path) -> Result<()> {
+        self.cluster.stop(index)?;
+        self.cluster.replace_binary(index, old);
+        self.cluster.launch_again(index)?;
+        self.cluster.daemon(index)?.wait_for_line("format 3", SOON)?;
+        self.cluster.daemon(index)?.wait(SOON)?;
+        self.cluster.replace_binary(index, new);
+        self.cluster.run(index)
+    }
+
+    /// Waits until all members have the same document and the same history.
+    fn agree(&self) -> Result<()> {
+        let own = |index| {
+            let ask = |words: &[&str]| self.cluster.cli(index, words).ok();
+            ask(&["export", "--local"]).zip(ask(&["history", "--local", "--json"]))
+        };
+        self.cluster.wait_for("all members to agree", |_| {
+            let first = own(0)?;
+            (1..MEMBERS).all(|index| own(index).as_ref() == Some(&first)).then_some(())
+        })
+    }
+}
+
+fn lock(writer: &Mutex<Writer>) -> MutexGuard<'_, Writer> {
+    writer.lock().unwrap_or_else(PoisonError::into_inner)
+}
