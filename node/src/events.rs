@@ -9,6 +9,7 @@ use leasehold_node_lease::{Group, governor};
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{Command, EVENTS, Event, News, What};
+use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 use tokio::time::MissedTickBehavior;
@@ -29,6 +30,7 @@ pub(crate) struct Reporter {
 pub(crate) struct Inputs {
     pub(crate) group: Group,
     pub(crate) governor: governor::Handle,
+    pub(crate) disk: Probe,
     pub(crate) timing: Timing,
     pub(crate) reporter: Reporter,
     pub(crate) open: watch::Receiver<OpenLeases>,
@@ -51,10 +53,10 @@ impl Reporter {
     }
 
     /// Records that this member stops, and what else is waiting, if that is quick.
-    pub(crate) async fn farewell(&self, group: &Group) {
+    pub(crate) async fn farewell(&self, group: &Group, disk: &Probe) {
         if group.state().borrow().members.contains_key(&group.node()) {
             self.report(|node| What::MemberLost { node, stopped: true });
-            let _ = tokio::time::timeout(FAREWELL_WITHIN, self.record(group)).await;
+            let _ = tokio::time::timeout(FAREWELL_WITHIN, self.record(group, disk, false)).await;
         }
     }
 
@@ -62,13 +64,14 @@ impl Reporter {
         self.outbox.send_modify(|outbox| outbox.push(news));
     }
 
-    /// Proposes the oldest news. What fails stays in the outbox.
-    async fn record(&self, group: &Group) {
+    /// Proposes the oldest news, unless the disks are slow. What is not recorded stays in the outbox.
+    async fn record(&self, group: &Group, disk: &Probe, has_full_disk: bool) {
         let is_read = group.state().borrow().format_read() >= EVENTS;
-        if !is_read || !group.has_leader() {
+        let news = self.outbox.borrow().next_entry(has_full_disk);
+        if news.is_empty() || !is_read || !group.has_leader() || !group.disks_are_quick(disk).await
+        {
             return;
         }
-        let news = self.outbox.borrow().next_entry();
         match group.propose(Command::Record { news: news.clone() }).await {
             Ok(_) => {
                 self.outbox.send_modify(|all| all.handle_recorded(&news, &self.node, unix_ms()))
@@ -80,12 +83,12 @@ impl Reporter {
 
 /// Runs as long as the daemon does.
 pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
-    let Inputs { group, governor, timing, reporter, open, no_quorum } = inputs;
+    let Inputs { group, governor, disk, timing, reporter, open, no_quorum } = inputs;
     // Subscribed now, so that nothing is missed until the task runs.
     let news = governor.news();
     async move {
         tokio::join!(
-            record(&group, &governor, &reporter),
+            record(&group, &governor, &disk, &reporter),
             collect(news, &reporter),
             watch_leases(&group, open, &reporter),
             watch_quorum(&group, &timing, &reporter, &no_quorum),
@@ -93,13 +96,11 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
     }
 }
 
-async fn record(group: &Group, governor: &governor::Handle, reporter: &Reporter) {
+async fn record(group: &Group, governor: &governor::Handle, disk: &Probe, reporter: &Reporter) {
     let mut outbox = reporter.outbox();
     while outbox.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
-        // What a full disk has in reserve is for leases.
-        if !governor.reports().has_full_disk() {
-            reporter.record(group).await;
-        }
+        let has_full_disk = governor.reports().has_full_disk();
+        reporter.record(group, disk, has_full_disk).await;
         tokio::time::sleep(RECORDS_APART).await;
     }
 }

@@ -45,3 +45,11 @@ pub(crate) fn lower(group: Pid, is_patient: bool) {
         let _ = setpriority_pgrp(rustix::process::Pid::from_raw(group.as_raw()), nice);
     }
 }
+
+/// Resets the calling thread, and those that it starts, to ordinary priority.
+pub(crate) fn lower_thread() {
+    if RAISED.load(Ordering::Relaxed) {
+        // Lowering needs no right, so it can't fail.
+        let _ = setpriority_process(None, ORDINARY);
+    }
+}

@@ -5,6 +5,7 @@
 
 mod acknowledged;
 mod compact;
+mod disks;
 mod election;
 mod members;
 mod office;

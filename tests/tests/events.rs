@@ -1,6 +1,9 @@
 //! What happened, as any member tells it afterwards: events, and a lost quorum in every place.
 
+use std::time::Duration;
+
 use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance};
+use leasehold_lab::disk::Make;
 use leasehold_lab::{Program, Result, find_binary};
 use leasehold_tests::http::{get, metric};
 use leasehold_tests::{Folder, INSTANCE, serving};
@@ -172,4 +175,31 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
         wait_for_status(&cluster, member, |text| text.starts_with(first))?;
     }
     Ok(())
+}
+
+#[test]
+fn news_waits_for_stalled_disks_and_costs_no_lease() -> Result<()> {
+    let plan = Plan { disk: Some((Make::Layer, 128)), ..Plan::new(find_binary()?) };
+    let (cluster, vip) = (Cluster::start(&plan)?, [192, 168, 1, 100].into());
+    cluster.apply("toml", &(instance(INSTANCE, 88, &[vip]) + "director.ds1.priority = 150\n"))?;
+    // The leadership leaves the holder, and nothing is written for a while.
+    cluster.wait_for("the cluster to settle", |this| {
+        this.leader().filter(|leader| *leader != 0 && this.holder(INSTANCE) == Some(0))?;
+        let applied = || this.status(0).map(|status| status["cluster"]["applied"].clone());
+        let before = applied()?;
+        // Sleeps for two rounds of news, to see that none is left.
+        std::thread::sleep(Duration::from_secs(1));
+        (applied()? == before).then_some(())
+    })?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    observer.wait_for(vip, None, SOON)?;
+
+    let disks = || cluster.nodes().iter().filter_map(|node| node.disk());
+    disks().try_for_each(|disk| disk.slow_syncs(Duration::from_secs(4)))?;
+    cluster.nodes()[0].host.ip(&format!("address delete {vip}/24 dev eth0"))?;
+    let silence =
+        observer.wait_for_silence(vip, Duration::from_millis(1500), Duration::from_secs(4));
+    assert!(silence.is_err(), "the VIP fell silent");
+    disks().try_for_each(|disk| disk.slow_syncs(Duration::ZERO))?;
+    wait_for_event(&cluster, 1, &["ds1", "192.168.1.100"]).map(drop)
 }

@@ -259,7 +259,9 @@ impl Package for Rolling {
         match self.down {
             Some(member) if world.cluster.is_up(member) => {
                 self.waiting += 1;
-                let voting = world.status().is_some_and(|status| {
+                // Only the leader hears the members itself.
+                let status = world.cluster.leader().and_then(|leader| world.cluster.status(leader));
+                let voting = status.is_some_and(|status| {
                     let name = world.name(member);
                     let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
                     nodes.iter().any(|node| node["name"] == *name && node["state"] == "up")

@@ -7,10 +7,12 @@ use leasehold_node_core::leader::{Leases, Renewal, Reply};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, LastAcknowledgedRequest, LastAcknowledgedResponse,
-    LeaseName, ProposeRequest, ProposeResponse, RenewRequest, RenewResponse,
+    LeaseName, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
+    RenewResponse,
 };
 use leasehold_raft::identity::Caller;
-use leasehold_raft::state::{Cause, Command, Outcome};
+use leasehold_raft::state::{Cause, Command, News, Outcome};
+use leasehold_raft::store::Probe;
 use tonic::{Extensions, Request, Response, Status};
 
 use crate::{Group, governor, lease_name};
@@ -21,6 +23,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(5);
 pub struct LeaseService {
     pub group: Group,
     pub governor: governor::Handle,
+    /// Absent in the simulation, whose disks are no files.
+    pub disk: Option<Probe>,
 }
 
 #[tonic::async_trait]
@@ -51,7 +55,9 @@ impl Lease for LeaseService {
     ) -> Result<Response<ProposeResponse>, Status> {
         let from = calling_node(request.extensions())?;
         let command: Command = parse(&request.into_inner().command)?;
-        if matches!(command, Command::Record { .. }) && self.governor.reports().has_full_disk() {
+        if matches!(&command, Command::Record { news } if !news.iter().all(News::is_presence))
+            && self.governor.reports().has_full_disk()
+        {
             return Err(Status::invalid_argument("a disk is full: its reserve is for leases"));
         }
         // A release ends renewals from the moment it arrives, so it goes by way of the governor.
@@ -82,6 +88,17 @@ impl Lease for LeaseService {
         let ago = self.group.last_acknowledged(&request.into_inner().vote)?;
         let ago_nanos = u64::try_from(ago.as_nanos()).unwrap_or(u64::MAX);
         Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
+    }
+
+    async fn probe_disk(
+        &self,
+        request: Request<ProbeDiskRequest>,
+    ) -> Result<Response<ProbeDiskResponse>, Status> {
+        calling_node(request.extensions())?;
+        if let Some(disk) = &self.disk {
+            disk.sync().await?;
+        }
+        Ok(Response::new(ProbeDiskResponse {}))
     }
 
     async fn daemon_died(

@@ -12,6 +12,7 @@ use leasehold_node_lease::{Group, LeaseService, ToLeader, governor};
 use leasehold_raft::identity::{Directory, Refusals, Settings};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::State;
+use leasehold_raft::store::Probe;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -73,6 +74,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
         channels: Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() },
         state: paced(group.state()),
+        disk: Probe::new(&directory.store()),
         reporter: Reporter::new(settings.name.clone()),
         orders,
         settings,
@@ -103,7 +105,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let stopped = serving.stop.subscribe();
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
-    let Daemon { orders, reporter, .. } = daemon;
+    let Daemon { orders, reporter, disk, .. } = daemon;
     Ok(Running {
         address,
         node,
@@ -116,6 +118,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         serving,
         http,
         reporter,
+        disk,
     })
 }
 
@@ -131,6 +134,7 @@ struct Daemon {
     channels: Channels,
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
+    disk: Probe,
     reporter: Reporter,
 }
 
@@ -289,6 +293,7 @@ impl Daemon {
         operators.spawn(events::run(events::Inputs {
             group: self.group.clone(),
             governor: self.governor.clone(),
+            disk: self.disk.clone(),
             timing: self.timing,
             reporter: self.reporter.clone(),
             open: self.channels.open.reader(),
@@ -313,6 +318,8 @@ impl Daemon {
         };
         let site = http::Site::new(control, sources);
         thread::spawn("http", async move || {
+            // Anybody may call, and must not take the processors from heartbeats.
+            crate::priority::lower_thread();
             tokio::select! {
                 () = http::run(http.address, site) => {}
                 _ = stopped.wait_for(|stop| *stop) => {}
@@ -375,7 +382,7 @@ impl Daemon {
         let identity = dialer.identity.clone();
         let services = Services {
             state: group.state(),
-            lease: LeaseService { group: group.clone(), governor },
+            lease: LeaseService { group: group.clone(), governor, disk: Some(self.disk.clone()) },
             admission: AdmissionService {
                 group: group.clone(),
                 identity: identity.clone(),

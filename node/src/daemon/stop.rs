@@ -10,6 +10,7 @@ use leasehold_model::{Eligibility, NodeId};
 use leasehold_node_lease::Group;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, State};
+use leasehold_raft::store::Probe;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -39,6 +40,7 @@ pub(crate) struct Running {
     pub(super) serving: Serving,
     pub(super) http: Option<Thread>,
     pub(super) reporter: Reporter,
+    pub(super) disk: Probe,
 }
 
 pub(crate) struct Serving {
@@ -94,6 +96,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         serving,
         http,
         reporter,
+        disk,
         ..
     } = running;
     serving.ending.send_replace(true);
@@ -123,7 +126,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     if let Err(error) = remainders::free(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
-    reporter.farewell(&group).await;
+    reporter.farewell(&group, &disk).await;
     serving.stop.send_replace(true);
     group.shutdown().await;
     serving.peers.abort();

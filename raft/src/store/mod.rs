@@ -5,6 +5,7 @@
 //! DIR/raft/mark       how far the log had come, to notice one that fell back
 //! DIR/raft/synced     whether all that is read of the log is on the disk
 //! DIR/raft/snapshot   the replicated state, up to the entry where the log begins
+//! DIR/probe           written only to see how quickly the disk syncs
 //! ```
 //!
 //! A store that is damaged is reported and left alone. Starting empty instead would let a member
@@ -17,6 +18,7 @@ mod log;
 mod machine;
 mod mark;
 mod open;
+mod probe;
 mod recover;
 mod redb;
 mod room;
@@ -32,6 +34,7 @@ pub use self::error::{EngineError, StoreError};
 pub use self::log::{LogReader, LogStore};
 pub use self::machine::{SnapshotBuilder, StateMachine, StoredSnapshot};
 pub use self::open::{Opened, exists, open, open_existing, open_on};
+pub use self::probe::Probe;
 pub use self::recover::{Survey, last_state, survey, transplant};
 pub use self::redb::RedbEngine;
 pub use self::room::Room;

@@ -88,7 +88,11 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
     let governor = governor::spawn(group.clone(), timing);
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
         raft: group.raft_service(Some(Arc::new(calling_node))),
-        lease: LeaseServer::new(LeaseService { group: group.clone(), governor: governor.clone() }),
+        lease: LeaseServer::new(LeaseService {
+            group: group.clone(),
+            governor: governor.clone(),
+            disk: None,
+        }),
     });
     if parts.plant != Some(Plant::LeaderUnreached) {
         tokio::spawn(group.clone().stay_reachable(timing));

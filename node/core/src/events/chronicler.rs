@@ -13,7 +13,7 @@ use leasehold_raft_core::state::{Account, EVENTS, Event, Move, News, State, What
 
 use super::{ms, time_of_day};
 use crate::leader::{Reports, Situation};
-use crate::placement::{Bar, Director, Reach, Slot, Standing};
+use crate::placement::{Bar, Director, Reach, Standing};
 
 /// After so many ttls, news of a member is repeated if the journal still lacks it.
 const REPEAT_AFTER: u32 = 5;
@@ -209,6 +209,7 @@ impl Chronicler {
             let situation = Situation::new(&self.state, reports, |_, _| false);
             (directors, slots) = (situation.directors(), situation.slots());
         }
+        let reach = Reach::of(&directors, &slots);
         for (group, Open { mut moved, since, served, .. }) in due {
             let since = term.resolve(since);
             let why = match &moved.from {
@@ -217,7 +218,8 @@ impl Chronicler {
                     Some(format!("{from} was last heard at {at}"))
                 }
                 Some(_) if has_standing(moved.cause) => {
-                    unfitness(&moved, group, &directors, &slots)
+                    let slot = slots.iter().find(|one| one.group == group);
+                    slot.and_then(|slot| unfitness(&moved, &directors, &reach.standings(slot)))
                 }
                 Some(_) | None => None,
             };
@@ -237,12 +239,17 @@ impl Chronicler {
     fn call_roll(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
         let state = self.state.clone();
         for (node, member) in state.members.iter().filter(|(_, one)| one.incarnation > 0) {
-            let Some(term) = &self.term else { return };
+            let Some(term) = &mut self.term else { return };
+            let is_absent = state.journal.absent.contains_key(&member.name);
+            // Once the journal has it, the same news may be needed again at once.
+            if term.said.get(node).is_some_and(|(said, _)| *said == is_absent) {
+                term.said.remove(node);
+            }
             let Some(confirmed) = term.heard.values().max() else { return };
             let heard = term.heard.get(node).copied();
             let is_overdue = confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl;
             let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
-            match (reports.get(*node), state.journal.absent.contains_key(&member.name)) {
+            match (reports.get(*node), is_absent) {
                 (None, false) if is_overdue => {
                     let ago = now.since(heard.unwrap_or(term.led_until));
                     self.say(*node, true, now, unix_ms.saturating_sub(ms(ago)));
@@ -296,14 +303,7 @@ fn has_standing(cause: Cause) -> bool {
 }
 
 /// What made the old holder less fit than the new one.
-fn unfitness(
-    moved: &Move,
-    group: GroupId,
-    directors: &[Director<'_>],
-    slots: &[Slot<'_>],
-) -> Option<String> {
-    let standings =
-        Reach::of(directors, slots).standings(slots.iter().find(|one| one.group == group)?);
+fn unfitness(moved: &Move, directors: &[Director<'_>], standings: &[Standing]) -> Option<String> {
     let of = |name: &Option<String>| {
         let index = directors.iter().position(|one| Some(one.name) == name.as_deref())?;
         Some((directors[index].name, &standings[index]))

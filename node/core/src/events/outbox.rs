@@ -35,9 +35,10 @@ impl Outbox {
         self.waiting.push_back(news);
     }
 
-    /// What the next log entry is to have.
+    /// What the next log entry is to have. The reserve of a full disk is for leases, so most news
+    /// waits then.
     #[must_use]
-    pub fn next_entry(&self) -> Vec<News> {
+    pub fn next_entry(&self, has_full_disk: bool) -> Vec<News> {
         let mut names = 0;
         let fits = |news: &&News| {
             let has_room = names < NAMES_TOGETHER;
@@ -46,7 +47,8 @@ impl Outbox {
             }
             has_room
         };
-        self.waiting.iter().take(NEWS_TOGETHER).take_while(fits).cloned().collect()
+        let due = self.waiting.iter().filter(|news| !has_full_disk || news.is_presence());
+        due.take(NEWS_TOGETHER).take_while(fits).cloned().collect()
     }
 
     /// The log has `recorded`. That makes room to say how much `node` left out.

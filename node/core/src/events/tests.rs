@@ -194,7 +194,8 @@ fn a_flood_is_counted_and_leaves_room_for_what_matters() {
     assert_eq!(tell(outbox.events().next().unwrap()).text, "ds1: a [2J b");
     let back = News::Event(Event::new(1, What::MemberBack { node: node() }));
     outbox.push(back.clone());
-    let entry = outbox.next_entry();
+    assert!(outbox.next_entry(true).iter().all(News::is_presence));
+    let entry = outbox.next_entry(false);
     assert_eq!((entry.len(), entry.last()), (33, Some(&back)));
     outbox.handle_recorded(&entry, "ds1", 2);
     let left: Vec<_> = outbox.events().map(|event| &event.what).collect();

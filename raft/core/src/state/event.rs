@@ -161,6 +161,18 @@ pub enum News {
     },
 }
 
+impl News {
+    /// Whether it says that a member is lost or back. Followers' `status` depends on such news, so
+    /// it is recorded even while a disk is full.
+    #[must_use]
+    pub fn is_presence(&self) -> bool {
+        matches!(
+            self,
+            Self::Event(Event { what: What::MemberLost { .. } | What::MemberBack { .. }, .. })
+        )
+    }
+}
+
 impl Event {
     #[must_use]
     pub fn new(at_unix_ms: u64, what: What) -> Self {

@@ -9,7 +9,8 @@ use leasehold_model::NodeId;
 use leasehold_proto::peer::lease_server::{Lease, LeaseServer};
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, LastAcknowledgedRequest, LastAcknowledgedResponse,
-    ProposeRequest, ProposeResponse, RenewRequest, RenewResponse,
+    ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
+    RenewResponse,
 };
 use leasehold_raft_core::state::{Command, Outcome};
 use tokio::net::TcpListener;
@@ -174,6 +175,13 @@ impl Lease for Answers {
         let ago = self.0.last_acknowledged(&request.into_inner().vote)?;
         let ago_nanos = u64::try_from(ago.as_nanos()).unwrap();
         Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
+    }
+
+    async fn probe_disk(
+        &self,
+        _: Request<ProbeDiskRequest>,
+    ) -> Result<Response<ProbeDiskResponse>, Status> {
+        Err(Status::unimplemented("not here"))
     }
 
     async fn daemon_died(

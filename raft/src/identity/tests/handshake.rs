@@ -44,6 +44,12 @@ impl Lease for Service {
     ) -> Result<Response<LastAcknowledgedResponse>, Status> {
         Err(Status::unimplemented(""))
     }
+    async fn probe_disk(
+        &self,
+        _: Request<ProbeDiskRequest>,
+    ) -> Result<Response<ProbeDiskResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
     async fn daemon_died(
         &self,
         _: Request<DaemonDiedRequest>,
