@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use leasehold_lab::cluster::{Cluster, Plan, instance};
+use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Signal, find_binary, wrap_binary};
+use leasehold_tests::Folder;
 
 const INSTANCE: &str = "VI_1";
 
@@ -200,5 +201,32 @@ fn a_director_that_could_not_program_the_services_is_never_tried_on_clients() ->
         this.cli(1, &["explain", INSTANCE]).ok().filter(|told| told.contains("nft is missing"))
     })?;
     assert_eq!(epoch(&cluster), before);
+    Ok(())
+}
+
+#[test]
+fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() -> Result<()> {
+    let folder = Folder::readable();
+    folder.program("nft", "#!/bin/sh\nsleep 1.2\nexec /usr/sbin/nft \"$@\"\n");
+    let script = format!("PATH={}:$PATH", folder.display());
+    let binary = wrap_binary(&folder.join("with-slow-nft"), &script)?;
+    let cluster = Cluster::start(&Plan { binary, directors: 3, witness: false, ..plan()? })?;
+    // Or all would be impaired for that, and none better than another.
+    cluster.nodes().iter().try_for_each(|node| node.host.sysctl("net.ipv4.ip_forward", "1"))?;
+    let service = "[global]\ndataplane = \"nftables\"\n\
+                   [[virtual_server]]\naddress = \"192.168.1.100:80\"\nlb_algo = \"rr\"\n";
+    cluster.apply("toml", &(preferred("") + service))?;
+    cluster.wait_for_holder(INSTANCE)?;
+    let mut last = (epoch(&cluster), Instant::now());
+    cluster.wait_longer_for("the VIP to stay for ten seconds", SOON * 2, || {
+        let now = epoch(&cluster);
+        if now != last.0 {
+            last = (now, Instant::now());
+        }
+        (last.1.elapsed().as_secs() >= 10).then_some(())
+    })?;
+    // One for each director, and one of those may be quoted twice.
+    let events = cluster.cli(0, &["events"])?;
+    assert!(events.matches("not in the kernel yet").count() <= 4, "{events}");
     Ok(())
 }

@@ -13,6 +13,10 @@ use super::KernelThread;
 /// How long a new address waits for its services.
 const SERVICES_WITHIN: Duration = Duration::from_secs(1);
 
+/// Late services are reported only this often. If every director is slow, as with a large nftables
+/// table, each report would pass the VIPs on to one that is late in turn, for ever.
+const REPORTS_APART: Duration = Duration::from_secs(600);
+
 /// New addresses that wait for their services.
 pub(super) struct Hold {
     /// When they are bound even without their services.
@@ -52,6 +56,10 @@ impl KernelThread {
             return;
         }
         tracing::error!("virtual servers are not in the kernel yet: their VIPs do not wait longer");
+        if self.reported_late.is_some_and(|at| at.elapsed() < REPORTS_APART) {
+            return;
+        }
+        self.reported_late = Some(Instant::now());
         let groups: BTreeSet<GroupId> =
             desired.bindings.iter().filter(|one| new(one)).map(|one| one.group).collect();
         let late = desired.state.groups.iter().filter(|(_, group)| groups.contains(group));

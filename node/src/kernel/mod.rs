@@ -109,6 +109,8 @@ struct KernelThread {
     carried_out: Option<Desired>,
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
+    /// When this director last told the leader that its services were late.
+    reported_late: Option<tokio::time::Instant>,
     announcements: Announcements,
     /// Instances that could not be served, or have to be tried first.
     unable: Unable,
@@ -154,6 +156,7 @@ impl KernelThread {
             taken: BTreeMap::new(),
             carried_out: None,
             hold: None,
+            reported_late: None,
             announcements: Announcements::default(),
             unable: Unable::default(),
             judged: None,
