@@ -18,6 +18,8 @@ pub struct Link {
     pub up: bool,
     /// Of six bytes; others are not Ethernet's.
     pub mac: Option<Mac>,
+    /// Below 1280 the interface takes no IPv6 address.
+    pub mtu: u32,
     /// Made by a director, for a virtual MAC address.
     pub ours: bool,
 }
@@ -51,16 +53,19 @@ pub async fn interfaces_up(handle: &Handle) -> Result<BTreeSet<String>, Dataplan
 fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let mut mac = None;
+    let mut mtu = 0;
     for attribute in &message.attributes {
         if let LinkAttribute::IfName(value) = attribute {
             name = Some(value.clone());
         } else if let LinkAttribute::Address(value) = attribute {
             mac = value.as_slice().try_into().ok().map(Mac);
+        } else if let LinkAttribute::Mtu(value) = attribute {
+            mtu = *value;
         }
     }
     // The kernel sets RUNNING from `operstate`, and LOWER_UP from the carrier.
     let up = LinkFlags::Up | LinkFlags::Running | LinkFlags::LowerUp;
     let up = message.header.flags.contains(up);
-    let link = Link { index: message.header.index, up, mac, ours: macvlan::is_ours(message) };
+    let link = Link { index: message.header.index, up, mac, mtu, ours: macvlan::is_ours(message) };
     Some((name?, link))
 }

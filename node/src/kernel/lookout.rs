@@ -71,7 +71,8 @@ mod tests {
     use super::*;
 
     fn links(index: u32, last: u8, up: bool) -> BTreeMap<String, Link> {
-        let link = Link { index, up, mac: Some(Mac([2, 0, 0, 0, 0, last])), ours: false };
+        let link =
+            Link { index, up, mac: Some(Mac([2, 0, 0, 0, 0, last])), mtu: 1500, ours: false };
         [("eth0".to_owned(), link)].into()
     }
 
