@@ -1,6 +1,7 @@
 //! Large configurations on narrow links.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, SOON, instance};
 use leasehold_lab::{Result, Returns};
@@ -40,7 +41,8 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
         node.host.run("tc", &words.split(' ').collect::<Vec<_>>())?;
     }
     cluster.wait_for_holder(INSTANCE)?;
-    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    // A full queue holds an answer up for 150 ms.
+    let observer = cluster.lan.observe_delayed(&cluster.client, &[vip], Duration::from_secs(1))?;
     observer.wait_for(vip, None, SOON)?;
     let epoch = |cluster: &Cluster| cluster.instance(INSTANCE).expect("a status")["epoch"].clone();
     let before = epoch(&cluster);

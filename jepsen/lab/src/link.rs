@@ -154,9 +154,20 @@ impl Lan {
     /// Give the observer a host of its own: the answers it draws also refresh its kernel's
     /// neighbour table, and would hide a lost announcement from a client in the same host.
     pub fn observe(&self, host: &Host, vips: &[IpAddr]) -> Result<Observer> {
-        let interface = self.port(host)?.interface;
-        let askers = self.unused(ASKERS, vips);
-        Observer::start(host, Settings { askers, ..Settings::new(&interface, vips) })
+        self.observe_delayed(host, vips, Duration::ZERO)
+    }
+
+    /// The same where answers may take as long as `delay`. It asks so slowly that no asker's turn
+    /// comes again in that time, or two answers would seem to belong to one question.
+    pub fn observe_delayed(
+        &self,
+        host: &Host,
+        vips: &[IpAddr],
+        delay: Duration,
+    ) -> Result<Observer> {
+        let usual = Settings::new(&self.port(host)?.interface, vips);
+        let interval = usual.interval.max(delay / ASKERS as u32);
+        Observer::start(host, Settings { askers: self.unused(ASKERS, vips), interval, ..usual })
     }
 
     /// Pings `vips` from `host` every few milliseconds: what a client there feels.

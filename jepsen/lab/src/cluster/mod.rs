@@ -9,6 +9,7 @@ mod rejoin;
 mod trial;
 
 use std::fs;
+use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -360,13 +361,17 @@ impl Cluster {
 
     /// What went wrong, with what the daemons had to say.
     fn told(&self, during: &str, error: LabError) -> LabError {
-        let mut text = format!("{during}: {error}");
-        for node in &self.nodes {
+        LabError::Argument(format!("{during}: {error}{}", self.last_words()))
+    }
+
+    /// The end of each daemon's log.
+    fn last_words(&self) -> String {
+        let of = |node: &Node| {
             let lines = node.daemon.as_ref().map(Process::output).unwrap_or_default();
             let tail = lines.iter().rev().take(20).rev().map(|line| format!("\n    {line}"));
-            text.push_str(&format!("\n  {}:{}", node.name, tail.collect::<String>()));
-        }
-        LabError::Argument(text)
+            format!("\n  {}:{}", node.name, tail.collect::<String>())
+        };
+        self.nodes.iter().map(of).collect()
     }
 
     /// host:port of a member.
@@ -400,6 +405,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let _ = writeln!(std::io::stderr(), "the daemons said:{}", self.last_words());
+        }
         for node in &self.nodes {
             if let Some(daemon) = &node.daemon {
                 // What can't be ended here is swept up by the next run.
