@@ -98,7 +98,8 @@ pub fn judge(
 }
 
 /// The report that `director` would send after a change of configuration, as far as its tracked
-/// interfaces decide it. Nobody knows yet what a new script would find.
+/// interfaces decide it. Nobody knows yet what a new script would find. Checks that the director is
+/// still running on itself are expected to pass.
 #[must_use]
 pub fn foresee(before: &Config, after: &Config, director: &str, now: &Eligibility) -> Eligibility {
     let facts = Facts { interfaces_up: now.interfaces_up.clone(), ..Facts::default() };
@@ -106,6 +107,8 @@ pub fn foresee(before: &Config, after: &Config, director: &str, now: &Eligibilit
     let [mut old, new] =
         [before, after].map(|config| judge_part(config, director, &facts, &BTreeMap::new(), part));
     let mut report = now.clone();
+    report.untried.clear();
+    report.ways.take_if(|ways| ways.looking);
     for (name, new) in new {
         let old = old.remove(&name).unwrap_or_default();
         let delta = report.priority_delta.entry(name.clone()).or_default();
