@@ -11,6 +11,7 @@ use openraft::type_config::alias::VoteOf;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
+use super::members::is_quorum;
 use super::{Group, NotLeader};
 use crate::TypeConfig;
 use crate::clock::boot_now;
@@ -61,10 +62,7 @@ impl Acknowledged {
     /// A majority of every voter set has answered.
     #[must_use]
     pub fn is_enough(&self) -> bool {
-        self.voter_sets.iter().all(|set| {
-            let answered = self.answers.iter().filter(|one| set.contains(&one.node)).count();
-            answered > set.len() / 2
-        })
+        is_quorum(&self.voter_sets, |node| self.answers.iter().any(|one| one.node == node))
     }
 }
 

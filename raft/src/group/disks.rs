@@ -13,6 +13,7 @@ use openraft::storage::RaftStateMachine;
 use tokio::task::JoinSet;
 
 use super::Group;
+use super::members::is_quorum;
 use crate::TypeConfig;
 use crate::network::Lane;
 use crate::store::Probe;
@@ -33,9 +34,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             let mut quick = BTreeSet::new();
             while let Some(probed) = probes.join_next().await {
                 quick.extend(probed.ok().flatten());
-                let has_majority =
-                    |set: &BTreeSet<_>| set.intersection(&quick).count() * 2 > set.len();
-                if quick.contains(&leader) && members.voter_sets.iter().all(has_majority) {
+                let is_quick = |node| quick.contains(&node);
+                if is_quick(leader) && is_quorum(&members.voter_sets, is_quick) {
                     return true;
                 }
             }

@@ -45,6 +45,11 @@ pub enum MembershipError {
     Unknown(String),
 }
 
+/// Whether the nodes that `agree` are a majority of every voter set.
+pub(super) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], agree: impl Fn(NodeId) -> bool) -> bool {
+    voter_sets.iter().all(|set| set.iter().filter(|node| agree(**node)).count() > set.len() / 2)
+}
+
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     #[must_use]
     pub fn members(&self) -> Members {
