@@ -27,12 +27,18 @@ pub(crate) struct Reporter {
     outbox: watch::Sender<Outbox>,
 }
 
-pub(crate) struct Inputs {
-    pub(crate) group: Group,
-    pub(crate) governor: governor::Handle,
-    pub(crate) disk: Probe,
-    pub(crate) timing: Timing,
+/// Moves news from the reporter's outbox into the log.
+#[derive(Clone)]
+pub(crate) struct Recorder {
     pub(crate) reporter: Reporter,
+    pub(crate) group: Group,
+    pub(crate) disk: Probe,
+}
+
+pub(crate) struct Inputs {
+    pub(crate) recorder: Recorder,
+    pub(crate) governor: governor::Handle,
+    pub(crate) timing: Timing,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) no_quorum: watch::Sender<Option<NoQuorum>>,
 }
@@ -52,30 +58,39 @@ impl Reporter {
         self.outbox.subscribe()
     }
 
-    /// Records that this member stops, and what else is waiting, if that is quick.
-    pub(crate) async fn farewell(&self, group: &Group, disk: &Probe) {
-        if group.state().borrow().members.contains_key(&group.node()) {
-            self.report(|node| What::MemberLost { node, stopped: true });
-            let _ = tokio::time::timeout(FAREWELL_WITHIN, self.record(group, disk, false)).await;
-        }
-    }
-
     fn push(&self, news: News) {
         self.outbox.send_modify(|outbox| outbox.push(news));
     }
+}
+
+impl Recorder {
+    /// Records that this member stops, and what else is waiting, if that is quick.
+    pub(crate) async fn farewell(&self) {
+        if self.group.state().borrow().members.contains_key(&self.group.node()) {
+            self.reporter.report(|node| What::MemberLost { node, stopped: true });
+            let _ = tokio::time::timeout(FAREWELL_WITHIN, self.record(false)).await;
+        }
+    }
+
+    async fn run(&self, governor: &governor::Handle) {
+        let mut outbox = self.reporter.outbox();
+        while outbox.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
+            self.record(governor.reports().has_full_disk()).await;
+            tokio::time::sleep(RECORDS_APART).await;
+        }
+    }
 
     /// Proposes the oldest news, unless the disks are slow. What is not recorded stays in the outbox.
-    async fn record(&self, group: &Group, disk: &Probe, has_full_disk: bool) {
+    async fn record(&self, has_full_disk: bool) {
+        let Self { reporter: Reporter { node, outbox }, group, disk } = self;
         let is_read = group.state().borrow().format_read() >= EVENTS;
-        let news = self.outbox.borrow().next_entry(has_full_disk);
+        let news = outbox.borrow().next_entry(has_full_disk);
         if news.is_empty() || !is_read || !group.has_leader() || !group.disks_are_quick(disk).await
         {
             return;
         }
         match group.propose(Command::Record { news: news.clone() }).await {
-            Ok(_) => {
-                self.outbox.send_modify(|all| all.handle_recorded(&news, &self.node, unix_ms()))
-            }
+            Ok(_) => outbox.send_modify(|all| all.handle_recorded(&news, node, unix_ms())),
             Err(error) => tracing::debug!(%error, "events are not recorded yet"),
         }
     }
@@ -83,25 +98,17 @@ impl Reporter {
 
 /// Runs as long as the daemon does.
 pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
-    let Inputs { group, governor, disk, timing, reporter, open, no_quorum } = inputs;
+    let Inputs { recorder, governor, timing, open, no_quorum } = inputs;
     // Subscribed now, so that nothing is missed until the task runs.
     let news = governor.news();
     async move {
+        let Recorder { reporter, group, .. } = &recorder;
         tokio::join!(
-            record(&group, &governor, &disk, &reporter),
-            collect(news, &reporter),
-            watch_leases(&group, open, &reporter),
-            watch_quorum(&group, &timing, &reporter, &no_quorum),
+            recorder.run(&governor),
+            collect(news, reporter),
+            watch_leases(group, open, reporter),
+            watch_quorum(group, &timing, reporter, &no_quorum),
         );
-    }
-}
-
-async fn record(group: &Group, governor: &governor::Handle, disk: &Probe, reporter: &Reporter) {
-    let mut outbox = reporter.outbox();
-    while outbox.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
-        let has_full_disk = governor.reports().has_full_disk();
-        reporter.record(group, disk, has_full_disk).await;
-        tokio::time::sleep(RECORDS_APART).await;
     }
 }
 

@@ -105,7 +105,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let stopped = serving.stop.subscribe();
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
-    let Daemon { orders, reporter, disk, .. } = daemon;
+    let (recorder, orders) = (daemon.recorder(), daemon.orders);
     Ok(Running {
         address,
         node,
@@ -117,8 +117,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         threads,
         serving,
         http,
-        reporter,
-        disk,
+        recorder,
     })
 }
 
@@ -289,13 +288,16 @@ impl Daemon {
         thread::spawn("services", move || services::run(inputs))
     }
 
+    fn recorder(&self) -> events::Recorder {
+        let Self { reporter, group, disk, .. } = self;
+        events::Recorder { reporter: reporter.clone(), group: group.clone(), disk: disk.clone() }
+    }
+
     fn start_events(&self, operators: &Handle) {
         operators.spawn(events::run(events::Inputs {
-            group: self.group.clone(),
+            recorder: self.recorder(),
             governor: self.governor.clone(),
-            disk: self.disk.clone(),
             timing: self.timing,
-            reporter: self.reporter.clone(),
             open: self.channels.open.reader(),
             no_quorum: self.channels.no_quorum.writer(),
         }));

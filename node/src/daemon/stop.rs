@@ -10,13 +10,12 @@ use leasehold_model::{Eligibility, NodeId};
 use leasehold_node_lease::Group;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, State};
-use leasehold_raft::store::Probe;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::cluster::address;
-use crate::events::Reporter;
+use crate::events::Recorder;
 use crate::paths::pin_dir;
 use crate::remainders;
 use crate::thread::{Thread, die};
@@ -39,8 +38,7 @@ pub(crate) struct Running {
     pub(super) threads: Vec<(&'static str, Thread)>,
     pub(super) serving: Serving,
     pub(super) http: Option<Thread>,
-    pub(super) reporter: Reporter,
-    pub(super) disk: Probe,
+    pub(super) recorder: Recorder,
 }
 
 pub(crate) struct Serving {
@@ -95,8 +93,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         threads,
         serving,
         http,
-        reporter,
-        disk,
+        recorder,
         ..
     } = running;
     serving.ending.send_replace(true);
@@ -126,7 +123,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     if let Err(error) = remainders::free(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
-    reporter.farewell(&group, &disk).await;
+    recorder.farewell().await;
     serving.stop.send_replace(true);
     group.shutdown().await;
     serving.peers.abort();
