@@ -55,12 +55,16 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     let mut gate = settings.pin_dir.as_deref().map(Gate::adopt).transpose()?;
     let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon wants a process id")?;
     let handle = pidfd_open(daemon, PidfdFlags::empty());
-    let watchdog = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
-    let mut watchdog = watchdog.context("guard: the watchdog")?;
+    let mut watchdog = None;
     let charge = if getppid() == Some(daemon) {
         let handle = handle.context("guard: a handle on the daemon")?;
+        let armed = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
+        watchdog = armed.context("guard: the watchdog")?;
         match watch(settings.hung_after, &mut watchdog)? {
-            End::Dismissed => return Ok(()),
+            End::Dismissed => {
+                disarm(watchdog);
+                return Ok(());
+            }
             End::Silent(charge) => {
                 // It may be dead already.
                 let _ = pidfd_send_signal(&handle, Signal::KILL);
@@ -73,6 +77,10 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
         Charge::default()
     };
     finish(gate.as_mut(), identity, &charge, &services, watchdog)
+}
+
+fn disarm(watchdog: Option<Watchdog>) {
+    watchdog.into_iter().for_each(Watchdog::disarm);
 }
 
 /// The daemon counts as hung after this many poll timeouts in a row. A clock would not do: after a
@@ -154,18 +162,18 @@ fn finish(
         let told = match gate {
             // A witness has no addresses and no leases.
             None if charge.vips.is_empty() && charge.leases.held.is_empty() => {
-                drop(watchdog);
+                disarm(watchdog);
                 report::tell_peers(identity, charge).await
             }
             None => {
                 strip(None, charge, services).await?;
-                drop(watchdog);
+                disarm(watchdog);
                 say_farewell(&charge.farewells);
                 report::tell_peers(identity, charge).await
             }
             Some(gate) => {
                 gate.close_all().context("guard: closing the fence")?;
-                drop(watchdog);
+                disarm(watchdog);
                 say_farewell(&charge.farewells);
                 // The fence is closed, so release first: unbinding may be slow.
                 let told = report::tell_peers(identity, charge).await;

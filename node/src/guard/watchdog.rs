@@ -61,10 +61,11 @@ fn set_timeout(path: &Path, limit: Duration) -> anyhow::Result<Duration> {
     let shortest = if limit.as_secs() > 0 { limit.as_secs() } else { LENIENT_SECONDS };
     let mut candidates = shortest..=60;
     let seconds = candidates.find_map(|one| sys::set_watchdog_timeout(&watchdog.0, one).ok());
+    watchdog.disarm();
     seconds.map(Duration::from_secs).context("its driver takes no timeout of up to a minute")
 }
 
-/// Armed until it is dropped. A process that is killed leaves it armed.
+/// Armed until [`disarm`](Self::disarm): a guard that fails or is killed leaves it armed.
 pub(super) struct Watchdog(File);
 
 impl Watchdog {
@@ -83,10 +84,8 @@ impl Watchdog {
         // If this fails, the reset that follows is the safe outcome.
         let _ = self.0.write(b"\0");
     }
-}
 
-impl Drop for Watchdog {
-    fn drop(&mut self) {
+    pub(super) fn disarm(mut self) {
         // The "magic close": after this character, closing the device disarms it.
         let _ = self.0.write(b"V");
     }
