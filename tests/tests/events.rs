@@ -161,6 +161,15 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
         this.cli(1, &["events"]).ok().filter(|all| all.contains("ds1: 192.168.1.100 was gone"))
     })?;
 
+    // Before Linux 6.6 the fence hangs on the qdisc; since then, on links that are pinned.
+    let detach = format!(
+        "tc qdisc del dev eth0 clsact || \
+         find {} -name '*_in' -exec bpftool link detach pinned {{}} ';'",
+        cluster.pin_dir(0)?.display()
+    );
+    cluster.nodes()[0].host.run("sh", &["-c", &detach])?;
+    wait_for_event(&cluster, 1, &["ds1: the fence was taken off eth0"])?;
+
     std::fs::write(&flag, "").expect("a flag");
     let cause = "ds1 has priority 71 (-30: script chk_app exited with 1";
     wait_for_event(&cluster, 1, &["moved from ds1 to ds2", cause, "ds2 has 100"])?;

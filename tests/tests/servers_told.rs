@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -13,6 +13,7 @@ use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::web::Web;
 use leasehold_lab::{Host, Result, Signal, find_binary};
 use leasehold_tests::{Folder, next};
+use serde_json::Value;
 
 const VIP: &str = "192.168.1.100";
 const REAL: &str = "192.168.1.9";
@@ -60,6 +61,22 @@ fn relay(host: &Host) -> Result<Receiver<String>> {
         for stream in listener.incoming() {
             // Whoever hangs up is tried again by its own side.
             let _ = stream.and_then(|stream| take_mail(&stream, &tell));
+        }
+    });
+    Ok(told)
+}
+
+/// A web server at port 80 of a host; the JSON that is posted to it.
+fn webhook(host: &Host) -> Result<Receiver<Value>> {
+    let listener = host.enter(|| TcpListener::bind("0.0.0.0:80"))?.expect("a port");
+    let (tell, told) = sync_channel(1024);
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let mut request = BufReader::new(&stream);
+            request.by_ref().lines().map_while(|line| line.ok()).find(String::is_empty);
+            let body = serde_json::Deserializer::from_reader(request).into_iter().next();
+            let _ = tell.send(body.expect("a body").expect("JSON"));
+            let _ = (&stream).write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
         }
     });
     Ok(told)
@@ -320,14 +337,15 @@ fn during_a_silence_mail_waits_and_only_what_is_still_true_is_sent_afterwards() 
     let folder = Folder::writable();
     let (pipe, lines) = folder.private_pipe("pipe");
     let cluster = start(1, "wan")?;
-    let mails = relay(&cluster.client)?;
+    let (mails, posts) = (relay(&cluster.client)?, webhook(&cluster.client)?);
+    let client = address(&cluster.client)?;
     let text = format!(
-        "[global.alerts]\nlvs_notify_fifo = \"{}\"\nsmtp_server = \"{}\"\n\
+        "[global.alerts]\nlvs_notify_fifo = \"{}\"\nsmtp_server = \"{client}\"\n\
+         webhook = [\"http://{client}/\"]\n\
          notification_email = [\"ops@example.com\"]\n{}[[virtual_server]]\naddress = \"{VIP}:80\"\n\
          lb_algo = \"rr\"\nreal_server = [{{ address = \"{REAL}:81\" }}, {{ address = \"{REAL}:82\" }}, \
          {{ address = \"{REAL}:83\" }}]\n",
         pipe.display(),
-        address(&cluster.client)?,
         instance("VI_1", 51, &[VIP.parse().expect("an address")]),
     );
     cluster.apply("toml", &text)?;
@@ -354,10 +372,15 @@ fn during_a_silence_mail_waits_and_only_what_is_still_true_is_sent_afterwards() 
     assert_mail(82, "DOWN");
     assert!(cluster.cli(0, &["events"])?.contains(&format!("{REAL}:81 of {VIP}:80: disable")));
 
+    // Webhooks are called at once, and can tell that nobody wants to be woken.
+    let mut posts = std::iter::from_fn(|| posts.recv_timeout(SOON).ok());
+    let post = posts.find(|post| post["kind"] == "RS").expect("a post");
+    assert_eq!((&post["state"], &post["silenced"]), (&"DOWN".into(), &true.into()), "{post}");
+
     // A silence also ends by itself.
     cluster.cli(0, &["silence", "2s", "-m", "briefly"])?;
     set("enable", 82)?;
     assert_mail(82, "UP");
-    assert_eq!(cluster.status(0).expect("a status")["cluster"]["silence"], serde_json::Value::Null);
+    assert_eq!(cluster.status(0).expect("a status")["cluster"]["silence"], Value::Null);
     Ok(())
 }

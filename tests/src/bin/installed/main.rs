@@ -36,7 +36,8 @@ fn main() -> Result<()> {
     let packages = std::env::args().nth(1).context("run this by `sh .ci/installed`")?;
     leasehold_lab::sweep();
     let mut site = Site::start(Path::new(&packages))?;
-    let steps = [install, operate, upgrade, journal, faults, network, watchdog, replace, remove];
+    let steps =
+        [install, operate, upgrade, journal, faults, network, watchdog, replace, remove, by_hand];
     let outcome = steps.iter().try_for_each(|step| step(&mut site));
     if outcome.is_err() {
         site.show("journalctl --no-pager -n 60 -u leasehold")?;
@@ -55,6 +56,11 @@ fn install(site: &mut Site) -> Result<()> {
     let completion = "source /usr/share/bash-completion/completions/leasehold; COMP_CWORD=1; \
         COMP_WORDS=(leasehold expl); _leasehold leasehold expl leasehold || true; echo $COMPREPLY";
     site.expect(completion, "explain")?;
+    found(site)
+}
+
+/// From `init` to a VIP that answers.
+fn found(site: &mut Site) -> Result<()> {
     let init = format!("leasehold init --name ds3 --listen {ADDRESS}:7400 --profile wan");
     site.expect(&init, "next: systemctl enable --now leasehold")?;
     site.show("systemctl enable --now leasehold")?;
@@ -199,6 +205,22 @@ fn remove(site: &mut Site) -> Result<()> {
         "dpkg --purge leasehold; test ! -e /var/lib/leasehold; test ! -e /etc/default/leasehold",
     )
     .map(drop)
+}
+
+/// "From source" in docs/installing.md. The binary was compiled outside the emulator.
+fn by_hand(site: &mut Site) -> Result<()> {
+    site.guest.run(&format!(
+        "ip address del {VIP}/24 dev eth0; rm -r /run/systemd/system/leasehold.service.d; \
+         dpkg --extract new.deb built; cp built/usr/bin/leasehold /usr/bin/"
+    ))?;
+    site.show("install -m 644 built/lib/systemd/system/leasehold.service /etc/systemd/system/")?;
+    site.show("install -m 644 built/usr/lib/sysctl.d/60-leasehold.conf /etc/sysctl.d/ && sysctl -q --system")?;
+    site.show("leasehold manual /usr/local/share/man/man8")?;
+    site.show(
+        "leasehold completion bash | install -D -m 644 /dev/stdin /etc/bash_completion.d/leasehold",
+    )?;
+    site.expect("man -w leasehold-apply", "/usr/local/share/man")?;
+    found(site)
 }
 
 /// Runs a line that must make another director take the VIP over, at least for a while.
