@@ -207,7 +207,7 @@ fn a_director_that_could_not_program_the_services_is_never_tried_on_clients() ->
 #[test]
 fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() -> Result<()> {
     let folder = Folder::readable();
-    folder.program("nft", "#!/bin/sh\nsleep 1.2\nexec /usr/sbin/nft \"$@\"\n");
+    folder.program("nft", "#!/bin/sh\nsleep 2.2\nexec /usr/sbin/nft \"$@\"\n");
     let script = format!("PATH={}:$PATH", folder.display());
     let binary = wrap_binary(&folder.join("with-slow-nft"), &script)?;
     let cluster = Cluster::start(&Plan { binary, directors: 3, witness: false, ..plan()? })?;
@@ -218,7 +218,7 @@ fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() 
     cluster.apply("toml", &(preferred("") + service))?;
     cluster.wait_for_holder(INSTANCE)?;
     let mut last = (epoch(&cluster), Instant::now());
-    cluster.wait_longer_for("the VIP to stay for ten seconds", SOON * 2, || {
+    cluster.wait_longer_for("the VIP to stay for ten seconds", SOON * 3, || {
         let now = epoch(&cluster);
         if now != last.0 {
             last = (now, Instant::now());

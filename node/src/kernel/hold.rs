@@ -10,8 +10,11 @@ use tokio::time::Instant;
 
 use super::KernelThread;
 
-/// How long a new address waits for its services.
-const SERVICES_WITHIN: Duration = Duration::from_secs(1);
+/// How long a new address waits for its services. Two ttls leave the third for the takeover, and
+/// `nft` can need a second on any busy machine.
+pub(super) fn services_within(ttl: Duration) -> Duration {
+    (ttl * 2).max(Duration::from_secs(1))
+}
 
 /// Late services are reported only this often. If every director is slow, as with a large nftables
 /// table, each report would pass the VIPs on to one that is late in turn, for ever.
@@ -41,7 +44,8 @@ impl KernelThread {
         let hold = match self.hold.take() {
             Some(hold) if news.is_subset(&hold.vips) => hold,
             earlier => Hold {
-                until: earlier.map_or_else(|| Instant::now() + SERVICES_WITHIN, |one| one.until),
+                until: earlier
+                    .map_or_else(|| Instant::now() + self.services_within, |one| one.until),
                 serial: desired.serial,
                 vips: news.clone(),
             },

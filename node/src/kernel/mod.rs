@@ -109,6 +109,7 @@ struct KernelThread {
     carried_out: Option<Desired>,
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
+    services_within: Duration,
     /// When this director last told the leader that its services were late.
     reported_late: Option<tokio::time::Instant>,
     announcements: Announcements,
@@ -156,6 +157,7 @@ impl KernelThread {
             taken: BTreeMap::new(),
             carried_out: None,
             hold: None,
+            services_within: hold::services_within(inputs.ttl),
             reported_late: None,
             announcements: Announcements::default(),
             unable: Unable::default(),
