@@ -230,3 +230,16 @@ fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() 
     assert!(events.matches("not in the kernel yet").count() <= 4, "{events}");
     Ok(())
 }
+
+#[test]
+fn an_idle_member_needs_little_memory() -> Result<()> {
+    let (cluster, _) = leasehold_tests::serving()?;
+    for index in 0..3 {
+        let status = format!("/proc/{}/status", cluster.daemon(index)?.pid());
+        let status = std::fs::read_to_string(status).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("a line");
+        let kb: u64 = line.trim_end_matches("kB").trim().parse().expect("a number");
+        assert!(kb < 24_000, "{kb} kB of anonymous memory");
+    }
+    Ok(())
+}

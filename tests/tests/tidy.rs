@@ -20,6 +20,7 @@ const fn layer(rank: u8, name: &'static str) -> Layer {
 }
 
 const LAYERS: &[Layer] = &[
+    layer(0, "base2histogram"),
     layer(0, "leasehold-model"),
     layer(0, "leasehold-fence"),
     layer(0, "leasehold-ipvs"),
