@@ -10,7 +10,7 @@ use leasehold_model::{BootNanos, Dataplane, LvsTimeouts};
 
 use crate::ipvs::Ipvs;
 use crate::nftables::{NftError, Nftables};
-use crate::{Journal, returning};
+use crate::{Journal, returning, sloppy};
 
 /// Why services can't be programmed.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +67,7 @@ pub struct Done {
 /// Where the kernel can't be talked to. What it refuses stays in the journal.
 pub fn clear(journal: &Path) -> Result<(), BalancerError> {
     let mut journal = Journal::open(journal).map_err(BalancerError::Journal)?;
-    if journal.keys().is_empty() && !journal.has_sync() && !journal.chooses_anew() {
+    if journal.is_empty() {
         return Ok(());
     }
     let (left, unstopped) = match Ipvs::open() {
@@ -87,6 +87,7 @@ pub fn clear(journal: &Path) -> Result<(), BalancerError> {
         tracing::warn!(%error, "connections are still copied");
     }
     returning::follow(&Table::new(), false, &mut journal);
+    sloppy::give_back(&mut journal);
     let noted = journal.write(left.into_keys().collect());
     let noted = noted.and_then(|()| journal.note_sync(unstopped.is_some()));
     if let Err(error) = noted {

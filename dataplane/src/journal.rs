@@ -22,6 +22,7 @@ pub struct Journal {
     keys: BTreeSet<Key>,
     has_sync: bool,
     chooses_anew: bool,
+    is_sloppy: bool,
     /// The disk has something else.
     dirty: bool,
 }
@@ -38,6 +39,9 @@ const SYNC: &str = "sync daemon";
 /// That of a setting which was changed for our services: [`crate::returning`].
 const CHOOSES_ANEW: &str = "expire_quiescent_template";
 
+/// And of another: [`crate::sloppy`].
+const SLOPPY: &str = "sloppy_tcp";
+
 impl Journal {
     /// Reads the journal at `path`; empty where there is none, or only that of an earlier boot or
     /// of another network namespace. One that makes no sense is told of and counts as empty.
@@ -52,6 +56,7 @@ impl Journal {
             keys: BTreeSet::new(),
             has_sync: false,
             chooses_anew: false,
+            is_sloppy: false,
             dirty: false,
         };
         let name = path.display();
@@ -83,6 +88,7 @@ impl Journal {
                 Ok(key) => drop(self.keys.insert(key)),
                 Err(()) if line == SYNC => self.has_sync = true,
                 Err(()) if line == CHOOSES_ANEW => self.chooses_anew = true,
+                Err(()) if line == SLOPPY => self.is_sloppy = true,
                 Err(()) => sensible = false,
             }
         }
@@ -136,19 +142,31 @@ impl Journal {
         self.settle()
     }
 
+    /// Whether `sloppy_tcp` of this kernel was switched on for services of ours.
+    pub(crate) fn is_sloppy(&self) -> bool {
+        self.is_sloppy
+    }
+
+    pub(crate) fn note_sloppy(&mut self, ours: bool) -> io::Result<()> {
+        self.dirty |= ours != self.is_sloppy;
+        self.is_sloppy = ours;
+        self.settle()
+    }
+
+    /// Whether nothing in the kernel is ours.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && !self.has_sync && !self.chooses_anew && !self.is_sloppy
+    }
+
     fn settle(&mut self) -> io::Result<()> {
-        let is_empty = self.keys.is_empty() && !self.has_sync && !self.chooses_anew;
-        if !self.dirty && (is_empty || self.path.exists()) {
+        if !self.dirty && (self.is_empty() || self.path.exists()) {
             return Ok(());
         }
         self.dirty = true;
         let mut text = format!("{}\n", self.home);
-        if self.has_sync {
-            text.push_str(SYNC);
-            text.push('\n');
-        }
-        if self.chooses_anew {
-            text.push_str(CHOOSES_ANEW);
+        let notes = [(self.has_sync, SYNC), (self.chooses_anew, CHOOSES_ANEW), (self.is_sloppy, SLOPPY)];
+        for (_, line) in notes.into_iter().filter(|(is_ours, _)| *is_ours) {
+            text.push_str(line);
             text.push('\n');
         }
         for key in &self.keys {

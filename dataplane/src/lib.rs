@@ -25,6 +25,7 @@ mod rehearse;
 pub mod returning;
 pub mod route;
 mod run;
+pub mod sloppy;
 mod sources;
 pub mod sysctl;
 pub mod vrrp;

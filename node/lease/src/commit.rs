@@ -59,7 +59,7 @@ fn log(state: &State, change: &Command) {
         } else {
             return;
         };
-    for (instance, _) in state.groups.iter().filter(|(_, one)| *one == group) {
+    for (instance, _) in state.all_groups().filter(|(_, one)| *one == group) {
         tracing::info!(%instance, replaces = epoch.0, "proposing {what}: {cause}");
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{NodeId, Revision, Role};
+use leasehold_model::{GroupId, NodeId, Revision, Role};
 use leasehold_node_lease::Group;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
@@ -61,7 +61,7 @@ impl Control for ControlService {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         // The leader is asked only if it has something to explain.
         let presence = self.view.presence();
-        let is_whole = presence.state.leases.values().all(|lease| presence.is_served(lease));
+        let is_whole = presence.instances().iter().all(|(.., lease)| presence.is_served(lease));
         let outlook = if is_whole { None } else { self.fetch_outlook().await };
         let json = self.view.status(outlook.as_ref());
         let json = json.map_err(|error| Status::internal(error.to_string()))?;
@@ -181,9 +181,7 @@ impl Control for ControlService {
         }
         let MoveRequest { instance, to, author, .. } = request;
         let state = self.state();
-        let Some(group) = state.group_named(&instance) else {
-            return Err(no_instance(&state, &instance));
-        };
+        let group = movable(&state, &instance)?;
         let node = named(&state, &to)?;
         self.hear_all().await;
         self.patiently(|_| self.view.can_hold(&instance, node)).await?;
@@ -322,7 +320,7 @@ impl ControlService {
             return Err(Status::invalid_argument("set either `to` or `unpin`, not both"));
         }
         let state = self.state();
-        let group = state.group_named(&instance).ok_or_else(|| no_instance(&state, &instance))?;
+        let group = movable(&state, &instance)?;
         let command = Command::Unpin { group };
         if let Some(why) = state.not_understood(&command) {
             return Err(Status::failed_precondition(why));
@@ -379,6 +377,18 @@ pub(super) fn named(state: &State, name: &str) -> Result<NodeId, Status> {
         let known: Vec<_> = state.members.values().map(|one| one.name.as_str()).collect();
         Status::not_found(format!("no node is called {name}; there are {}", known.join(", ")))
     })
+}
+
+/// The group of an instance or sync group that has one holder.
+fn movable(state: &State, name: &str) -> Result<GroupId, Status> {
+    let group = state.group_named(name).ok_or_else(|| no_instance(state, name))?;
+    if state.owner(group).is_some() {
+        return Err(Status::failed_precondition(format!(
+            "{name} is shared: every fit director serves it, so it can't be moved; `leasehold \
+             drain` takes a director out"
+        )));
+    }
+    Ok(group)
 }
 
 pub(crate) fn no_instance(state: &State, name: &str) -> Status {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use leasehold_model::NodeId;
+use leasehold_model::{GroupId, Instance, NodeId};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::leader::Reports;
 use leasehold_node_core::placement::Prospect;
@@ -85,6 +85,22 @@ impl Presence {
             Some(false) => "silent",
             None => "unknown",
         }
+    }
+
+    /// Every instance with its lease, by name. Of a shared instance's leases it is this node's if
+    /// that is held, or else one that is served.
+    pub(crate) fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
+        let mut all: Vec<_> = self.state.instances().chain(self.state.shared()).collect();
+        all.sort_by_key(|(name, .., lease)| (*name, lease.holder != Some(self.node), !self.is_served(lease)));
+        all.dedup_by_key(|(name, ..)| *name);
+        all
+    }
+
+    /// The directors that serve a shared instance; absent for other instances.
+    pub(super) fn holders(&self, instance: &str) -> Option<Vec<String>> {
+        let shares = self.state.shares.get(instance)?.iter();
+        let served = shares.filter(|(_, group)| self.state.leases.get(group).is_some_and(|one| self.is_served(one)));
+        Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
 
     /// The log keeps a lost holder for as long as nobody can take its place.

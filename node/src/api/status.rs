@@ -139,7 +139,7 @@ impl View {
         let state = &presence.state;
         let mut tracking = self.tracking(state);
         let prospects = outlook.map(Outlook::by_group).unwrap_or_default();
-        let instances = state.instances().map(|(name, group, instance, lease)| {
+        let instances = presence.instances().into_iter().map(|(name, group, instance, lease)| {
             let vips: Vec<_> =
                 instance.vips().map(|vip| format!("{}/{}", vip.address, vip.prefix)).collect();
             let (held, left) = self.lease_state(group, lease);
@@ -153,7 +153,10 @@ impl View {
                 "vrrp": vrrp.instances.get(name).map(adverts),
                 "tracking": tracking.remove(name).unwrap_or_default(),
             });
-            match prospect {
+            if let Some(holders) = presence.holders(name) {
+                described["holders"] = json!(holders);
+            }
+            match prospect.filter(|_| !instance.shared) {
                 Some(Prospect::Next(next)) => described["next"] = json!(next),
                 Some(Prospect::Nobody(why)) => described["no_next"] = json!(why),
                 None => {}
@@ -232,9 +235,11 @@ impl View {
 
     /// Where directors do not see the real servers of this group alike.
     fn disagreements(&self, state: &State, group: GroupId) -> Vec<real_servers::Disagreement> {
-        let holder = state.leases.get(&group).and_then(|lease| lease.holder);
+        let lease = state.leases.get(&group).filter(|_| state.owner(group).is_none());
+        let holder = lease.and_then(|lease| lease.holder);
         let holder = holder.and_then(|id| state.members.get(&id)).map(|one| one.name.as_str());
-        let served = |instance: &str| state.groups.get(instance) == Some(&group);
+        let names: Vec<_> = state.all_groups().filter(|(_, one)| **one == group).collect();
+        let served = |instance: &str| names.iter().any(|(name, _)| *name == instance);
         real_servers::disagreements(&state.config, &self.witnesses(state), holder, served)
     }
 

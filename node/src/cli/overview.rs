@@ -108,9 +108,11 @@ fn instances(sheet: &mut Sheet, status: &Value) {
     for instance in each(&status["instances"]) {
         let left = instance["lease_ms_left"].as_u64();
         let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
+        let holders = each(&instance["holders"]).map(|one| word(one).to_owned());
+        let holders = holders.reduce(|all, one| format!("{all},{one}"));
         rows.push([
             plain(word(&instance["name"])),
-            plain(word(&instance["holder"])),
+            plain(holders.unwrap_or_else(|| word(&instance["holder"]).to_owned())),
             plain(instance["epoch"].to_string()),
             toned(if is_stale { "unserved" } else { word(&instance["state"]) }),
             plain(left.map_or_else(|| "-".to_owned(), |left| format!("{left} ms"))),

@@ -262,6 +262,7 @@ impl Daemon {
         };
         thread::spawn("sight", move || sight::run(inputs))?;
         let inputs = health::Inputs {
+            node: self.settings.node,
             sources: self.dialer.sources.clone(),
             sockets: health::socket_limit()?,
             state: self.state.clone(),

@@ -19,7 +19,7 @@ use anyhow::Context;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Config, GroupId, Overrides, RealName, VirtualServer, overridden_since};
+use leasehold_model::{Config, GroupId, NodeId, Overrides, RealName, VirtualServer, overridden_since};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
@@ -39,6 +39,7 @@ pub(crate) const AT_ONCE: usize = 4096;
 const ANSWERS: usize = 1024;
 
 pub(crate) struct Inputs {
+    pub(crate) node: NodeId,
     pub(crate) state: Paced<Arc<State>>,
     /// With `ha_suspend` only the holder checks; with `omega` it notifies when its lease ends.
     pub(crate) open: watch::Receiver<OpenLeases>,
@@ -56,9 +57,10 @@ pub(crate) struct Inputs {
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(inputs: Inputs) {
     let (tell, mut told) = mpsc::channel(ANSWERS);
-    let Inputs { mut state, mut open, numbers, health, reasons, sources, sockets, server_changes } =
+    let Inputs { mut state, mut open, numbers, health, reasons, sources, sockets, server_changes, .. } =
         inputs;
     let mut thread = Thread {
+        node: inputs.node,
         checks: Checks::new(tell, numbers, sources, sockets),
         config: Arc::default(),
         overrides: Arc::default(),
@@ -93,6 +95,7 @@ pub(crate) async fn run(inputs: Inputs) {
 }
 
 struct Thread {
+    node: NodeId,
     checks: Checks,
     config: Arc<Config>,
     overrides: Arc<Overrides>,
@@ -105,7 +108,9 @@ struct Thread {
 impl Thread {
     fn handle_state(&mut self, state: &State) {
         let overrides = std::mem::replace(&mut self.overrides, state.overrides.clone());
-        if !Arc::ptr_eq(&self.config, &state.config) {
+        // A director gets its shares when it is admitted, under the configuration in force.
+        let is_admitted = !state.shares.is_empty() && self.groups != state.groups_at(self.node);
+        if is_admitted || !Arc::ptr_eq(&self.config, &state.config) {
             self.handle_config(state);
         }
         if overrides != self.overrides {
@@ -119,10 +124,11 @@ impl Thread {
     /// Follows the virtual servers that a new configuration affects, and visits no others.
     fn handle_config(&mut self, state: &State) {
         let mut names = state.config.affected_since(&self.config);
-        if self.groups != state.groups {
+        let groups = state.groups_at(self.node);
+        if self.groups != groups {
             names.extend(state.config.virtual_servers.iter().map(VirtualServer::key));
         }
-        (self.config, self.groups) = (state.config.clone(), state.groups.clone());
+        (self.config, self.groups) = (state.config.clone(), groups);
         let excerpt = self.config.excerpt(&names);
         let removed = names.iter().filter(|name| excerpt.virtual_servers.get(name).is_none());
         let removed = removed.cloned().collect();

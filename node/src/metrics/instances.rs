@@ -39,8 +39,9 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
         let mine = open.get(&group).filter(|one| one.epoch == lease.epoch);
         mine.map_or(Duration::ZERO, |one| one.until.since(now))
     };
+    let instances = presence.instances();
     let leases =
-        || state.instances().map(|(name, group, _, lease)| ([(LABEL, name)], group, lease));
+        || instances.iter().map(|&(name, group, _, lease)| ([(LABEL, name)], group, lease));
     out.gauges(
         "leasehold_instance_held",
         "Whether this node answers for the instance's VIPs.",
@@ -59,15 +60,15 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
     out.gauges(
         "leasehold_instance_holder",
         "The director that the log names as holder: 1, or 0 if it is lost or there is no quorum.",
-        leases().filter_map(|([instance], _, lease)| {
+        state.instances().chain(state.shared()).filter_map(|(name, _, _, lease)| {
             let holder = state.members.get(&lease.holder?)?;
-            Some(([instance, ("holder", &holder.name)], presence.is_served(lease)))
+            Some(([(LABEL, name), ("holder", &holder.name)], presence.is_served(lease)))
         }),
     );
     out.gauges(
         "leasehold_instance_priority",
         "This node's priority after tracking.",
-        state.instances().map(|(name, _, instance, _)| {
+        instances.iter().map(|&(name, _, instance, _)| {
             let delta = deltas.get(name).copied().unwrap_or(0);
             ([(LABEL, name)], u64::from(effective(instance.priority_of(&view.name), delta)))
         }),

@@ -194,8 +194,9 @@ impl Teller {
             self.ways.follow(&self.config, &before).await;
         }
         self.follow_silence();
+        let node = state.node_named(&self.inputs.name).map(|(node, _)| node);
         let held = |name: &str| {
-            let group = state.groups.get(name)?;
+            let group = state.groups.get(name).or_else(|| state.shares.get(name)?.get(&node?))?;
             let cause = || state.leases.get(group).map(|one| one.cause.to_string());
             let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
             self.epochs.get(group).map(held)

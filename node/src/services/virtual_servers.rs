@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Existing, Health, Key, Table};
-use leasehold_dataplane::{Balancer, BalancerError, Done, Failures, Journal, Wishes, returning};
+use leasehold_dataplane::{Balancer, BalancerError, Done, Failures, Journal, Wishes, returning, sloppy};
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
@@ -41,6 +41,8 @@ pub(crate) struct VirtualServers {
     told: BTreeMap<Key, String>,
     told_of_all: Option<String>,
     told_of_returning: Option<String>,
+    /// The table has services of a shared instance.
+    is_shared: bool,
     /// Groups that can't be served in full.
     complaints: Complaints,
     forwarding: Forwarding,
@@ -59,6 +61,7 @@ impl VirtualServers {
             told: BTreeMap::new(),
             told_of_all: None,
             told_of_returning: None,
+            is_shared: false,
             journal: Journal::open(path)?,
             balancer: None,
             drains: Drains::default(),
@@ -121,6 +124,8 @@ impl VirtualServers {
         let tried = self.complaints.due(&served, begun);
         served.extend(&tried);
         self.table = service::desired(config, &state.groups, &served, health, &state.overrides);
+        let shared = shared(&self.table, desired);
+        self.is_shared = !shared.is_empty();
         let idle = self.table.is_empty() && self.journal.keys().is_empty();
         let failures = if idle
             && config.global.lvs_sync_daemon.is_none()
@@ -140,7 +145,7 @@ impl VirtualServers {
             if let Err(error) = noted {
                 tracing::warn!(%error, "services can't be noted: a crash could leave some behind");
             }
-            self.carry_out(desired)
+            self.carry_out(desired, &shared)
         };
         self.judge(desired, &served, failures);
         self.table.retain(|_, service| !tried.contains(&service.group));
@@ -148,7 +153,7 @@ impl VirtualServers {
     }
 
     /// Programs the table into the kernel. Returns the failures by group.
-    fn carry_out(&mut self, desired: &Desired) -> BTreeMap<GroupId, String> {
+    fn carry_out(&mut self, desired: &Desired, shared: &[Key]) -> BTreeMap<GroupId, String> {
         let config = &desired.state.config;
         let open = desired.open.keys().copied().collect();
         let sync = service::sync(config, &desired.state.groups, &open);
@@ -165,7 +170,12 @@ impl VirtualServers {
             // Retry once with a new balancer: the old netlink socket may have lost a reply.
             .or_else(|_| put(&mut self.balancer, choice, &wishes, &mut self.drains));
         match put {
-            Ok(Done { failures, unsynced, before, others_persist }) => {
+            Ok(Done { mut failures, unsynced, before, others_persist }) => {
+                if let Some(Err(error)) = self.is_shared.then(|| sloppy::switch_on(&mut self.journal)) {
+                    for key in shared {
+                        failures.entry(*key).or_insert_with(|| format!("net.ipv4.vs.sloppy_tcp: {error}"));
+                    }
+                }
                 self.loads.send_replace(Arc::new(before));
                 self.follow_returning(others_persist);
                 // A sync daemon that could not be stopped stays in the journal.
@@ -246,6 +256,9 @@ impl VirtualServers {
         if self.table.is_empty() {
             self.follow_returning(false);
         }
+        if self.table.is_empty() || !self.is_shared {
+            sloppy::give_back(&mut self.journal);
+        }
         let noted = self.table.keys().chain(left.keys()).copied().collect();
         if let Err(error) = self.journal.write(noted) {
             tracing::debug!(%error, "the journal of services keeps what is gone");
@@ -293,6 +306,12 @@ fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
         return state.groups.values().copied().collect();
     }
     desired.open.keys().copied().collect()
+}
+
+/// The services of shared instances.
+fn shared(table: &Table, desired: &Desired) -> Vec<Key> {
+    let shares: BTreeSet<_> = desired.state.shares.values().flat_map(BTreeMap::values).collect();
+    table.iter().filter(|(_, one)| shares.contains(&one.group)).map(|(key, _)| *key).collect()
 }
 
 fn drain_for(config: &Config) -> Duration {

@@ -128,7 +128,7 @@ impl Config {
         (&self.global, &self.groups, &self.files) == (&other.global, &other.groups, &other.files)
             && self.sync_groups == other.sync_groups
             && self.instances.keys().eq(other.instances.keys())
-            && pairs.all(|(one, other)| one.vips().eq(other.vips()))
+            && pairs.all(|(one, other)| one.shared == other.shared && one.vips().eq(other.vips()))
     }
 }
 

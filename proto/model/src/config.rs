@@ -89,6 +89,9 @@ pub struct Instance {
     pub virtual_router_id: u8,
     /// The interface that the VIPs are bound to, unless a VIP or a director overrides it.
     pub interface: String,
+    /// Every fit director serves the VIPs at once, each under a lease of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
     /// The priority, 1 to 254, of directors that have none of their own. If `None` they are spares,
     /// which rank below every director with a priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -253,6 +256,7 @@ impl Instance {
         Self {
             virtual_router_id,
             interface: interface.to_owned(),
+            shared: false,
             priority: None,
             advert_int_ms: advert_int_ms(),
             authentication: None,

@@ -65,6 +65,9 @@ impl Down {
 pub struct Eligibility {
     /// Interfaces that exist, are up and have carrier.
     pub interfaces_up: BTreeSet<String>,
+    /// Interfaces without neighbours, such as `lo` or a dummy. Only these take a shared VIP.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub without_neighbours: BTreeSet<String>,
     /// What tracking adds to or takes from the configured priority, per instance.
     #[serde(default)]
     pub priority_delta: BTreeMap<String, i16>,

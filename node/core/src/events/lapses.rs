@@ -39,7 +39,7 @@ impl Lapses {
         let ended: BTreeMap<_, _> =
             self.closed.extract_if(.., |group, _| self.open.contains_key(group)).collect();
         let Some(since) = ended.values().map(|(_, since)| *since).min() else { return Vec::new() };
-        let instances = state.groups.iter().filter(|(_, group)| ended.contains_key(group));
+        let instances = state.all_groups().filter(|(_, group)| ended.contains_key(group));
         let instances: Vec<String> = instances.map(|(name, _)| name.clone()).collect();
         let lapse = |instances: &[String]| What::Lapsed {
             instances: instances.to_vec(),

@@ -67,7 +67,7 @@ impl Filter {
     #[must_use]
     pub fn new(state: &State, name: &str) -> Option<Self> {
         let group = state.group_named(name);
-        let members = state.groups.iter().filter(|(_, one)| Some(**one) == group);
+        let members = state.all_groups().filter(|(_, one)| Some(**one) == group);
         let mut instances: BTreeSet<String> = members.map(|(name, _)| name.clone()).collect();
         if instances.is_empty() {
             let mut named = state.journal.events().flat_map(|event| event.what.instances());

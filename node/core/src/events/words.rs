@@ -89,7 +89,8 @@ pub fn time_of_day(unix_ms: u64) -> String {
 
 fn level(moved: &Move) -> Level {
     match moved.cause {
-        _ if moved.to.is_none() => Level::Error,
+        _ if moved.shared && moved.to.is_some() => Level::Info,
+        _ if !moved.shared && moved.to.is_none() => Level::Error,
         Cause::Expired | Cause::DaemonDied | Cause::Unserviceable | Cause::Yielded => {
             Level::Warning
         }
@@ -105,6 +106,8 @@ fn level(moved: &Move) -> Level {
 fn of_move(moved: &Move, account: &Account) -> String {
     let names = names(&moved.instances);
     let mut text = match (&moved.from, &moved.to) {
+        (_, Some(to)) if moved.shared => return format!("{to} began to serve {names}"),
+        (Some(from), None) if moved.shared => format!("{from} stopped serving {names}"),
         (Some(from), Some(to)) if from == to => format!("{names} went to {to} anew"),
         (Some(from), Some(to)) => format!("{names} moved from {from} to {to}"),
         (Some(from), None) => format!("{names} left {from}, with no successor"),

@@ -38,8 +38,14 @@ impl Leader {
         let placement = self.placer.place(&directors, &slots, self.node, now);
         let over = situation.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
         let granted: BTreeSet<GroupId> = placement.decisions.iter().map(Decision::group).collect();
-        let orphans =
-            slots.iter().filter(|slot| is_orphaned(slot, &directors)).map(|slot| slot.group);
+        let served: BTreeSet<&str> =
+            slots.iter().filter(|one| one.owner.is_some() && !one.over).map(|one| one.name).collect();
+        // Nobody takes an expired share over, so it is ended as soon as others serve the instance.
+        let is_lost = |one: &Slot<'_>| {
+            one.over && one.owner.and(one.holder).is_some() && served.contains(one.name)
+        };
+        let orphans = slots.iter().filter(|one| is_orphaned(one, &directors) || is_lost(one));
+        let orphans = orphans.map(|slot| slot.group);
         let orphans =
             orphans.filter(|group| !granted.contains(group) && !self.in_flight.is_about(*group));
         let ended =

@@ -61,6 +61,9 @@ impl<'a> Situation<'a> {
                 foreign: placement::foreign(&directors, &unit.members),
                 group,
                 name: unit.name,
+                owner: self.state.shares.get(unit.name).and_then(|shares| {
+                    shares.iter().find(|(_, one)| **one == group).map(|(node, _)| *node)
+                }),
                 members: unit.members,
                 holder: lease.holder,
                 over: *over,

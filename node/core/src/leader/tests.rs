@@ -1,5 +1,6 @@
 //! What the leader does about directors that renew and can't serve.
 
+mod shares;
 mod site;
 
 use std::time::Duration;

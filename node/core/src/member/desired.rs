@@ -24,7 +24,7 @@ pub struct Desired {
     pub owned: Arc<BTreeSet<Zoned>>,
     /// The groups whose leases are open, with their epochs.
     pub open: BTreeMap<GroupId, Epoch>,
-    /// The replicated state that this was computed from; it defines the virtual servers.
+    /// The replicated state, [as this node sees it](State::seen_by). It defines the virtual servers.
     pub state: Arc<State>,
     /// The last serial that unbinds a lingering VIP. The kernel thread must not skip its pass.
     pub awaited: u64,

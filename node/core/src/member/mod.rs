@@ -153,9 +153,10 @@ impl Member {
 
     /// The log went on: leases came or went, addresses moved.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
-        let was_started = self.is_started();
+        let (was_started, state) = (self.is_started(), state.seen_by(self.settings.node));
         // Most entries move a lease, which changes the fence only for an instance that yields.
         let same_addresses = Arc::ptr_eq(&self.state.config, &state.config)
+            && self.state.shares == state.shares
             && self.state.retiring == state.retiring
             && !state.config.instances.values().any(yields);
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
@@ -274,7 +275,7 @@ impl Member {
                 continue;
             }
             for (vip, place) in places(instance, &self.settings.name) {
-                vips.insert(place, if elsewhere.has(instance.zoned(vip)) { CLOSED } else { group });
+                vips.insert(place, if elsewhere.holds_back(instance, vip) { CLOSED } else { group });
             }
         }
         self.lingering.follow(self.fenced.keys(), &vips, self.desired.serial + 1, self.done);

@@ -111,6 +111,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
                 group: GroupId(0),
                 name,
                 members: vec![(name, instance)],
+                owner: None,
                 holder: None,
                 over: true,
                 handover: None,
@@ -134,7 +135,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
 /// the instance in BACKUP.
 fn is_fault(bar: &Bar) -> bool {
     match bar {
-        Bar::InterfaceDown(_) | Bar::Fault(_) | Bar::Unable(_) | Bar::NoWay(_) => true,
+        Bar::InterfaceDown(_) | Bar::Neighbours(_) | Bar::Fault(_) | Bar::Unable(_) | Bar::NoWay(_) => true,
         Bar::Witness
         | Bar::Unheard
         | Bar::Lags(_)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, GroupId, Lack, NodeId};
 
+use super::shares::{AGREES_WITHIN, Step};
 use super::standing::{Bar, Soundness, Standing};
 use super::{Cause, Decision, Director, Placement, Reach, Slot};
 
@@ -116,7 +117,7 @@ fn seen(
 }
 
 /// Who gets each of `groups` when `not`, their holder, releases them right now. A group that nobody
-/// can hold is left out.
+/// can hold is left out, as is a share.
 #[must_use]
 pub fn successors(
     directors: &[Director<'_>],
@@ -127,7 +128,8 @@ pub fn successors(
 ) -> BTreeMap<GroupId, NodeId> {
     let mut board = Board::new(directors, slots, leader);
     let mut next = BTreeMap::new();
-    for (index, slot) in slots.iter().enumerate().filter(|(_, slot)| groups.contains(&slot.group)) {
+    let passes_on = |slot: &Slot<'_>| slot.owner.is_none() && groups.contains(&slot.group);
+    for (index, slot) in slots.iter().enumerate().filter(|(_, slot)| passes_on(slot)) {
         // A pin may be newer than the handover.
         let mut wanted = slot.pin.into_iter().chain(slot.handover);
         let asked = wanted.find(|to| *to != not && board.is_ready(index, *to));
@@ -149,7 +151,7 @@ pub(super) struct Board<'a> {
     reach: Reach<'a>,
     /// By slot, then by director; made when they are first asked for.
     standings: Vec<OnceCell<Vec<Standing>>>,
-    /// How many groups each director holds, counting pending handovers as done.
+    /// How many groups each director holds, counting pending handovers as done, and no shares.
     load: BTreeMap<NodeId, usize>,
 }
 
@@ -162,7 +164,7 @@ impl<'a> Board<'a> {
         let standings = slots.iter().map(|_| OnceCell::new()).collect();
         let reach = Reach::of(directors, slots);
         let mut load = BTreeMap::new();
-        for slot in slots.iter().filter(|slot| !slot.over) {
+        for slot in slots.iter().filter(|slot| !slot.over && slot.owner.is_none()) {
             if let Some(node) = slot.handover.or(slot.holder) {
                 *load.entry(node).or_default() += 1;
             }
@@ -252,7 +254,9 @@ impl Round<'_> {
     fn run(mut self) -> Placement {
         let slots = self.board.slots;
         for (index, slot) in slots.iter().enumerate() {
-            if slot.over {
+            if let Some(owner) = slot.owner {
+                self.share(index, slot, owner);
+            } else if slot.over {
                 self.grant(index, slot);
             } else if let Some(holder) = slot.holder {
                 self.keep_or_hand_over(index, slot, holder);
@@ -263,6 +267,22 @@ impl Round<'_> {
             self.balance();
         }
         self.placement
+    }
+
+    fn share(&mut self, index: usize, slot: &Slot<'_>, owner: NodeId) {
+        let group = slot.group;
+        let agrees_by = self.due(slot, owner, AGREES_WITHIN);
+        match self.board.step(index) {
+            Step::Stay => {}
+            Step::Disagrees if self.now < agrees_by => self.wake_at(Some(agrees_by)),
+            Step::Join | Step::Disagrees => {
+                let cause = if slot.holder.is_some() { Cause::Expired } else { slot.cause };
+                self.placement.decisions.push(Decision::Grant { group, to: owner, cause });
+            }
+            Step::Leave { to, cause } => {
+                self.placement.decisions.push(Decision::Handover { group, to, cause });
+            }
+        }
     }
 
     fn grant(&mut self, index: usize, slot: &Slot<'_>) {
@@ -347,7 +367,7 @@ impl Round<'_> {
         for (index, slot) in self.board.slots.iter().enumerate() {
             let pinned = slot.pin.is_some_and(|pin| self.board.eligible(index, pin));
             let Some(holder) = slot.holder.filter(|_| !slot.over) else { continue };
-            if !slot.preempt() || pinned || !self.board.eligible(index, holder) {
+            if slot.owner.is_some() || !slot.preempt() || pinned || !self.board.eligible(index, holder) {
                 continue;
             }
             let held_with = self.board.standing(index, holder).map(Standing::fitness);
@@ -403,6 +423,7 @@ pub(super) fn why_not(holder: &Standing) -> Option<Unfit> {
         Bar::Yields(_) => Unfit::Because(Cause::Yielded),
         Bar::Witness
         | Bar::InterfaceDown(_)
+        | Bar::Neighbours(_)
         | Bar::Fault(_)
         | Bar::Unable(_)
         | Bar::NoWay(_)

@@ -7,6 +7,7 @@ use leasehold_model::{BootNanos, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::decide::{Board, Placer, Unfit, why_not};
+use super::shares::{AGREES_WITHIN, Share, Step};
 use super::{Bar, Cause, Decision, Director, Slot, Soundness, Standing};
 
 /// Made for one instance at one instant; [`fmt::Display`] says it in plain words.
@@ -38,6 +39,8 @@ pub enum Holding {
         from: String,
         to: String,
     },
+    /// The directors that serve a shared instance.
+    Shared(Vec<String>),
 }
 
 /// One member's line in the explanation.
@@ -67,16 +70,19 @@ impl Placer {
         let decision = placement.decisions.iter().find(|one| one.group() == group);
         let board = Board::new(directors, slots, leader);
         let teller = Teller { placer: self, board: &board, index, slot, now };
+        let (holding, parts, next) = match slot.owner {
+            Some(_) => teller.shared(),
+            None => (teller.holding(), teller.parts(), teller.next(decision)),
+        };
         Some(Explanation {
             instance: slot.name.to_owned(),
-            holding: teller.holding(),
+            holding,
             cause: slot.cause,
             changed_ago_ms: ms(slot.changed_ago),
             pin: slot.pin.map(|pin| teller.name(pin)),
             preempt: slot.preempt(),
             preempt_delay_ms: slot.preempt_delay_ms(),
-            parts: teller.parts(),
-            next: teller.next(decision),
+parts, next,
         })
     }
 }
@@ -118,6 +124,39 @@ impl Teller<'_> {
             }
         };
         all.map(part).collect()
+    }
+
+    /// For a shared instance, in which each director stands for its own share.
+    fn shared(&self) -> (Holding, Vec<Part>, Vec<String>) {
+        let shares = self.board.shares(self.index);
+        let since = |one: &Share<'_>| {
+            self.placer.eligible_since(self.board.slots[one.slot].group, one.node)
+        };
+        let part = |one: &Share<'_>| Part {
+            name: self.name(one.node),
+            holds: !self.board.slots[one.slot].over,
+            eligible_ms: since(one).map(|since| ms(self.now.since(since))),
+            standing: one.standing.clone(),
+        };
+        let parts: Vec<Part> = shares.iter().map(part).collect();
+        let next = |one: &Share<'_>| {
+            let name = self.name(one.node);
+            let left = since(one).unwrap_or(self.now).after(AGREES_WITHIN).since(self.now);
+            match (self.board.step(one.slot), one.serves, one.standing.eligible()) {
+                (Step::Join, ..) => Some(format!("{name} joins")),
+                (Step::Disagrees, ..) => Some(format!(
+                    "{name} joins when it finds the same real servers up as the others, or in {}",
+                    span(ms(left))
+                )),
+                (Step::Leave { .. }, ..) => Some(format!("{name} stops serving it")),
+                (Step::Stay, true, false) if !one.standing.bars.contains(&Bar::Unheard) => {
+                    Some(format!("it stays with {name} until another director serves it"))
+                }
+                (Step::Stay, ..) => None,
+            }
+        };
+        let holders = parts.iter().filter(|one| one.holds).map(|one| one.name.clone());
+        (Holding::Shared(holders.collect()), parts, shares.iter().filter_map(next).collect())
     }
 
     fn next(&self, decision: Option<&Decision>) -> Vec<String> {
@@ -226,14 +265,22 @@ impl fmt::Display for Explanation {
             Holding::Moving { from, to } => {
                 writeln!(f, "{name} is moving from {from} to {to}")?;
             }
+            Holding::Shared(holders) if holders.is_empty() => {
+                writeln!(f, "{name} is shared, and held by nobody")?;
+            }
+            Holding::Shared(holders) => writeln!(f, "{name} is shared by {}", holders.join(", "))?,
         }
-        writeln!(f, "  why:  {}", self.cause)?;
+        let is_shared = matches!(self.holding, Holding::Shared(_));
+        if !is_shared {
+            writeln!(f, "  why:  {}", self.cause)?;
+        }
         if let Some(pin) = &self.pin {
             writeln!(f, "  pin:  an operator moved it to {pin}; that outranks priorities")?;
         }
         let width = self.parts.iter().map(|part| part.name.chars().count()).max().unwrap_or(0);
         for part in &self.parts {
-            writeln!(f, "  {:width$}  {part}", part.name)?;
+            let rank = if is_shared { "director".to_owned() } else { part.rank() };
+            writeln!(f, "  {:width$}  {rank}{part}", part.name)?;
         }
         for next in &self.next {
             writeln!(f, "  next: {next}")?;
@@ -242,15 +289,21 @@ impl fmt::Display for Explanation {
     }
 }
 
+impl Part {
+    fn rank(&self) -> String {
+        let Standing { configured, delta, effective, .. } = &self.standing;
+        match (configured, delta) {
+            (0, _) => "spare".to_owned(),
+            (_, 0) => format!("priority {effective}"),
+            (_, _) => format!("priority {effective} ({configured}{delta:+} by tracking)"),
+        }
+    }
+}
+
+/// What follows the director's rank.
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Standing { bars, configured, delta, effective, foreign, impaired, remark, .. } =
-            &self.standing;
-        match (configured, delta) {
-            (0, _) => f.write_str("spare")?,
-            (_, 0) => write!(f, "priority {effective}")?,
-            (_, _) => write!(f, "priority {effective} ({configured}{delta:+} by tracking)")?,
-        }
+        let Standing { bars, foreign, impaired, remark, .. } = &self.standing;
         if self.holds {
             f.write_str(", holds it")?;
         }

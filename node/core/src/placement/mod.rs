@@ -10,6 +10,8 @@
 //! by: an operator's pin, [`Soundness`], priority, being the holder, fewest leases, not being the
 //! leader, lowest node id.
 //!
+//! A shared instance has a group for each director, and rules of its own: see `shares.rs`.
+//!
 //! Placement converges. A preemption raises the sum of the holders' fitness; a balancing move keeps
 //! that sum and evens out the loads. So with unchanged reports, groups never move in circles.
 
@@ -17,6 +19,7 @@ mod decide;
 mod explain;
 mod outlook;
 mod reach;
+mod shares;
 mod standing;
 
 #[cfg(test)]
@@ -58,6 +61,8 @@ pub struct Slot<'a> {
     pub name: &'a str,
     /// Never empty.
     pub members: Vec<(&'a str, &'a Instance)>,
+    /// Of a share: the only director that may hold it. An instance's shares are listed in a row.
+    pub owner: Option<NodeId>,
     pub holder: Option<NodeId>,
     /// The group has no holder, or its lease has certainly expired: it may be granted.
     pub over: bool,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use leasehold_model::{ForeignMaster, Instance, OWNER, Role};
+use leasehold_model::{Eligibility, ForeignMaster, Instance, OWNER, Role};
 use serde::{Deserialize, Serialize};
 
 use super::{Director, Slot};
@@ -17,6 +17,8 @@ pub enum Bar {
     Drained,
     Stopping,
     InterfaceDown(String),
+    /// The instance is shared, and other machines are on this interface's link.
+    Neighbours(String),
     /// A tracked script, file, process or interface puts the instance into the fault state.
     Fault(String),
     /// A router from outside the cluster has the addresses.
@@ -137,6 +139,7 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
                 slot.members.iter().flat_map(|(_, one)| interfaces(one, director.name)).collect();
             let down = needed.into_iter().filter(|name| !report.interfaces_up.contains(*name));
             bars.extend(down.map(|name| Bar::InterfaceDown(name.to_owned())));
+            bars.extend(with_neighbours(director.name, report, slot).map(Bar::Neighbours));
             let of = |map: &BTreeMap<String, String>| {
                 slot.members.iter().filter_map(|(name, _)| map.get(*name).cloned()).collect()
             };
@@ -172,6 +175,14 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
     let soundness = if impaired.is_some() { Soundness::Impaired } else { Soundness::Whole };
     Standing { bars, configured, delta, effective, foreign, impaired, soundness, remark }
         .with_lag(director.lag, slot.holder == Some(director.node) && !slot.over)
+}
+
+/// An interface of a shared VIP that is up, and that the director has not found to lack neighbours.
+fn with_neighbours(director: &str, report: &Eligibility, slot: &Slot<'_>) -> Option<String> {
+    let (_, instance) = slot.members.iter().find(|(_, one)| one.shared)?;
+    let all = instance.vips().map(|vip| instance.interface_of(vip, director));
+    let mut up = all.filter(|name| report.interfaces_up.contains(*name));
+    up.find(|name| !report.without_neighbours.contains(*name)).map(str::to_owned)
 }
 
 /// The effective priority, configured priority and tracking delta of the instance with the lowest
@@ -215,6 +226,11 @@ impl fmt::Display for Bar {
             Self::Drained => f.write_str("drained"),
             Self::Stopping => f.write_str("stopping"),
             Self::InterfaceDown(name) => write!(f, "interface {name} is down or missing"),
+            Self::Neighbours(name) => write!(
+                f,
+                "{name} has neighbours, and on a link only one director may answer for a VIP: put \
+                 a shared VIP on lo or a dummy interface"
+            ),
             Self::Fault(why) => write!(f, "fault: {why}"),
             Self::Yields(why) => write!(f, "it yields to a router from outside: {why}"),
             Self::Unable(why) => write!(f, "it could not serve it: {why}"),

@@ -14,6 +14,9 @@ use crate::tracking::foresee;
 /// per round and can reach this limit.
 pub(super) const ROUNDS: usize = 64;
 
+/// Stands for the holders of a shared instance, where they are not named.
+const SHARERS: &str = "its directors";
+
 /// The leader's view of the cluster, from which the prediction starts.
 #[derive(Clone, Copy, Debug)]
 pub struct Outlook<'a> {
@@ -54,9 +57,14 @@ pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Mov
         })
         .collect();
     let name = |node: NodeId| name_of(outlook.directors, node);
+    let was_shared = |name: &str| before.instances.get(name).is_some_and(|one| one.shared);
     let mut all = Vec::new();
     for instance in after.instances.keys() {
         let Some((slot, rest)) = homes.get(instance.as_str()) else { continue };
+        if slot.owner.is_some() || was_shared(instance) {
+            all.extend(shared(outlook, &rests, instance, was_shared(instance)));
+            continue;
+        }
         let from = outlook.held.get(instance).copied();
         let is_new = !before.instances.contains_key(instance);
         if from == rest.holder && !(is_new && from.is_none()) {
@@ -67,13 +75,51 @@ pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Mov
         all.push(Move { subject: Subject::Instance, name: instance.clone(), from, to, why });
     }
     for instance in before.instances.keys().filter(|one| !after.instances.contains_key(*one)) {
-        let Some(from) = outlook.held.get(instance).copied().map(name) else { continue };
+        let from = outlook.held.get(instance).copied().map(name);
+        let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARERS.to_owned())) else { continue };
         let (name, why) = (instance.clone(), "it is removed".to_owned());
         all.push(Move { subject: Subject::Instance, name, from: Some(from), to: None, why });
     }
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all.extend(vips(before, after, outlook, |instance| homes.get(instance)?.1.holder));
     (all, more)
+}
+
+/// The change of holders of an instance that is shared, or was.
+fn shared(
+    outlook: &Outlook<'_>,
+    rests: &BTreeMap<GroupId, Rest>,
+    instance: &str,
+    was_shared: bool,
+) -> Option<Move> {
+    let is_of_it = |slot: &&Slot<'_>| slot.members.iter().any(|(name, _)| *name == instance);
+    let slots: Vec<&Slot<'_>> = outlook.slots.iter().filter(is_of_it).collect();
+    let names = |holder: &dyn Fn(&Slot<'_>) -> Option<NodeId>| {
+        let all = slots.iter().filter_map(|slot| Some(name_of(outlook.directors, holder(slot)?)));
+        all.reduce(|all, one| format!("{all}, {one}"))
+    };
+    let to = names(&|slot| rests.get(&slot.group)?.holder);
+    let (from, told) = match (was_shared, slots.first()?.owner) {
+        (true, Some(_)) => (names(&|slot| slot.holder), "every fit director serves it"),
+        (true, None) => (Some(SHARERS.to_owned()), "it is no longer shared"),
+        (false, _) => {
+            let holder = outlook.held.get(instance);
+            (holder.map(|node| name_of(outlook.directors, *node)), "it is shared")
+        }
+    };
+    if was_shared && from == to {
+        return None;
+    }
+    let why = match to {
+        Some(_) => told.to_owned(),
+        None => why(outlook.directors, slots[0], None, &Rest::default()),
+    };
+    Some(Move { subject: Subject::Instance, name: instance.to_owned(), from, to, why })
+}
+
+/// Who holds the group once it has gone to `to`. A share that is handed over just ends.
+fn holder_after(slot: &Slot<'_>, to: NodeId) -> Option<NodeId> {
+    slot.owner.is_none_or(|owner| owner == to).then_some(to)
 }
 
 fn name_of(directors: &[Director<'_>], node: NodeId) -> String {
@@ -90,7 +136,7 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
     for slot in &mut slots {
         // Regardless of the change, pending handovers complete and silent holders lose their
         // leases.
-        slot.holder = slot.handover.take().or(slot.holder);
+        slot.holder = slot.handover.take().map_or(slot.holder, |to| holder_after(slot, to));
         slot.over |= slot.holder.is_none_or(|holder| !heard(holder));
     }
     let mut decided = BTreeMap::new();
@@ -110,7 +156,8 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
                 *decision;
             decided.insert(group, (cause, now));
             for slot in slots.iter_mut().filter(|slot| slot.group == group) {
-                (slot.holder, slot.over, slot.cause) = (Some(to), false, cause);
+                let holder = holder_after(slot, to);
+(slot.holder, slot.over, slot.cause) = (holder, holder.is_none(), cause);
             }
         }
         if placement.decisions.is_empty() {
@@ -176,12 +223,13 @@ fn vips(
     for (address, new) in is {
         let Some(old) = was.get(&address).filter(|old| **old != new) else { continue };
         let (from, to) = (outlook.held.get(*old).copied(), rests_at(new));
-        let Some(holder) = from.filter(|_| from != to) else { continue };
+        let is_shared = after.instances[new].shared;
+        let Some(holder) = from.filter(|_| from != to || is_shared) else { continue };
         let holder = name_of(outlook.directors, holder);
         all.push(Move {
             subject: Subject::Vip,
             name: address.to_string(),
-            to: to.map(|node| name_of(outlook.directors, node)),
+            to: if is_shared { Some(SHARERS.to_owned()) } else { to.map(|node| name_of(outlook.directors, node)) },
             why: format!("from {old} to {new}, once {holder} has let go of it"),
             from: Some(holder),
         });

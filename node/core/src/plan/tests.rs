@@ -154,6 +154,7 @@ impl Site {
                     group: GroupId(group),
                     name: unit.name,
                     members: unit.members.clone(),
+ owner: None,
                     holder,
                     over: holder.is_none(),
                     handover: None,

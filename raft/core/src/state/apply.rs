@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revision, Role, Zoned};
 
+use super::shares::{self, Shares};
 use super::{
     Cause, Command, Entry, FIRST, Lease, Member, Note, Outcome, Retiring, Revised, State, Token,
 };
@@ -65,7 +66,7 @@ impl State {
             }
             Command::Override { real_server, word } => self.say(real_server, *word),
             Command::Address { node, address } => self.readdress(*node, address),
-            Command::Remove { node } => self.remove(*node),
+            Command::Remove { node } => self.remove(index, at, *node),
             Command::Asked { command, .. } => self.change(index, at, command),
             Command::Record { news } => {
                 let journal = Arc::make_mut(&mut self.journal);
@@ -129,28 +130,40 @@ impl State {
         if *config == self.config {
             return Outcome::Applied { revision: self.revision, changed: false };
         }
-        let groups = self.groups_of(config);
-        self.retire_departing(index, config, &groups);
-        self.groups = Arc::new(groups);
-        let kept: BTreeSet<GroupId> = self.groups.values().copied().collect();
-        self.leases.retain(|group, _| kept.contains(group));
-        self.pins.retain(|group, _| kept.contains(group));
-        for group in kept {
-            let new = || Lease { since_unix_ms: at, ..Lease::default() };
-            self.leases.entry(group).or_insert_with(new);
-        }
+        self.regroup(index, at, config);
         self.forget_overrides_of_removed(config);
         self.draft = None;
         self.revise(index, at, config, note, unshared_bytes);
         Outcome::Applied { revision: self.revision, changed: true }
     }
 
-    /// The group of every instance in `next`. A group keeps its number, and with it its holder,
-    /// as long as one of its instances is in it.
+    /// Gives each director that joined its shares, and takes them from one that was removed.
+    fn follow_members(&mut self, index: u64, at: u64) {
+        if !self.shares.is_empty() {
+            self.regroup(index, at, &self.config.clone());
+        }
+    }
+
+    /// Makes the groups and their leases those of `next`.
+    fn regroup(&mut self, index: u64, at: u64, next: &Config) {
+        let (groups, shares) = (self.groups_of(next), self.shares_of(next));
+        self.retire_departing(index, next, &groups, &shares);
+        (self.groups, self.shares) = (Arc::new(groups), Arc::new(shares));
+        let kept: BTreeSet<GroupId> = self.all_groups().map(|(_, group)| *group).collect();
+        self.leases.retain(|group, _| kept.contains(group));
+        self.pins.retain(|group, _| kept.contains(group));
+        for group in kept {
+            let new = || Lease { since_unix_ms: at, ..Lease::default() };
+            self.leases.entry(group).or_insert_with(new);
+        }
+    }
+
+    /// The group of every instance in `next` that is not shared. A group keeps its number, and with
+    /// it its holder, as long as one of its instances is in it.
     fn groups_of(&mut self, next: &Config) -> BTreeMap<String, GroupId> {
         let mut groups = BTreeMap::new();
         let mut taken = BTreeSet::new();
-        for unit in next.units() {
+        for unit in next.units().into_iter().filter(|unit| !unit.members[0].1.shared) {
             let had = unit.members.iter().filter_map(|(name, _)| self.groups.get(*name));
             let group = had.copied().find(|group| !taken.contains(group)).unwrap_or_else(|| {
                 self.next_group += 1;
@@ -169,26 +182,22 @@ impl State {
         index: u64,
         next: &Config,
         next_groups: &BTreeMap<String, GroupId>,
+        next_shares: &Shares,
     ) {
         let mut stays: BTreeSet<(GroupId, Zoned)> = BTreeSet::new();
-        for (name, instance) in &next.instances {
-            let Some(group) = next_groups.get(name) else { continue };
+        for (name, group) in shares::all(next_groups, next_shares) {
+            let Some(instance) = next.instances.get(name) else { continue };
             stays.extend(instance.vips().map(|vip| (*group, instance.zoned(vip))));
         }
-        for (name, instance) in &self.config.instances {
-            let Some(group) = self.groups.get(name) else { continue };
-            let Some(lease) = self.leases.get(group) else { continue };
-            let Some(holder) = lease.holder else { continue };
-            for vip in instance.vips() {
-                let vip = instance.zoned(vip);
-                if !stays.contains(&(*group, vip)) {
-                    self.retiring.push(Retiring {
-                        vip,
-                        group: *group,
-                        epoch: lease.epoch,
-                        holder,
-                        index,
-                    });
+        for (name, &group) in shares::all(&self.groups, &self.shares) {
+            let Some(instance) = self.config.instances.get(name) else { continue };
+            let Some(&Lease { holder: Some(holder), epoch, .. }) = self.leases.get(&group) else {
+                continue;
+            };
+            for vip in instance.vips().map(|vip| instance.zoned(vip)) {
+                if !stays.contains(&(group, vip)) {
+                    let shared = instance.shared;
+                    self.retiring.push(Retiring { vip, group, epoch, holder, index, shared });
                 }
             }
         }
@@ -223,9 +232,9 @@ impl State {
         replaces: Epoch,
         cause: Cause,
     ) -> Outcome {
-        let member = self.members.contains_key(&holder);
+        let may_hold = self.may_hold(group, holder);
         let Some(lease) = self.leases.get_mut(&group) else { return Outcome::Stale };
-        if lease.epoch != replaces || !member {
+        if lease.epoch != replaces || !may_hold {
             return Outcome::Stale;
         }
         *lease = Lease {
@@ -253,7 +262,7 @@ impl State {
     ) -> Outcome {
         // Also where the group itself is gone: its addresses may be waiting for this.
         self.end_of(group, epoch);
-        let next = next.filter(|node| self.members.contains_key(node));
+        let next = next.filter(|node| self.may_hold(group, *node));
         let Some(lease) = self.leases.get_mut(&group) else { return Outcome::Stale };
         if lease.epoch != epoch || lease.holder.is_none() {
             return Outcome::Stale;
@@ -266,6 +275,10 @@ impl State {
             self.pins.remove(&group);
         }
         Outcome::Done
+    }
+
+    fn may_hold(&self, group: GroupId, node: NodeId) -> bool {
+        self.members.contains_key(&node) && self.owner(group).is_none_or(|owner| owner == node)
     }
 
     fn end_of(&mut self, group: GroupId, epoch: Epoch) {
@@ -397,10 +410,11 @@ impl State {
             format: FIRST,
         };
         self.members.insert(node, member);
+        self.follow_members(index, at);
         Outcome::Admitted { node, role }
     }
 
-    fn remove(&mut self, node: NodeId) -> Outcome {
+    fn remove(&mut self, index: u64, at: u64, node: NodeId) -> Outcome {
         if !self.members.iter().any(|(id, one)| *id != node && one.votes) {
             return Outcome::Refused("the last voter can't be removed".to_owned());
         }
@@ -413,6 +427,7 @@ impl State {
                 lease.handover = None;
             }
         }
+        self.follow_members(index, at);
         Outcome::Done
     }
 }

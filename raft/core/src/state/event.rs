@@ -94,6 +94,9 @@ pub struct Move {
     pub cause: Cause,
     /// Who asked for the `move` or `drain` behind it.
     pub author: Option<String>,
+    /// The instances are shared: `from` stopped serving them, or `to` began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
 }
 
 /// What only the leader knows of a move. It adds this once the new holder has renewed.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Entrance, Instance, Vip};
+use leasehold_model::{Change, Config, Entrance, Instance, Vip};
 
 use super::{Command, Member, State};
 
@@ -18,11 +18,14 @@ use super::{Command, Member, State};
 ///    and `track_gateway`;
 /// 3. [`Command::Revise`], [`Command::Discard`], [packed](State::pack) snapshots, `script_at`,
 ///    and documents that earlier versions refuse;
-/// 4. [`Command::Asked`], [`Command::Record`] and [`Command::Silence`].
+/// 4. [`Command::Asked`], [`Command::Record`], [`Command::Silence`] and shared instances.
 pub const FORMAT: u8 = 4;
 
 /// The first format in which members add to the journal.
 pub const EVENTS: u8 = 4;
+
+/// The first format with shared instances.
+const SHARED: u8 = 4;
 
 /// The first format in which a revision is stored as its changes.
 pub const CHANGES: u8 = 3;
@@ -46,6 +49,7 @@ impl Command {
     pub fn format(&self) -> u8 {
         match self {
             Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
+            Self::Revise(part) if part.changes.iter().any(writes_shared) => SHARED,
             Self::Revise(_) | Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
             Self::Apply { config, .. } => format_of(config),
@@ -66,8 +70,15 @@ impl Command {
     }
 }
 
+fn writes_shared(change: &Change) -> bool {
+    matches!(change, Change::Instance(_, Some(instance)) if instance.shared)
+}
+
 /// The earliest format whose documents have every setting of this one.
 fn format_of(config: &Config) -> u8 {
+    if has_shared(config) {
+        return SHARED;
+    }
     if breaks_earlier_rules(config) {
         return 3;
     }
@@ -78,6 +89,10 @@ fn format_of(config: &Config) -> u8 {
         one.track_gateway.is_empty() && one.vips().all(|vip| seen.insert(vip.address))
     };
     if config.instances.values().all(is_first) { FIRST } else { 2 }
+}
+
+fn has_shared(config: &Config) -> bool {
+    config.instances.values().any(|one| one.shared)
 }
 
 /// Whether an earlier version could not decode `config`, or would refuse every edit of it.
@@ -140,7 +155,9 @@ impl State {
     #[must_use]
     pub fn format(&self) -> u8 {
         if self.draft.is_some() || self.history.is_shared() {
-            return CHANGES;
+            let draft = self.draft.iter().map(|draft| &*draft.config);
+            let mut all = self.history.documents().chain(draft).chain([&*self.config]);
+            return if all.any(has_shared) { SHARED } else { CHANGES };
         }
         let past = self.history.documents().map(format_of);
         past.fold(format_of(&self.config), u8::max)

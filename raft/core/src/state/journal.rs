@@ -114,7 +114,7 @@ impl Journal {
             &event.what
         {
             self.absent.remove(node);
-        } else if let What::Moved(moved) = &event.what {
+        } else if let What::Moved(moved @ Move { shared: false, .. }) = &event.what {
             *self.totals.moves.entry(moved.cause).or_default() += moved.instances.len() as u64;
         }
         let (events, kept) = match event.what.is_routine() {
@@ -198,15 +198,16 @@ impl State {
             return;
         }
         let mut moves: BTreeMap<_, Vec<String>> = BTreeMap::new();
-        for (instance, group) in self.groups.iter() {
+        for (instance, group) in self.all_groups() {
             if let Some(from) = before.holders.get(group) {
                 let lease = &self.leases[group];
-                moves.entry((*from, lease.holder, lease.cause)).or_default().push(instance.clone());
+                let shared = self.shares.contains_key(instance);
+ moves.entry((*from, lease.holder, lease.cause, shared)).or_default().push(instance.clone());
             }
         }
-        for ((from, to, cause), instances) in moves {
+        for ((from, to, cause, shared), instances) in moves {
             let [from, to] = [from, to].map(|node| node.map(|node| self.name_of(node)));
-            let mut moved = Move { instances, epoch, from, to, cause, author: None };
+            let mut moved = Move { instances, epoch, from, to, cause, author: None, shared };
             moved.author = self.journal.author_of(&moved);
             Arc::make_mut(&mut self.journal).push(Event::new(at, What::Moved(moved)));
         }

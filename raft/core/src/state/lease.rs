@@ -13,7 +13,7 @@ pub struct Lease {
     /// When, by the proposer's wall clock; for people to read.
     pub since_unix_ms: u64,
     pub cause: Cause,
-    /// The holder is to release in favour of this node.
+    /// The holder is to release in favour of this node. Of a share: this node serves its own.
     #[serde(default)]
     pub handover: Option<NodeId>,
 }
@@ -32,4 +32,7 @@ pub struct Retiring {
     pub holder: NodeId,
     /// The entry that took the address out of the group.
     pub index: u64,
+    /// The group was a share. Shared instances need not wait for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
 }

@@ -14,6 +14,7 @@ mod journal;
 mod lease;
 mod packed;
 mod recover;
+mod shares;
 mod view;
 
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use journal::{Absence, EVENTS_KEPT, Journal, SILENCES_MS, Silence, Totals};
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use recover::RECOVERY_GAP;
+pub use shares::Shares;
 pub use view::{Elsewhere, Held};
 
 /// Everything the group agrees on.
@@ -56,11 +58,14 @@ pub struct State {
     /// The revision that is being sent, if it needs several entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draft: Option<Draft>,
-    /// The group of each instance in `config`; those of a sync group share one.
+    /// The group of each instance in `config` that is not shared. A sync group's have the same.
     pub groups: Arc<BTreeMap<String, GroupId>>,
+    /// The groups of each shared instance in `config`, one for each director.
+    #[serde(default, skip_serializing_if = "nothing_shared")]
+    pub shares: Arc<Shares>,
     /// Numbers of groups are not reused: a late packet of an old group must not meet a new one.
     pub next_group: u32,
-    /// One for each group in `groups`.
+    /// One for each group in `groups` and `shares`.
     pub leases: BTreeMap<GroupId, Lease>,
     /// Addresses that an old holder may still answer for.
     pub retiring: Vec<Retiring>,
@@ -112,6 +117,10 @@ pub struct Token {
 
 fn none_said(overrides: &Arc<Overrides>) -> bool {
     overrides.is_empty()
+}
+
+fn nothing_shared(shares: &Arc<Shares>) -> bool {
+    shares.is_empty()
 }
 
 fn nothing_noted(history: &Arc<History>) -> bool {

@@ -33,6 +33,12 @@ impl State {
         member.votes = true;
         member.incarnation = 0;
         self.members = BTreeMap::from([(NodeId(1), member)]);
+        for shares in Arc::make_mut(&mut self.shares).values_mut() {
+            let own = shares.remove(&survivor).map(|group| (NodeId(1), group));
+            for lost in std::mem::replace(shares, own.into_iter().collect()).values() {
+                self.leases.remove(lost);
+            }
+        }
         cluster.clone_into(&mut self.cluster);
         self.applied = self.applied.saturating_add(RECOVERY_GAP);
         let epoch = Epoch(self.applied);

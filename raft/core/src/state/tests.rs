@@ -16,6 +16,7 @@ mod format;
 mod history;
 mod journal;
 mod overrides;
+mod shares;
 mod zones;
 
 const A: NodeId = NodeId(1);

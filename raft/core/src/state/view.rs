@@ -20,18 +20,25 @@ pub struct Held<'a> {
 
 /// VIPs that another node may still answer for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Elsewhere(BTreeSet<Zoned>);
+pub struct Elsewhere {
+    exclusive: BTreeSet<Zoned>,
+    shared: BTreeSet<Zoned>,
+}
 
 impl Elsewhere {
+    /// Whether `instance` must not answer for `vip` yet. A VIP that was and is shared never waits.
     #[must_use]
-    pub fn has(&self, vip: Zoned) -> bool {
+    pub fn holds_back(&self, instance: &Instance, vip: &Vip) -> bool {
+        let vip = instance.zoned(vip);
         // What the first release noted has no zone: it may be any.
-        self.0.contains(&vip) || self.0.contains(&Zoned { zone: 0, ..vip })
+        self.exclusive.contains(&vip)
+            || self.exclusive.contains(&Zoned { zone: 0, ..vip })
+            || (!instance.shared && self.shared.contains(&vip))
     }
 }
 
 impl State {
-    /// The group, instance and lease of every instance, by name.
+    /// The group, instance and lease of every instance in `groups`, by name.
     pub fn instances(&self) -> impl Iterator<Item = (&str, GroupId, &Instance, &Lease)> {
         // Both maps are sorted by name, so one walk pairs them.
         let mut groups = self.groups.iter().peekable();
@@ -42,15 +49,29 @@ impl State {
         })
     }
 
-    /// What each lease covers, with its group and lease.
+    /// What each lease covers, with its group and lease. The shares of an instance come in a row.
     pub fn units(&self) -> impl Iterator<Item = (Unit<'_>, GroupId, &Lease)> {
-        self.config.units().into_iter().filter_map(|unit| {
+        let exclusive = self.config.units().into_iter().filter_map(|unit| {
             let group = *self.groups.get(unit.members.first()?.0)?;
             Some((unit, group, self.leases.get(&group)?))
+        });
+        exclusive.chain(self.shared().map(|(name, group, instance, lease)| {
+            (Unit { name, sync_group: None, members: vec![(name, instance)] }, group, lease)
+        }))
+    }
+
+    /// As [`instances`](Self::instances), for the shares that are not in `groups`.
+    pub fn shared(&self) -> impl Iterator<Item = (&str, GroupId, &Instance, &Lease)> {
+        let apart = self.shares.iter().filter(|(name, _)| !self.groups.contains_key(*name));
+        apart.flat_map(move |(name, shares)| {
+            shares.values().filter_map(move |group| {
+                let instance = self.config.instances.get(name)?;
+                Some((name.as_str(), *group, instance, self.leases.get(group)?))
+            })
         })
     }
 
-    /// The group of the instance or sync group of this name.
+    /// The group of the instance or sync group of this name; of a shared instance, the first.
     #[must_use]
     pub fn group_named(&self, name: &str) -> Option<GroupId> {
         let of_group = || self.units().find(|(unit, ..)| unit.name == name).map(|one| one.1);
@@ -60,10 +81,11 @@ impl State {
     /// What `node` may hold, as far as the log tells.
     #[must_use]
     pub fn held_by(&self, node: NodeId) -> Vec<Held<'_>> {
-        let mine = self.instances().filter(|(.., lease)| lease.holder == Some(node));
+        let all = self.instances().chain(self.shared());
+        let mine = all.filter(|(.., lease)| lease.holder == Some(node));
         let elsewhere = self.retiring_elsewhere(node);
         mine.map(|(name, group, instance, lease)| {
-            let open = |vip: &&Vip| !elsewhere.has(instance.zoned(vip));
+            let open = |vip: &&Vip| !elsewhere.holds_back(instance, vip);
             let vips = instance.vips().filter(open).collect();
             let (epoch, handover) = (lease.epoch, lease.handover);
             Held { group, epoch, name, instance, vips, handover }
@@ -74,8 +96,11 @@ impl State {
     /// The VIPs that a node other than `node` may still answer for.
     #[must_use]
     pub fn retiring_elsewhere(&self, node: NodeId) -> Elsewhere {
-        let elsewhere = self.retiring.iter().filter(|one| one.holder != node);
-        Elsewhere(elsewhere.map(|one| one.vip).collect())
+        let vips = |shared| {
+            let all = self.retiring.iter().filter(|one| one.holder != node && one.shared == shared);
+            all.map(|one| one.vip).collect()
+        };
+        Elsewhere { exclusive: vips(false), shared: vips(true) }
     }
 
     /// Whether `node` is the holder of exactly this epoch, and a member.

@@ -9,6 +9,7 @@ mod notify;
 mod real_server;
 mod routing;
 mod service;
+mod shared;
 mod track;
 mod virtual_server;
 mod vrrp;
@@ -149,6 +150,7 @@ pub(super) fn faults_in(config: &Config, syntax: Syntax) -> Vec<Fault> {
     check.at("sync_group", |check| check.sync_groups(config));
     check.tracked(config);
     check.virtual_servers(config);
+    check.shared(config);
     if config.global.dataplane == Dataplane::Nftables {
         check.nftables(config);
     }

@@ -22,6 +22,9 @@ pub(super) fn instance() -> Settings<Instance> {
         virtual_router_id: number(1..=255).required(),
         /// The interface of the VIPs.
         interface: text().required(),
+        /// Every fit director serves the VIPs at once, and routers spread the clients over them.
+        /// Needs an interface without neighbours, such as `lo` or a dummy.
+        shared: boolean(),
         /// The priority of directors that have none of their own.
         priority: number(1..=254).or("a spare, below all others"),
         /// The time between two adverts.

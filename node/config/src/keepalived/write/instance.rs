@@ -43,6 +43,9 @@ impl Writer<'_> {
         self.garp("garp", &instance.garp);
         let own = |written: &str| own(instance, self.director, written);
         self.tracking(&instance.tracking, own);
+        if instance.shared {
+            self.leave_out("shared", "keepalived gives a VIP to one director at a time");
+        }
         if !instance.track_gateway.is_empty() {
             self.leave_out("track_gateway", "keepalived asks no gateway: a vrrp_script can");
         }

@@ -141,6 +141,7 @@ impl World {
                 group: GroupId(u32::try_from(index).unwrap()),
                 name: &group.name,
                 members: group.members(),
+                owner: None,
                 holder: group.holder,
                 over: group.over,
                 handover: group.handover,

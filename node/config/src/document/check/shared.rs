@@ -1,0 +1,97 @@
+//! What shared instances and their virtual servers must fulfil.
+
+use leasehold_model::{Config, ForeignMaster, Forward, Instance, Scheduler, VirtualServer};
+
+use super::Check;
+
+impl Check {
+    pub(super) fn shared(&mut self, config: &Config) {
+        let mut all = config.instances.iter().filter(|(_, one)| one.shared).peekable();
+        if all.peek().is_none() {
+            return;
+        }
+        for (name, instance) in all {
+            self.at_path(&["instance", name, "shared"], |check| {
+                check.shared_instance(config, name, instance);
+            });
+        }
+        let homes = config.homes();
+        for (index, server) in config.virtual_servers.iter().enumerate() {
+            let mut names = homes.of_server(server).into_iter().filter_map(|(_, name)| name);
+            if let Some(name) = names.find(|name| config.instances[*name].shared) {
+                self.at_path(&["virtual_server", &index.to_string()], |check| {
+                    check.shared_server(name, server);
+                });
+            }
+        }
+    }
+
+    fn shared_instance(&mut self, config: &Config, name: &str, instance: &Instance) {
+        let is_grouped = config.sync_groups.values().flat_map(|one| &one.members).any(|one| one == name);
+        let refused = [
+            (is_grouped, "be in a sync group", "it never moves"),
+            (instance.use_vmac.is_some(), "have use_vmac", "routers reach it by a route, not by a MAC address"),
+            (
+                instance.adverts.foreign_master == ForeignMaster::Yield,
+                "yield to a foreign master",
+                "it takes no part in VRRP",
+            ),
+        ];
+        for (_, what, why) in refused.into_iter().filter(|(is_so, ..)| *is_so) {
+            self.error(format!("{name} is shared, so it can't {what}"), why);
+        }
+        if instance.directors.values().any(|one| one.priority.is_some()) || is_weighted(config, instance) {
+            self.warn(
+                format!("{name} is shared, so priorities and tracking weights have no effect"),
+                "every fit director serves it; a tracked item of weight 0 takes one out",
+            );
+        }
+    }
+
+    fn shared_server(&mut self, name: &str, server: &VirtualServer) {
+        let real = server.real_servers.iter().map(|one| one.lb_kind);
+        let mut kinds = real.chain(server.sorry_server.iter().map(|one| one.lb_kind));
+        if kinds.any(|kind| kind.unwrap_or(server.lb_kind) == Forward::Nat) {
+            self.at("lb_kind", |check| {
+                check.error(
+                    format!("{name} is shared, so NAT's answers would miss the director that expects them"),
+                    "lb_kind = \"DR\" or \"TUN\"",
+                );
+            });
+        }
+        if server.ha_suspend {
+            self.at("ha_suspend", |check| {
+                check.error(
+                    format!("{name} is shared, so a director must check real servers before it serves"),
+                    "remove ha_suspend",
+                );
+            });
+        }
+        // Flag 1 is `mh-fallback`.
+        if server.lb_algo != Scheduler::Mh {
+            self.at("lb_algo", |check| {
+                let scheduler = server.lb_algo.name();
+                check.warn(
+                    format!("{name} is shared, and with {scheduler} connections break when a director comes or goes"),
+                    "lb_algo = \"mh\" picks the same real server on every director",
+                );
+            });
+        } else if !server.flags.flag_1 {
+            self.at("lb_algo", |check| {
+                check.warn(
+                    "mh drops the clients of a drained real server",
+                    "flags = [\"mh-fallback\"] sends them to another",
+                );
+            });
+        }
+    }
+}
+
+/// Whether a tracked script, process or interface changes the priority instead of being a fault.
+fn is_weighted(config: &Config, instance: &Instance) -> bool {
+    let tracking = &instance.tracking;
+    let scripts = tracking.scripts.iter().map(|(name, own)| own.weight.or_else(|| config.scripts.get(name)?.weight.weight));
+    let processes = tracking.processes.iter().map(|(name, own)| own.weight.or_else(|| config.processes.get(name)?.weight.weight));
+    let interfaces = tracking.interfaces.values().map(|own| own.weight);
+    scripts.chain(processes).chain(interfaces).flatten().any(|weight| weight != 0)
+}

@@ -1,0 +1,135 @@
+//! Which directors the leader lets serve a shared instance.
+
+use leasehold_model::{Down, Protocol, RealName, Service};
+use leasehold_node_config::document::parse_toml;
+
+use super::*;
+
+const ALL: [NodeId; 3] = [DS1, DS2, DS3];
+
+/// V0 is shared, on an interface that lacks neighbours at these directors.
+fn sharing(routed: &[NodeId]) -> Site {
+    let mut site = Site::new(1);
+    for node in routed {
+        site.director(*node).eligibility.without_neighbours.insert("eth0".to_owned());
+    }
+    let text = "[instance.V0]\nvirtual_router_id = 1\ninterface = \"eth0\"\nshared = true\n\
+                virtual_ipaddress = [\"10.0.0.1\"]\n";
+    let config = Arc::new(parse_toml("site.toml", text).0.unwrap());
+    site.commit(Command::Apply { config, if_revision: None, note: None });
+    site
+}
+
+impl Site {
+    /// The directors that are confirmed a little later. The log names the same, and is at rest.
+    fn servers(&mut self) -> Vec<NodeId> {
+        self.run(2 * TTL);
+        let applied = self.state.applied;
+        self.run(TTL);
+        assert_eq!(self.state.applied, applied);
+        let confirmed = self.directors.iter().filter(|(_, one)| !one.confirmed.is_empty());
+        let servers: Vec<NodeId> = confirmed.map(|(node, _)| *node).collect();
+        assert_eq!(Vec::from_iter(self.state.leases.values().filter_map(|one| one.holder)), servers);
+        servers
+    }
+
+    fn told(&self) -> String {
+        let group = self.state.group_named("V0").unwrap();
+        self.leader.explain(group, self.now, 0).unwrap().to_string()
+    }
+
+    fn drain(&mut self, node: NodeId, drained: bool) {
+        self.commit(Command::Drain { node, drained });
+    }
+
+    fn finds_down(&mut self, node: NodeId, vip: Option<&str>) {
+        let name = |vip: &str| RealName {
+            service: Service::Address(vip.parse().unwrap()),
+            protocol: Protocol::Tcp,
+            address: "10.9.0.1:80".parse().unwrap(),
+        };
+        let named = Arc::new(vip.map(|vip| (name(vip), node.to_string())).into_iter().collect());
+        self.director(node).eligibility.down = Some(Down { named, unnamed: 0 });
+    }
+}
+
+#[test]
+fn every_director_serves_unless_its_interface_has_neighbours() {
+    let mut site = sharing(&[DS1, DS3]);
+    assert_eq!(site.servers(), [DS1, DS3]);
+    let told = site.told();
+    assert!(told.starts_with("V0 is shared by ds1, ds3\n"), "{told}");
+    assert!(told.contains("ds2  director, not eligible: eth0 has neighbours"), "{told}");
+}
+
+#[test]
+fn a_director_that_fails_leaves_and_the_others_keep_their_leases() {
+    let mut site = sharing(&ALL);
+    assert_eq!(site.servers(), ALL);
+    let kept = site.director(DS3).confirmed.clone();
+    site.kill(DS1);
+    let silent = site.directors.remove(&DS2).unwrap();
+    assert_eq!(site.servers(), [DS3]);
+    site.directors.insert(DS2, silent);
+    site.drain(DS1, true);
+    assert_eq!(site.servers(), [DS2, DS3]);
+    assert_eq!(site.director(DS3).confirmed, kept);
+}
+
+#[test]
+fn a_drained_director_leaves_unless_it_is_the_last() {
+    let mut site = sharing(&[DS1, DS2]);
+    site.run(TTL);
+    site.drain(DS1, true);
+    assert_eq!(site.servers(), [DS2]);
+    site.drain(DS2, true);
+    assert_eq!(site.servers(), [DS2]);
+    assert!(site.told().contains("it stays with ds2 until another"), "{}", site.told());
+    site.drain(DS1, false);
+    assert_eq!(site.servers(), [DS1]);
+}
+
+#[test]
+fn impaired_directors_serve_only_if_all_are() {
+    let mut site = sharing(&ALL);
+    site.run(TTL);
+    site.impair(DS1);
+    site.impair(DS2);
+    assert_eq!(site.servers(), [DS3]);
+    site.impair(DS3);
+    assert_eq!(site.servers(), ALL);
+}
+
+#[test]
+fn a_director_joins_when_it_agrees_on_the_real_servers_or_has_waited() {
+    for agrees in [true, false] {
+        let mut site = sharing(&ALL);
+        site.drain(DS1, true);
+        site.finds_down(DS1, None);
+        site.finds_down(DS2, Some("10.0.0.1:80"));
+        site.finds_down(DS3, Some("10.0.0.1:80"));
+        site.run(TTL);
+        site.drain(DS1, false);
+        assert_eq!(site.servers(), [DS2, DS3]);
+        assert!(site.told().contains("ds1 joins when it finds the same"), "{}", site.told());
+        if agrees {
+            site.finds_down(DS1, Some("10.0.0.1:80"));
+        } else {
+            site.run(26 * TTL);
+        }
+        assert_eq!(site.servers(), ALL);
+        site.finds_down(DS2, None);
+        assert_eq!(site.servers(), ALL, "a difference takes nobody out");
+    }
+}
+
+#[test]
+fn the_real_servers_of_other_instances_keep_nobody_waiting() {
+    let mut site = sharing(&ALL);
+    site.drain(DS1, true);
+    site.finds_down(DS1, Some("10.0.0.2:80"));
+    site.finds_down(DS2, None);
+    site.run(TTL);
+    site.drain(DS1, false);
+    assert_eq!(site.servers(), ALL);
+}

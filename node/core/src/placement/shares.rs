@@ -1,0 +1,95 @@
+//! Which directors serve a shared instance.
+//!
+//! Every eligible director does, whatever its priority. One that is impaired or lags serves only if
+//! no sound one can. As with any instance, a director is asked to leave only if another serves.
+//!
+//! IPVS picks the same real server on two directors only if the same ones are up there. A director
+//! that has just started has checked none, so it joins once it agrees with one that serves.
+
+use std::time::Duration;
+
+use leasehold_model::{Cause, NodeId, RealName, Service};
+
+use super::decide::{Board, Unfit, why_not};
+use super::{Soundness, Standing};
+
+/// How long a director waits to agree on the real servers. A difference that lasts is no longer a
+/// matter of timing, and the director may be the one that is right.
+pub(super) const AGREES_WITHIN: Duration = Duration::from_secs(30);
+
+/// What is to become of one share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Stay,
+    Join,
+    /// It would join, but finds other real servers down than those who serve.
+    Disagrees,
+    /// `to` serves the instance too, and goes on.
+    Leave { to: NodeId, cause: Cause },
+}
+
+/// A director, as it stands for its own share.
+#[derive(Clone, Copy)]
+pub(super) struct Share<'a> {
+    pub(super) slot: usize,
+    pub(super) node: NodeId,
+    pub(super) standing: &'a Standing,
+    /// It has the lease, and has not been asked to give it up.
+    pub(super) serves: bool,
+}
+
+impl Share<'_> {
+    fn is_sound(&self) -> bool {
+        self.standing.eligible() && self.standing.soundness > Soundness::Impaired
+    }
+}
+
+impl Board<'_> {
+    /// All shares of the instance that `slot` is a share of.
+    pub(super) fn shares(&self, slot: usize) -> Vec<Share<'_>> {
+        let name = self.slots[slot].name;
+        let is_alike = |one: &usize| self.slots[*one].owner.is_some() && self.slots[*one].name == name;
+        let first = (0..=slot).rev().take_while(is_alike).last().unwrap_or(slot);
+        let share = |slot: usize| {
+            let one = &self.slots[slot];
+            let (node, serves) = (one.owner?, !one.over && one.handover.is_none());
+            Some(Share { slot, node, standing: self.standing(slot, node)?, serves })
+        };
+        (first..self.slots.len()).take_while(is_alike).filter_map(share).collect()
+    }
+
+    pub(super) fn step(&self, slot: usize) -> Step {
+        let all = self.shares(slot);
+        let Some(own) = all.iter().find(|one| one.slot == slot) else { return Step::Stay };
+        let serving = || all.iter().filter(|one| one.serves && one.standing.eligible());
+        if own.serves {
+            let (to, cause) = match why_not(own.standing) {
+                Some(Unfit::Because(cause)) => (serving().next(), cause),
+                None if !own.is_sound() => (serving().find(|one| one.is_sound()), Cause::Unserviceable),
+                // A silent holder can't be asked. Its lease runs out by itself.
+                Some(Unfit::Silent) | None => return Step::Stay,
+            };
+            return to.map_or(Step::Stay, |to| Step::Leave { to: to.node, cause });
+        }
+        let is_needed = own.is_sound() || !all.iter().any(Share::is_sound);
+        if !(self.slots[slot].over && own.standing.eligible() && is_needed) {
+            return Step::Stay;
+        }
+        let mut sound = serving().filter(|one| one.is_sound()).peekable();
+        let agrees = sound.peek().is_none() || sound.any(|one| self.down(one) == self.down(own));
+        if agrees { Step::Join } else { Step::Disagrees }
+    }
+
+    /// The real servers that may be the instance's and that the director finds down, and how many
+    /// more it does not name. `None` until it has said.
+    fn down(&self, share: &Share<'_>) -> Option<(Vec<&RealName>, u32)> {
+        let director = self.directors.iter().find(|one| one.node == share.node)?;
+        let down = director.report?.down.as_ref()?;
+        let (_, instance) = self.slots[share.slot].members[0];
+        let matters = |name: &&RealName| match &name.service {
+            Service::Address(at) => instance.vips().any(|vip| vip.address == at.ip()),
+            Service::Fwmark(_) | Service::Group(_) => true,
+        };
+        Some((down.named.keys().filter(matters).collect(), down.unnamed))
+    }
+}

@@ -1,0 +1,75 @@
+//! Shared instances: one ordinary lease for each director, called its share.
+//!
+//! A share is a group like any other, except that only its own director is ever granted it. So the
+//! lease protocol knows nothing of sharing. An instance that becomes shared, or stops being so, gets
+//! new groups, and its addresses retire from the old ones as any address that leaves a group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_model::{Config, GroupId, NodeId, Role};
+
+use super::State;
+
+/// By instance name, and then by director.
+pub type Shares = BTreeMap<String, BTreeMap<NodeId, GroupId>>;
+
+impl State {
+    /// Every group with its instance's name. A shared instance comes once for each director.
+    pub fn all_groups(&self) -> impl Iterator<Item = (&String, &GroupId)> {
+        all(&self.groups, &self.shares)
+    }
+
+    /// For each instance, the group under whose lease `node` would serve it.
+    #[must_use]
+    pub fn groups_at(&self, node: NodeId) -> Arc<BTreeMap<String, GroupId>> {
+        let mut groups = self.groups.clone();
+        for (name, shares) in self.shares.iter() {
+            if let Some(group) = shares.get(&node) {
+                Arc::make_mut(&mut groups).insert(name.clone(), *group);
+            }
+        }
+        groups
+    }
+
+    /// The state for `node`'s fence and kernel: its own shares are in `groups`, so a shared instance
+    /// looks like any other. No entry may be applied to it.
+    #[must_use]
+    pub fn seen_by(self: Arc<Self>, node: NodeId) -> Arc<Self> {
+        if self.shares.is_empty() {
+            return self;
+        }
+        Arc::new(Self { groups: self.groups_at(node), ..Self::clone(&self) })
+    }
+
+    /// The director whose share `group` is, if it is a share.
+    #[must_use]
+    pub fn owner(&self, group: GroupId) -> Option<NodeId> {
+        self.shares.values().flatten().find(|(_, one)| **one == group).map(|(node, _)| *node)
+    }
+
+    /// The shares of `next` for the present directors. Those that exist keep their numbers.
+    pub(super) fn shares_of(&mut self, next: &Config) -> Shares {
+        let mut shares = Shares::new();
+        for (name, _) in next.instances.iter().filter(|(_, one)| one.shared) {
+            let of_instance = shares.entry(name.clone()).or_default();
+            for (node, _) in self.members.iter().filter(|(_, one)| one.role == Role::Director) {
+                let had = self.shares.get(name).and_then(|all| all.get(node)).copied();
+                let group = had.unwrap_or_else(|| {
+                    self.next_group += 1;
+                    GroupId(self.next_group)
+                });
+                of_instance.insert(*node, group);
+            }
+        }
+        shares
+    }
+}
+
+pub(super) fn all<'a>(
+    groups: &'a BTreeMap<String, GroupId>,
+    shares: &'a Shares,
+) -> impl Iterator<Item = (&'a String, &'a GroupId)> {
+    let shares = shares.iter().flat_map(|(name, all)| all.values().map(move |one| (name, one)));
+    groups.iter().chain(shares)
+}
