@@ -145,7 +145,7 @@ impl Simulation {
         let ttl_ms = u64::try_from(timing.ttl.as_millis()).unwrap_or(u64::MAX);
         // A little less than half the bound either way: the bound is on the ratio.
         let bounds = Bounds { hosts: hosts.len(), ttl_ms, rate: drift * beyond * 49 / 100 };
-        let addresses = [1, 2, 3, 9].map(|last| IpAddr::from([192, 0, 2, last])).to_vec();
+        let addresses = [1, 2, 3, 4, 9].map(|last| IpAddr::from([192, 0, 2, last])).to_vec();
         Self {
             settings,
             bounds,

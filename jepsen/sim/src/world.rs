@@ -50,6 +50,8 @@ pub(crate) struct World {
     plant: Option<Plant>,
     /// The latest epoch that each group was opened under, and by whom.
     opened: BTreeMap<GroupId, (Epoch, usize)>,
+    /// Every group that is or was a director's share of a shared instance.
+    pub(crate) shares: BTreeSet<GroupId>,
     pub(crate) events: u64,
     pub(crate) tally: BTreeMap<&'static str, u64>,
 }
@@ -75,6 +77,7 @@ impl Shared {
             violation: None,
             plant,
             opened: BTreeMap::new(),
+            shares: BTreeSet::new(),
             events: 0,
             tally: BTreeMap::new(),
         })))
@@ -199,7 +202,12 @@ impl World {
             if let Some(host) = answerers.iter().find(unfenced) {
                 self.accuse(format!("host {host} has {address} bound outside its fence"));
             }
-            if answerers.len() > 1 {
+            let shares = |host: &usize| {
+                self.kernels[*host].vips.get(&address).is_some_and(|one| self.shares.contains(one))
+            };
+            if answerers.len() > 1 && answerers.iter().all(shares) {
+                *self.tally.entry("shared").or_default() += 1;
+            } else if answerers.len() > 1 {
                 self.accuse(format!("hosts {answerers:?} answer for {address} at once"));
             }
         }

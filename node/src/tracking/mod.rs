@@ -114,7 +114,7 @@ struct Tracker {
     name: String,
     config: Arc<Config>,
     revision: Revision,
-    groups: Arc<BTreeMap<String, GroupId>>,
+    groups: Vec<(String, GroupId)>,
     /// A group is new, so its first grant may be waiting for this director's results.
     is_awaited: bool,
     followed: Tracking,
@@ -163,8 +163,9 @@ impl Tracker {
             return;
         }
         self.config = config.clone();
-        self.is_awaited |= self.groups != state.groups;
-        self.groups = state.groups.clone();
+        let groups = state.all_groups().map(|(name, group)| (name.clone(), *group)).collect();
+        self.is_awaited |= self.groups != groups;
+        self.groups = groups;
         let followed = followed(config);
         self.scripts.follow(config, &self.name, &followed, tell);
         self.facts.scripts = self.scripts.conditions();

@@ -205,12 +205,14 @@ fn highest(parts: &Parts) -> u64 {
 }
 
 /// Three groups with an address each, and a fourth address that goes from one to the next, and
-/// then to none. The first group prefers the first host.
+/// then to none. The first group prefers the first host. One more instance is shared most of the
+/// time, and gets every other of the second group's turns with the address that wanders.
 fn document(number: u64) -> Result<Config, String> {
     let mut instances = serde_json::Map::new();
-    for vrid in 1..=3_u64 {
+    let visited = if number % 8 == 6 { 4 } else { number % 4 };
+    for vrid in 1..=4_u64 {
         let mut vips = vec![vip(vrid)];
-        if number % 4 == vrid {
+        if visited == vrid {
             vips.push(vip(9));
         }
         instances.insert(
@@ -219,6 +221,8 @@ fn document(number: u64) -> Result<Config, String> {
         );
     }
     instances["VI_1"]["director"] = json!({"host-0": {"priority": 150}});
+    instances["VI_4"]["interface"] = json!("lo");
+    instances["VI_4"]["shared"] = json!(number % 3 != 2);
     let text = json!({
         "global": {"router_id": {COUNTER: number.to_string()}},
         "instance": instances,

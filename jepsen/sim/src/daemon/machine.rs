@@ -35,8 +35,11 @@ pub(super) async fn run(parts: Parts, group: Group, to_leader: ToLeader) {
     let left = parts.world.lock().kernels[parts.host()].vips.clone();
     let adopted = left.into_iter().map(|(vip, group)| (Zoned::new(vip, INTERFACE), group));
     let member = Member::new(settings, adopted.collect(), boot_now());
-    let fit =
-        Eligibility { interfaces_up: [INTERFACE.to_owned()].into(), ..Eligibility::default() };
+    let fit = Eligibility {
+        interfaces_up: [INTERFACE, "lo"].map(str::to_owned).into(),
+        without_neighbours: ["lo".to_owned()].into(),
+        ..Eligibility::default()
+    };
     let (_reporter, eligibility) = watch::channel(fit);
     let (_orderer, orders) = mpsc::channel(1);
     let (desired, done) = (watch::Sender::default(), watch::Sender::default());
@@ -73,8 +76,10 @@ impl Host for Machine {
         }
     }
 
-    fn beat(&mut self, _: &Member, leading: bool) -> BootNanos {
-        self.parts.world.lock().kernels[self.parts.host()].leads = leading;
+    fn beat(&mut self, member: &Member, leading: bool) -> BootNanos {
+        let mut world = self.parts.world.lock();
+        world.kernels[self.parts.host()].leads = leading;
+        world.shares.extend(member.state().shares.values().flat_map(|all| all.values()));
         boot_now().after(self.parts.timing.renew_interval)
     }
 

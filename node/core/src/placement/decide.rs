@@ -254,7 +254,9 @@ impl Round<'_> {
     fn run(mut self) -> Placement {
         let slots = self.board.slots;
         for (index, slot) in slots.iter().enumerate() {
-            if let Some(owner) = slot.owner {
+            if let Some(later) = self.not_before(slot) {
+                self.wake_at(Some(later));
+            } else if let Some(owner) = slot.owner {
                 self.share(index, slot, owner);
             } else if slot.over {
                 self.grant(index, slot);
@@ -285,16 +287,17 @@ impl Round<'_> {
         }
     }
 
-    fn grant(&mut self, index: usize, slot: &Slot<'_>) {
+    /// When a free group may be granted, if that is not yet.
+    fn not_before(&self, slot: &Slot<'_>) -> Option<BootNanos> {
         // After a yield, wait: the foreign master is unknown here until a director reports it.
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
-        let undecided = self.board.directors.iter().any(|one| one.undecided && !one.drained);
-        let fresh = self.placer.fresh.get(&slot.group).filter(|_| undecided);
+        let undecided = || self.board.directors.iter().any(|one| one.undecided && !one.drained);
+        let fresh = self.placer.fresh.get(&slot.group).filter(|_| undecided());
         let wait = if slot.preempt() { FIRST_RESULTS_PREEMPTING } else { FIRST_RESULTS };
-        let not_before = yielded.or_else(|| fresh.map(|since| since.after(wait)));
-        if not_before.is_some_and(|at| self.now < at) {
-            return self.wake_at(not_before);
-        }
+        yielded.or_else(|| fresh.map(|since| since.after(wait))).filter(|at| self.now < *at)
+    }
+
+    fn grant(&mut self, index: usize, slot: &Slot<'_>) {
         let Some(to) = self.board.best(index, |_, _| true) else { return };
         // If the log still names a holder, there was no release: the lease expired.
         let cause = if slot.holder.is_some() { Cause::Expired } else { slot.cause };

@@ -294,7 +294,7 @@ fn letting_go_once_is_not_letting_go_twice() {
     assert_eq!(log.vips(b), ["192.0.2.3"]);
     let vip = Zoned::new("192.0.2.1".parse().unwrap(), "eth0");
     let index = log.index - 1;
-    let left = Retiring { vip, group: WEB, epoch, holder: A, index };
+    let left = Retiring { vip, group: WEB, epoch, holder: A, index, shared: false };
     assert_eq!(log.state.retiring, [left]);
 }
 

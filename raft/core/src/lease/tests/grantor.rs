@@ -266,7 +266,7 @@ fn a_fresh_grant_has_the_time_of_a_lease_to_be_heard_of() {
 /// A's group gave an address away in entry 20.
 fn retiring(state: &mut State) -> Retiring {
     let vip = Zoned::new("192.0.2.1".parse().unwrap(), "eth0");
-    let one = Retiring { vip, group: G, epoch: Epoch(7), holder: A, index: 20 };
+    let one = Retiring { vip, group: G, epoch: Epoch(7), holder: A, index: 20, shared: false };
     state.retiring.push(one.clone());
     one
 }
