@@ -43,7 +43,7 @@ impl Announcer {
 
     /// Announces each of `vips`, by the interface that it is on, once.
     ///
-    /// An interface of neither Ethernet nor InfiniBand has no neighbours to tell, and is passed over.
+    /// An interface without neighbours, or of neither Ethernet nor InfiniBand, is passed over.
     /// Frames go out through the fence: what is closed is not announced.
     ///
     /// # Errors
@@ -107,7 +107,7 @@ impl Announcer {
     }
 }
 
-/// The hardware address of each Ethernet interface, in the form that a socket is bound to.
+/// The hardware address of each Ethernet interface with neighbours, as a socket is bound to it.
 pub(crate) fn link_addresses() -> io::Result<BTreeMap<String, LinkAddr>> {
     let mut links = packet_addresses()?;
     links.retain(|_, link| link.hatype() == libc::ARPHRD_ETHER);
@@ -116,6 +116,7 @@ pub(crate) fn link_addresses() -> io::Result<BTreeMap<String, LinkAddr>> {
 
 fn packet_addresses() -> io::Result<BTreeMap<String, LinkAddr>> {
     let entries = getifaddrs()?
+        .filter(|entry| links::has_neighbours(entry.flags))
         .filter_map(|entry| Some((entry.interface_name, *entry.address?.as_link_addr()?)));
     Ok(entries.collect())
 }

@@ -31,6 +31,8 @@ pub struct Kernel {
     /// Learns of each VIP before it is bound.
     pub sources: Sources,
     own: BTreeSet<IpAddr>,
+    /// The interfaces that those addresses are on.
+    addressed: BTreeSet<String>,
     /// VIPs that are served by an address of the machine's own.
     lent: BTreeSet<Zoned>,
     /// VIPs that stood before the machine's own address still when they had been bound anew.
@@ -72,6 +74,7 @@ impl Kernel {
             addresses,
             sources: Sources::default(),
             own: BTreeSet::new(),
+            addressed: BTreeSet::new(),
             lent: BTreeSet::new(),
             stubborn: BTreeSet::new(),
         })
@@ -140,8 +143,9 @@ impl Kernel {
     /// Where the kernel does not say.
     pub async fn read(&mut self) -> Result<Vec<Bound>, DataplaneError> {
         let mut all = self.addresses.read().await?;
-        self.own = all.iter().filter(|one| one.own).map(|one| one.address).collect();
-        self.own.retain(is_reachable);
+        let own = all.iter().filter(|one| one.own && is_reachable(&one.address));
+        self.own = own.clone().map(|one| one.address).collect();
+        self.addressed = own.map(|one| one.interface.clone()).collect();
         all.iter_mut().for_each(|one| one.own &= self.fence.is_some());
         Ok(all)
     }
@@ -150,6 +154,12 @@ impl Kernel {
     #[must_use]
     pub fn own(&self) -> &BTreeSet<IpAddr> {
         &self.own
+    }
+
+    /// Whether one of [those](Self::own) is on `interface`.
+    #[must_use]
+    pub fn has_address_on(&self, interface: &str) -> bool {
+        self.addressed.contains(interface)
     }
 
     async fn converge(

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_dataplane_core::frame::Mac;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
 use rtnetlink::Handle;
 
 use crate::netlink::dump;
@@ -22,6 +24,9 @@ pub struct Link {
     pub mtu: u32,
     /// Made by a director, for a virtual MAC address.
     pub ours: bool,
+    /// False for `lo`, a dummy and any link with `arp off`. A VIP there is reached by a route, and
+    /// nothing is announced or asked on the link.
+    pub has_neighbours: bool,
 }
 
 /// Every interface of this network namespace, by name.
@@ -50,6 +55,20 @@ pub async fn interfaces_up(handle: &Handle) -> Result<BTreeSet<String>, Dataplan
     Ok(links.into_iter().filter(|(_, link)| link.up).map(|(name, _)| name).collect())
 }
 
+/// The names of the interfaces without [neighbours](Link::has_neighbours). It reads every address
+/// of this namespace, so ask only when something has changed.
+#[must_use]
+pub fn without_neighbours() -> BTreeSet<String> {
+    let all = getifaddrs().into_iter().flatten();
+    all.filter(|one| !has_neighbours(one.flags)).map(|one| one.interface_name).collect()
+}
+
+/// A point-to-point tunnel has no ARP either, but its other end may listen for adverts.
+pub(crate) fn has_neighbours(flags: InterfaceFlags) -> bool {
+    flags.contains(InterfaceFlags::IFF_POINTOPOINT)
+        || !flags.intersects(InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_NOARP)
+}
+
 fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let mut mac = None;
@@ -66,6 +85,7 @@ fn link(message: &LinkMessage) -> Option<(String, Link)> {
     // The kernel sets RUNNING from `operstate`, and LOWER_UP from the carrier.
     let up = LinkFlags::Up | LinkFlags::Running | LinkFlags::LowerUp;
     let up = message.header.flags.contains(up);
-    let link = Link { index: message.header.index, up, mac, mtu, ours: macvlan::is_ours(message) };
-    Some((name?, link))
+    let flags = InterfaceFlags::from_bits_truncate(message.header.flags.bits().cast_signed());
+    let (index, ours) = (message.header.index, macvlan::is_ours(message));
+    Some((name?, Link { index, up, mac, mtu, ours, has_neighbours: has_neighbours(flags) }))
 }

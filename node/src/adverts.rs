@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use leasehold_dataplane::links;
 use leasehold_dataplane::plan::Macvlan;
 use leasehold_dataplane::vrrp::wire::{
     self, Advert, Audience, Expected, GROUP4, GROUP6, Settings, TTL,
@@ -45,6 +46,8 @@ pub(crate) struct Spoken {
     policy: ForeignMaster,
     /// The interface was up when the source was looked for.
     up: bool,
+    /// Without neighbours on the interface, adverts are neither sent nor heard.
+    has_neighbours: bool,
 }
 
 /// Source addresses for adverts. Each interface is read once, however many instances use it.
@@ -52,12 +55,17 @@ pub(crate) struct Sources {
     /// The VIPs of all instances, which are never used as a source.
     vips: BTreeSet<IpAddr>,
     found: BTreeMap<(String, Family), Option<IpAddr>>,
+    without_neighbours: BTreeSet<String>,
 }
 
 impl Sources {
     pub(crate) fn new(config: &Config) -> Self {
         let vips = config.instances.values().flat_map(Instance::vips);
-        Self { vips: vips.map(|vip| vip.address).collect(), found: BTreeMap::new() }
+        Self {
+            vips: vips.map(|vip| vip.address).collect(),
+            found: BTreeMap::new(),
+            without_neighbours: links::without_neighbours(),
+        }
     }
 
     fn of(&mut self, interface: &str, family: Family) -> Option<IpAddr> {
@@ -88,6 +96,7 @@ impl Spoken {
         let source = named
             .or_else(|| kept.and_then(|one| one.source))
             .or_else(|| sources.of(&interface, family));
+        let has_neighbours = !sources.without_neighbours.contains(&interface);
         let default = match family {
             Family::Inet => global.vrrp_mcast_group4.unwrap_or(GROUP4).into(),
             Family::Inet6 => global.vrrp_mcast_group6.unwrap_or(GROUP6).into(),
@@ -104,8 +113,8 @@ impl Spoken {
             interface,
             leaves_by,
             family,
-            group,
-            source,
+            group: group.filter(|_| has_neighbours),
+            source: source.filter(|_| has_neighbours),
             to,
             manner: Manner {
                 ttl: if peers.is_empty() {
@@ -125,7 +134,13 @@ impl Spoken {
             peers,
             policy: instance.adverts.foreign_master,
             up,
+            has_neighbours,
         }
+    }
+
+    /// Whether adverts wait for the interface to get an address.
+    pub(crate) fn lacks_source(&self) -> bool {
+        self.has_neighbours && self.source.is_none()
     }
 
     /// Whether one of these addresses is the instance's.
@@ -155,9 +170,9 @@ impl Spoken {
         }
     }
 
-    /// A VRRPv3 advert needs at least one address (RFC 9568, 5.2.5).
+    /// An advert needs a listener and, in VRRPv3, at least one address (RFC 9568, 5.2.5).
     pub(crate) fn is_silent(&self) -> bool {
-        self.version == VrrpVersion::V3 && self.addresses.is_empty()
+        !self.has_neighbours || (self.version == VrrpVersion::V3 && self.addresses.is_empty())
     }
 
     pub(crate) fn advert(&self, priority: u8, sequence: u32) -> Advert {

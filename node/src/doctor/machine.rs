@@ -156,6 +156,10 @@ pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
         let text = format!("there is no interface {interface}, which VIPs should go on");
         return vec![Finding::failure("sysctl", text)];
     }
+    if leasehold_dataplane::links::without_neighbours().contains(interface) {
+        let text = format!("{interface} has no neighbours: its VIPs need a route that leads here");
+        return vec![Finding::ok("sysctl", text)];
+    }
     let findings = sysctl::check(interface);
     if findings.is_empty() {
         return vec![Finding::ok("sysctl", format!("{interface} is set up for VIPs"))];

@@ -218,7 +218,7 @@ impl KernelThread {
             return Ok(Some(failed.map(|name| (name.clone(), why.to_owned())).collect()));
         }
         let retiring: BTreeSet<IpAddr> = state.retiring.iter().map(|one| one.vip.address).collect();
-        let mut tried = Vec::new();
+        let (mut tried, untried) = (Vec::new(), self.unable.untried());
         for name in names {
             let instance = state.config.instances.get(name);
             let Some((instance, group)) = instance.zip(state.groups.get(name)) else { continue };
@@ -231,7 +231,11 @@ impl KernelThread {
             let macvlan = Macvlan::of(instance, &self.name);
             let macvlan = macvlan.as_ref().filter(|_| desired.open.contains_key(group));
             let vips = instance.vips().filter(|vip| !retiring.contains(&vip.address));
-            tried.extend(bindings(instance, macvlan, &self.name, *group, vips));
+            // A routing daemon would announce the trial, and draw clients to the closed fence. So
+            // routed VIPs are tried only after a failure.
+            let is_due = |one: &Binding| !(untried.contains(name) && self.is_routed(one));
+            let all = bindings(instance, macvlan, &self.name, *group, vips);
+            tried.extend(all.into_iter().filter(is_due));
         }
         // Leave new addresses of open leases to `pass`, which waits for their services.
         let left_out = |one: &Binding| {

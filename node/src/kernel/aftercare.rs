@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::Fence;
+use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::{probe, sysctl};
 use leasehold_model::Zoned;
@@ -36,9 +37,12 @@ impl Aftercare {
         Self { desired, pin_dir, judged: BTreeSet::new(), found, fenced }
     }
 
-    pub(crate) fn begin(&mut self, taken: &[Binding]) {
-        self.judge_settings(taken);
-        self.look_for_rivals(taken);
+    pub(crate) fn begin(&mut self, taken: &[Binding], links: &BTreeMap<String, Link>) {
+        let is_heard =
+            |one: &&Binding| links.get(&one.interface).is_none_or(|link| link.has_neighbours);
+        let heard: Vec<Binding> = taken.iter().filter(is_heard).cloned().collect();
+        self.judge_settings(&heard);
+        self.look_for_rivals(&heard);
         self.look_for_other_fences();
     }
 

@@ -71,8 +71,14 @@ mod tests {
     use super::*;
 
     fn links(index: u32, last: u8, up: bool) -> BTreeMap<String, Link> {
-        let link =
-            Link { index, up, mac: Some(Mac([2, 0, 0, 0, 0, last])), mtu: 1500, ours: false };
+        let link = Link {
+            index,
+            up,
+            mac: Some(Mac([2, 0, 0, 0, 0, last])),
+            mtu: 1500,
+            ours: false,
+            has_neighbours: true,
+        };
         [("eth0".to_owned(), link)].into()
     }
 

@@ -12,6 +12,7 @@ mod lookout;
 mod neighbours;
 mod obstacles;
 mod refresh;
+mod routed;
 mod routing;
 mod unable;
 mod way_home;
@@ -91,6 +92,10 @@ struct KernelThread {
     kernel: Kernel,
     router: Router,
     valid_lifetime: Duration,
+    /// The lifetime of the VIPs in `brief`.
+    brief_lifetime: Duration,
+    /// The bound VIPs whose route should end with their lease: see [`routed`].
+    brief: BTreeSet<Zoned>,
     state: watch::Receiver<Arc<State>>,
     desired: watch::Receiver<Desired>,
     programmed: watch::Sender<u64>,
@@ -141,6 +146,8 @@ impl KernelThread {
             kernel,
             router,
             valid_lifetime: inputs.ttl + BEYOND_TTL,
+            brief_lifetime: routed::lifetime(inputs.ttl),
+            brief: BTreeSet::new(),
             aftercare: Aftercare::new(desired.clone(), pin_dir),
             state: inputs.state,
             desired,
@@ -172,6 +179,8 @@ impl KernelThread {
         let mut changes = Watch::open()?;
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut brief = tokio::time::interval(self.brief_lifetime / routed::REFRESHES);
+        brief.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut others = tokio::time::interval(OTHERS_EVERY);
         others.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut lookout = Lookout::default();
@@ -190,6 +199,7 @@ impl KernelThread {
             tokio::select! {
                 biased;
                 // Before all other work: an address whose lifetime is not refreshed expires.
+                _ = brief.tick(), if !self.brief.is_empty() => self.refresh(&self.brief).await,
                 _ = refresh.tick() => {
                     // Covers missed events, and the removal of a tcx link, which sends none.
                     self.look(true).await?;
@@ -342,6 +352,7 @@ impl KernelThread {
             }
         };
         self.taken.clone_from(&whole.open);
+        self.brief = routed::brief(&whole.bindings, |one| self.is_routed(one));
         if !added.is_empty() {
             // A lease may have expired during binding, and only a BPF fence would drop its frames.
             let lasting = self.lifetimes(&added, &desired.open);
@@ -351,7 +362,7 @@ impl KernelThread {
             let taken: Vec<_> = added.iter().collect();
             self.announcements
                 .handle_taken(&announced(&desired.state, &self.name, &taken), boot_now());
-            self.aftercare.begin(&added);
+            self.aftercare.begin(&added, &self.links);
         }
         self.router.lay(&whole.routing, &whole.bindings, &self.bound).await;
         self.carried_out = whole_done.then_some(whole);

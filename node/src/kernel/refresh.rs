@@ -49,7 +49,9 @@ impl KernelThread {
         let mut by_lifetime: BTreeMap<Duration, Vec<Binding>> = BTreeMap::new();
         for one in bindings {
             if let Some(left) = lifetimes.get(&one.group) {
-                by_lifetime.entry(*left).or_default().push(one);
+                let most =
+                    if self.brief.contains(&one.vip()) { self.brief_lifetime } else { *left };
+                by_lifetime.entry(most.min(*left)).or_default().push(one);
             }
         }
         for (left, some) in by_lifetime {

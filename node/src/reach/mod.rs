@@ -73,6 +73,7 @@ pub(crate) async fn run(inputs: Inputs) {
         revision: Revision::default(),
         needs: Needs::new(),
         lacks: Vec::new(),
+        interfaces: BTreeSet::new(),
         ears: BTreeMap::new(),
         gateways: Gateways::default(),
         sources: BTreeMap::new(),
@@ -112,7 +113,9 @@ struct Reach {
     needs: Needs,
     /// The addresses and routes that the last check found missing.
     lacks: Vec<Lack>,
-    /// Which directors are heard on each interface that an instance needs here.
+    /// The interfaces that instances need here.
+    interfaces: BTreeSet<String>,
+    /// Which directors are heard on each of them that has neighbours.
     ears: BTreeMap<String, Ear>,
     gateways: Gateways,
     /// By interface: the source address for probing IPv6 gateways, and the link it was read from.
@@ -130,6 +133,7 @@ impl Reach {
         let links = links::list(self.addresses.handle()).await?;
         // Once a round, or a burst of writes would be a burst of reports.
         self.ways.revision = self.revision;
+        self.place_ears(&links);
         self.hear(&links);
         let state = self.inputs.state.borrow().clone();
         let is_director =
@@ -170,18 +174,25 @@ impl Reach {
         self.gateways.follow(&self.config, name);
         self.sources.clear();
         let all = self.config.instances.values().flat_map(|one| interfaces(one, name));
-        let all: BTreeSet<&str> = all.collect();
-        self.ears.retain(|name, _| all.contains(name.as_str()));
-        for name in all {
-            self.ears.entry(name.to_owned()).or_default();
-        }
+        self.interfaces = all.map(str::to_owned).collect();
         let links = links::list(self.addresses.handle()).await?;
+        self.place_ears(&links);
         // Greet at once: after a restart, the others count this director as lost until it does.
         self.greet(&links)?;
         self.look(&links).await?;
         self.caught_up = self.caught_up.or(caught_up.then_some(self.rounds));
         self.ways.looking &= !(caught_up && self.ears.is_empty());
         Ok(())
+    }
+
+    /// Listens on the needed interfaces, except those that have no neighbours to hear.
+    fn place_ears(&mut self, links: &BTreeMap<String, Link>) {
+        let mut before = std::mem::take(&mut self.ears);
+        for name in &self.interfaces {
+            if links.get(name).is_none_or(|link| link.has_neighbours) {
+                self.ears.insert(name.clone(), before.remove(name).unwrap_or_default());
+            }
+        }
     }
 
     async fn look(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
@@ -216,7 +227,8 @@ impl Reach {
     /// Collects the gateways' replies and probes them again. True if all of them had answered.
     fn ask(&mut self, links: &BTreeMap<String, Link>) -> Result<bool, DataplaneError> {
         let answered = self.greeter.answered();
-        let up = |interface: &str| links.get(interface).filter(|link| link.up);
+        let up =
+            |interface: &str| links.get(interface).filter(|link| link.up && link.has_neighbours);
         self.gateways.handle_round(|interface, address| {
             Some(answered.contains(&(up(interface)?.index, address)))
         });

@@ -49,6 +49,10 @@ pub(super) async fn look(
     let mut lacks = Vec::new();
     for ((interface, network), need) in needs {
         let Some(vip) = need.vips.first().copied() else { continue };
+        // Clients of such a VIP come by another interface, which the routing daemon watches.
+        if links.get(interface).is_some_and(|link| !link.has_neighbours) {
+            continue;
+        }
         let link = links.get(interface).filter(|link| link.up);
         let is_it = |lack: &&Lack| lack.interface == *interface && lack.network == *network;
         let known = before.iter().find(is_it);

@@ -216,7 +216,7 @@ impl VrrpThread {
 
     /// Whether an instance has no source address. Polled: no event says when it gets one.
     fn lacks_source(&self) -> bool {
-        self.routers.all().iter().any(|one| one.spoken.source.is_none())
+        self.routers.all().iter().any(|one| one.spoken.lacks_source())
     }
 
     fn compose(&mut self, state: &State, followed: &Followed) {

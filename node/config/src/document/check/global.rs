@@ -59,7 +59,12 @@ impl Check {
     }
 
     fn sync_daemon(&mut self, config: &Config, daemon: &SyncDaemon) {
-        self.at("interface", |check| check.interface(&daemon.interface));
+        self.at("interface", |check| {
+            check.interface_name(&daemon.interface);
+            if daemon.interface == "lo" {
+                check.error("no other director hears lo", "name an interface that they share");
+            }
+        });
         if let Some(name) = &daemon.instance
             && !config.instances.contains_key(name)
         {

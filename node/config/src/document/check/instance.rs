@@ -11,6 +11,7 @@ use super::{Check, MAX_INTERFACE_NAME, Syntax};
 /// A VRRP advert counts its addresses in one byte (RFC 9568, 5.2.5).
 pub(super) const MAX_VIPS_PER_INSTANCE: usize = 255;
 
+const LOOPBACK: &str = "lo";
 const MAX_GATEWAYS: usize = 8;
 const MAX_INSTANCE_NAME: usize = 64;
 const MAX_PREEMPT_DELAY_MS: u32 = 1_000_000;
@@ -18,7 +19,7 @@ const MAX_PREEMPT_DELAY_MS: u32 = 1_000_000;
 impl Check {
     pub(super) fn instance(&mut self, config: &Config, name: &str, instance: &Instance) {
         self.name(name, "an instance's");
-        self.at("interface", |check| check.interface(&instance.interface));
+        self.at("interface", |check| check.interface_name(&instance.interface));
         if instance.virtual_router_id == 0 {
             self.at("virtual_router_id", |check| {
                 check.error("virtual_router_id 0 is out of range", "1 to 255 (RFC 9568, 5.2.3)");
@@ -43,7 +44,7 @@ impl Check {
                         });
                     }
                     if let Some(interface) = &own.interface {
-                        check.at("interface", |check| check.interface(interface));
+                        check.at("interface", |check| check.interface_name(interface));
                     }
                     check.notify(config, &own.notify);
                 });
@@ -61,6 +62,7 @@ impl Check {
         self.routing(instance);
         self.tracking(config, &instance.tracking);
         self.gateways(instance);
+        self.loopback(instance);
         self.notify(config, &instance.notify);
     }
 
@@ -80,10 +82,19 @@ impl Check {
         }
     }
 
-    pub(super) fn interface(&mut self, name: &str) {
-        self.interface_name(name);
-        if name == "lo" {
-            self.error("a VIP on lo is seen by nobody else", "name the interface of the clients");
+    /// Refuses settings that need neighbours on the instance's interface, if that is `lo`.
+    fn loopback(&mut self, instance: &Instance) {
+        if !directors(instance).any(|one| instance.interface_at(one) == LOOPBACK) {
+            return;
+        }
+        let settings = [
+            ("use_vmac", instance.use_vmac.is_some()),
+            ("track_gateway", !instance.track_gateway.is_empty()),
+        ];
+        for (key, _) in settings.into_iter().filter(|(_, is_set)| *is_set) {
+            self.at(key, |check| {
+                check.error(format!("{key} needs neighbours, and lo has none"), "remove it");
+            });
         }
     }
 
@@ -188,9 +199,11 @@ impl Check {
                 let hint = format!("1 to {longest}");
                 check.error(format!("prefix {} is out of range", vip.prefix), &hint);
             });
+        } else if directors(instance).any(|one| instance.interface_of(vip, one) == LOOPBACK) {
+            self.vip_on_loopback(vip, longest);
         }
         if let Some(dev) = &vip.dev {
-            self.at("dev", |check| check.interface(dev));
+            self.at("dev", |check| check.interface_name(dev));
         }
         if let Some(label) = &vip.label {
             self.at("label", |check| {
@@ -200,6 +213,22 @@ impl Check {
         }
         if vip.broadcast.is_some() && address.is_ipv6() {
             self.at("broadcast", |check| check.error("IPv6 has no broadcast address", ""));
+        }
+    }
+
+    /// The kernel answers for the whole of an IPv4 network on `lo`, and the fence guards only the VIP.
+    fn vip_on_loopback(&mut self, vip: &Vip, longest: u8) {
+        let Vip { address, prefix, .. } = vip;
+        if matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local()) {
+            self.error(
+                format!("{address} is link-local, so nobody can reach it on lo"),
+                "name the interface of the clients",
+            );
+        } else if *prefix != longest {
+            self.error(
+                format!("{address}/{prefix} on lo would claim its whole network for one director"),
+                &format!("write /{longest} for a routed VIP, or name the interface of the clients"),
+            );
         }
     }
 
@@ -254,6 +283,11 @@ impl Check {
             }
         }
     }
+}
+
+/// The directors with settings of their own, and an empty name that stands for all others.
+fn directors(instance: &Instance) -> impl Iterator<Item = &str> {
+    instance.directors.keys().map(String::as_str).chain([""])
 }
 
 /// Whether holding the instance has no effect: no address, route, script or virtual server.

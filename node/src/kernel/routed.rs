@@ -1,0 +1,72 @@
+//! VIPs that clients reach by a route, which a routing daemon announces while they are bound.
+//!
+//! If the daemon and the guard both freeze or die, the fence closes but the address stays, and its
+//! route draws clients away from the next holder. Only the end of the address's lifetime withdraws
+//! the route then, so these VIPs get the shortest lifetime that outlasts a lease.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_dataplane::plan::Binding;
+use leasehold_model::Zoned;
+
+use super::KernelThread;
+
+/// How often a brief lifetime is renewed before it would end.
+pub(super) const REFRESHES: u32 = 5;
+
+/// With more VIPs than this, a pass on a busy machine could outlast a brief lifetime.
+const MOST_BOUND: usize = 256;
+
+/// The ttl, rounded up to the whole seconds that the kernel counts in.
+pub(super) fn lifetime(ttl: Duration) -> Duration {
+    Duration::from_secs(ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0))
+}
+
+/// The VIPs that get the brief [`lifetime`].
+pub(super) fn brief(bindings: &[Binding], is_routed: impl Fn(&Binding) -> bool) -> BTreeSet<Zoned> {
+    let few = if bindings.len() <= MOST_BOUND { bindings } else { &[] };
+    few.iter().filter(|one| is_routed(one)).map(Binding::vip).collect()
+}
+
+impl KernelThread {
+    /// Whether the VIP's interface has no neighbours, or the VIP is a /32 or /128 on an interface
+    /// without an address of the machine, such as a veth that stands in for a dummy.
+    pub(super) fn is_routed(&self, vip: &Binding) -> bool {
+        let is_host = vip.prefix == if vip.address.is_ipv4() { 32 } else { 128 };
+        self.links.get(&vip.interface).is_some_and(|link| {
+            let is_bare = !link.ours && !self.kernel.has_address_on(&vip.interface);
+            !link.has_neighbours || (is_host && is_bare)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_model::{GroupId, Scope};
+
+    use super::*;
+
+    #[test]
+    fn a_brief_lifetime_is_never_shorter_than_the_lease() {
+        let seconds = |ms| lifetime(Duration::from_millis(ms)).as_secs();
+        assert_eq!([250, 1000, 1001, 3000].map(seconds), [1, 1, 2, 3]);
+    }
+
+    #[test]
+    fn only_routed_vips_are_brief_and_only_while_few_are_bound() {
+        let vip = |nth: u16| Binding {
+            address: [0x2001, 0xdb8, 0, 0, 0, 0, 0, nth].into(),
+            prefix: 128,
+            interface: if nth == 0 { "lo" } else { "eth0" }.to_owned(),
+            label: None,
+            broadcast: None,
+            scope: Scope::Global,
+            group: GroupId(1),
+        };
+        let all: Vec<Binding> = (0..).map(vip).take(MOST_BOUND + 1).collect();
+        let on_lo = |one: &Binding| one.interface == "lo";
+        assert_eq!(brief(&all[..MOST_BOUND], on_lo), [all[0].vip()].into());
+        assert_eq!(brief(&all, on_lo), [].into());
+    }
+}
