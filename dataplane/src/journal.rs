@@ -164,7 +164,8 @@ impl Journal {
         }
         self.dirty = true;
         let mut text = format!("{}\n", self.home);
-        let notes = [(self.has_sync, SYNC), (self.chooses_anew, CHOOSES_ANEW), (self.is_sloppy, SLOPPY)];
+        let notes =
+            [(self.has_sync, SYNC), (self.chooses_anew, CHOOSES_ANEW), (self.is_sloppy, SLOPPY)];
         for (_, line) in notes.into_iter().filter(|(is_ours, _)| *is_ours) {
             text.push_str(line);
             text.push('\n');

@@ -127,7 +127,7 @@ mod tests {
             epoch: Epoch(7),
             holder: NodeId(holder),
             index: 9,
-shared: false,
+            shared: false,
         };
         let state =
             State { retiring: vec![retiring(mine, 1), retiring(theirs, 2)], ..State::default() };

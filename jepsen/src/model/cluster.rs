@@ -185,7 +185,7 @@ fn command(item: &Item) -> Command {
                 epoch,
                 holder: id(holder),
                 index,
-shared: false,
+                shared: false,
             };
             Command::Retired { items: items.into_iter().map(retiring).collect() }
         }

@@ -91,7 +91,9 @@ impl Presence {
     /// that is held, or else one that is served.
     pub(crate) fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
         let mut all: Vec<_> = self.state.instances().chain(self.state.shared()).collect();
-        all.sort_by_key(|(name, .., lease)| (*name, lease.holder != Some(self.node), !self.is_served(lease)));
+        all.sort_by_key(|(name, .., lease)| {
+            (*name, lease.holder != Some(self.node), !self.is_served(lease))
+        });
         all.dedup_by_key(|(name, ..)| *name);
         all
     }
@@ -99,7 +101,9 @@ impl Presence {
     /// The directors that serve a shared instance; absent for other instances.
     pub(super) fn holders(&self, instance: &str) -> Option<Vec<String>> {
         let shares = self.state.shares.get(instance)?.iter();
-        let served = shares.filter(|(_, group)| self.state.leases.get(group).is_some_and(|one| self.is_served(one)));
+        let served = shares.filter(|(_, group)| {
+            self.state.leases.get(group).is_some_and(|one| self.is_served(one))
+        });
         Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
 

@@ -19,7 +19,9 @@ use anyhow::Context;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Config, GroupId, NodeId, Overrides, RealName, VirtualServer, overridden_since};
+use leasehold_model::{
+    Config, GroupId, NodeId, Overrides, RealName, VirtualServer, overridden_since,
+};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
@@ -57,8 +59,17 @@ pub(crate) struct Inputs {
 /// Runs until the daemon drops the other ends.
 pub(crate) async fn run(inputs: Inputs) {
     let (tell, mut told) = mpsc::channel(ANSWERS);
-    let Inputs { mut state, mut open, numbers, health, reasons, sources, sockets, server_changes, .. } =
-        inputs;
+    let Inputs {
+        mut state,
+        mut open,
+        numbers,
+        health,
+        reasons,
+        sources,
+        sockets,
+        server_changes,
+        ..
+    } = inputs;
     let mut thread = Thread {
         node: inputs.node,
         checks: Checks::new(tell, numbers, sources, sockets),

@@ -40,7 +40,7 @@ async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
         let (_numbers, numbers) = watch::channel(Numbers::default());
         let (server_changes, changes) = server_changes();
         let inputs = Inputs {
- node: NodeId(1),
+            node: NodeId(1),
             sources: leasehold_dataplane::Sources::default(),
             state: paced(states),
             open: opens,

@@ -9,7 +9,7 @@ use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{GroupId, Instance, Zoned};
 use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
 use leasehold_node_lease::holding::Order;
-use leasehold_raft::state::Cause;
+use leasehold_raft::state::{Cause, State};
 use tokio::time::Instant;
 
 use super::lookout::{changed, unheard};
@@ -46,6 +46,20 @@ impl KernelThread {
         }
         self.tell_ability();
         self.surrender(groups);
+    }
+
+    /// Removes from `desired`, and gives up, shared VIPs on a link with neighbours. The leader grants
+    /// none such, but the link or the configuration may have changed since.
+    pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
+        let is_refused = |one: &mut Binding| self.is_shared_on_wire(&desired.state, one);
+        let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
+        let why = "a shared VIP needs an interface without neighbours";
+        self.give_up(refused.iter().map(|one| (one, why)));
+    }
+
+    fn is_shared_on_wire(&self, state: &State, vip: &Binding) -> bool {
+        self.links.get(&vip.interface).is_none_or(|link| link.has_neighbours)
+            && state.owner(vip.group).is_some()
     }
 
     fn surrender(&self, groups: BTreeSet<GroupId>) {
@@ -86,9 +100,11 @@ impl KernelThread {
         let links = links::list(self.kernel.addresses.handle()).await?;
         let up: BTreeSet<String> =
             links.iter().filter(|(_, link)| link.up).map(|(name, _)| name.clone()).collect();
+        let alone = links.iter().filter(|(_, link)| !link.has_neighbours);
+        let alone: BTreeSet<String> = alone.map(|(name, _)| name.clone()).collect();
         self.eligibility.send_if_modified(|one| {
-            let differs = one.interfaces_up != up;
-            one.interfaces_up = up;
+            let differs = one.interfaces_up != up || one.without_neighbours != alone;
+            (one.interfaces_up, one.without_neighbours) = (up, alone);
             differs
         });
         let others = changed(&self.links, &links);
@@ -131,9 +147,11 @@ impl KernelThread {
         let is_unheld = |name: &str| {
             let lease = newest.groups.get(name).and_then(|group| newest.leases.get(group));
             let both = newest.config.instances.get(name).zip(lease);
-            both.is_some_and(|(one, lease)| {
-                lease.holder.is_none() && !is_left_to_others(one, lease)
-            })
+            let is_free = |group| newest.leases.get(group).is_some_and(|one| one.holder.is_none());
+            newest.shares.get(name).is_some_and(|all| all.values().all(is_free))
+                || both.is_some_and(|(one, lease)| {
+                    lease.holder.is_none() && !is_left_to_others(one, lease)
+                })
         };
         self.unable.handle_unheld(is_unheld, now);
         let is_served = |group: &GroupId| self.taken.contains_key(group);
@@ -243,7 +261,8 @@ impl KernelThread {
         };
         let closed = tried.iter().filter(|one| !desired.open.contains_key(&one.group));
         let all = desired.bindings.iter().chain(closed).filter(|one| !left_out(one));
-        let all: Vec<Binding> = all.cloned().collect();
+        let all: Vec<Binding> =
+            all.filter(|one| !self.is_shared_on_wire(state, one)).cloned().collect();
         let made = self.kernel.reconcile(&all, &desired.owned, self.valid_lifetime).await;
         let missing = match &made {
             Ok(_) => tried.into_iter().filter(left_out).collect(),

@@ -305,6 +305,7 @@ impl KernelThread {
             told.extend(wanted);
             told.len() != before
         });
+        self.refuse_shared_on_wire(&mut desired);
         self.hold_back(&mut desired);
         self.claims.leave(&mut desired, &self.kernel).await;
         self.router.withdraw(&whole.routing).await;

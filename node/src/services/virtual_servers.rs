@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Existing, Health, Key, Table};
-use leasehold_dataplane::{Balancer, BalancerError, Done, Failures, Journal, Wishes, returning, sloppy};
+use leasehold_dataplane::{
+    Balancer, BalancerError, Done, Failures, Journal, Wishes, returning, sloppy,
+};
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
@@ -171,9 +173,13 @@ impl VirtualServers {
             .or_else(|_| put(&mut self.balancer, choice, &wishes, &mut self.drains));
         match put {
             Ok(Done { mut failures, unsynced, before, others_persist }) => {
-                if let Some(Err(error)) = self.is_shared.then(|| sloppy::switch_on(&mut self.journal)) {
+                if let Some(Err(error)) =
+                    self.is_shared.then(|| sloppy::switch_on(&mut self.journal))
+                {
                     for key in shared {
-                        failures.entry(*key).or_insert_with(|| format!("net.ipv4.vs.sloppy_tcp: {error}"));
+                        failures
+                            .entry(*key)
+                            .or_insert_with(|| format!("net.ipv4.vs.sloppy_tcp: {error}"));
                     }
                 }
                 self.loads.send_replace(Arc::new(before));

@@ -38,8 +38,11 @@ impl Leader {
         let placement = self.placer.place(&directors, &slots, self.node, now);
         let over = situation.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
         let granted: BTreeSet<GroupId> = placement.decisions.iter().map(Decision::group).collect();
-        let served: BTreeSet<&str> =
-            slots.iter().filter(|one| one.owner.is_some() && !one.over).map(|one| one.name).collect();
+        let served: BTreeSet<&str> = slots
+            .iter()
+            .filter(|one| one.owner.is_some() && !one.over)
+            .map(|one| one.name)
+            .collect();
         // Nobody takes an expired share over, so it is ended as soon as others serve the instance.
         let is_lost = |one: &Slot<'_>| {
             one.over && one.owner.and(one.holder).is_some() && served.contains(one.name)

@@ -275,7 +275,10 @@ impl Member {
                 continue;
             }
             for (vip, place) in places(instance, &self.settings.name) {
-                vips.insert(place, if elsewhere.holds_back(instance, vip) { CLOSED } else { group });
+                vips.insert(
+                    place,
+                    if elsewhere.holds_back(instance, vip) { CLOSED } else { group },
+                );
             }
         }
         self.lingering.follow(self.fenced.keys(), &vips, self.desired.serial + 1, self.done);

@@ -135,7 +135,11 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
 /// the instance in BACKUP.
 fn is_fault(bar: &Bar) -> bool {
     match bar {
-        Bar::InterfaceDown(_) | Bar::Neighbours(_) | Bar::Fault(_) | Bar::Unable(_) | Bar::NoWay(_) => true,
+        Bar::InterfaceDown(_)
+        | Bar::Neighbours(_)
+        | Bar::Fault(_)
+        | Bar::Unable(_)
+        | Bar::NoWay(_) => true,
         Bar::Witness
         | Bar::Unheard
         | Bar::Lags(_)

@@ -370,7 +370,11 @@ impl Round<'_> {
         for (index, slot) in self.board.slots.iter().enumerate() {
             let pinned = slot.pin.is_some_and(|pin| self.board.eligible(index, pin));
             let Some(holder) = slot.holder.filter(|_| !slot.over) else { continue };
-            if slot.owner.is_some() || !slot.preempt() || pinned || !self.board.eligible(index, holder) {
+            if slot.owner.is_some()
+                || !slot.preempt()
+                || pinned
+                || !self.board.eligible(index, holder)
+            {
                 continue;
             }
             let held_with = self.board.standing(index, holder).map(Standing::fitness);

@@ -82,7 +82,8 @@ impl Placer {
             pin: slot.pin.map(|pin| teller.name(pin)),
             preempt: slot.preempt(),
             preempt_delay_ms: slot.preempt_delay_ms(),
-parts, next,
+            parts,
+            next,
         })
     }
 }

@@ -25,7 +25,10 @@ pub(super) enum Step {
     /// It would join, but finds other real servers down than those who serve.
     Disagrees,
     /// `to` serves the instance too, and goes on.
-    Leave { to: NodeId, cause: Cause },
+    Leave {
+        to: NodeId,
+        cause: Cause,
+    },
 }
 
 /// A director, as it stands for its own share.
@@ -48,7 +51,8 @@ impl Board<'_> {
     /// All shares of the instance that `slot` is a share of.
     pub(super) fn shares(&self, slot: usize) -> Vec<Share<'_>> {
         let name = self.slots[slot].name;
-        let is_alike = |one: &usize| self.slots[*one].owner.is_some() && self.slots[*one].name == name;
+        let is_alike =
+            |one: &usize| self.slots[*one].owner.is_some() && self.slots[*one].name == name;
         let first = (0..=slot).rev().take_while(is_alike).last().unwrap_or(slot);
         let share = |slot: usize| {
             let one = &self.slots[slot];
@@ -65,7 +69,9 @@ impl Board<'_> {
         if own.serves {
             let (to, cause) = match why_not(own.standing) {
                 Some(Unfit::Because(cause)) => (serving().next(), cause),
-                None if !own.is_sound() => (serving().find(|one| one.is_sound()), Cause::Unserviceable),
+                None if !own.is_sound() => {
+                    (serving().find(|one| one.is_sound()), Cause::Unserviceable)
+                }
                 // A silent holder can't be asked. Its lease runs out by itself.
                 Some(Unfit::Silent) | None => return Step::Stay,
             };

@@ -76,7 +76,9 @@ pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Mov
     }
     for instance in before.instances.keys().filter(|one| !after.instances.contains_key(*one)) {
         let from = outlook.held.get(instance).copied().map(name);
-        let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARERS.to_owned())) else { continue };
+        let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARERS.to_owned())) else {
+            continue;
+        };
         let (name, why) = (instance.clone(), "it is removed".to_owned());
         all.push(Move { subject: Subject::Instance, name, from: Some(from), to: None, why });
     }
@@ -157,7 +159,7 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
             decided.insert(group, (cause, now));
             for slot in slots.iter_mut().filter(|slot| slot.group == group) {
                 let holder = holder_after(slot, to);
-(slot.holder, slot.over, slot.cause) = (holder, holder.is_none(), cause);
+                (slot.holder, slot.over, slot.cause) = (holder, holder.is_none(), cause);
             }
         }
         if placement.decisions.is_empty() {
@@ -229,7 +231,11 @@ fn vips(
         all.push(Move {
             subject: Subject::Vip,
             name: address.to_string(),
-            to: if is_shared { Some(SHARERS.to_owned()) } else { to.map(|node| name_of(outlook.directors, node)) },
+            to: if is_shared {
+                Some(SHARERS.to_owned())
+            } else {
+                to.map(|node| name_of(outlook.directors, node))
+            },
             why: format!("from {old} to {new}, once {holder} has let go of it"),
             from: Some(holder),
         });

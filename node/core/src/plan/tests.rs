@@ -154,7 +154,7 @@ impl Site {
                     group: GroupId(group),
                     name: unit.name,
                     members: unit.members.clone(),
- owner: None,
+                    owner: None,
                     holder,
                     over: holder.is_none(),
                     handover: None,

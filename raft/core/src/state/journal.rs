@@ -202,7 +202,10 @@ impl State {
             if let Some(from) = before.holders.get(group) {
                 let lease = &self.leases[group];
                 let shared = self.shares.contains_key(instance);
- moves.entry((*from, lease.holder, lease.cause, shared)).or_default().push(instance.clone());
+                moves
+                    .entry((*from, lease.holder, lease.cause, shared))
+                    .or_default()
+                    .push(instance.clone());
             }
         }
         for ((from, to, cause, shared), instances) in moves {

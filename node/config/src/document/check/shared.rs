@@ -27,10 +27,15 @@ impl Check {
     }
 
     fn shared_instance(&mut self, config: &Config, name: &str, instance: &Instance) {
-        let is_grouped = config.sync_groups.values().flat_map(|one| &one.members).any(|one| one == name);
+        let is_grouped =
+            config.sync_groups.values().flat_map(|one| &one.members).any(|one| one == name);
         let refused = [
             (is_grouped, "be in a sync group", "it never moves"),
-            (instance.use_vmac.is_some(), "have use_vmac", "routers reach it by a route, not by a MAC address"),
+            (
+                instance.use_vmac.is_some(),
+                "have use_vmac",
+                "routers reach it by a route, not by a MAC address",
+            ),
             (
                 instance.adverts.foreign_master == ForeignMaster::Yield,
                 "yield to a foreign master",
@@ -40,7 +45,9 @@ impl Check {
         for (_, what, why) in refused.into_iter().filter(|(is_so, ..)| *is_so) {
             self.error(format!("{name} is shared, so it can't {what}"), why);
         }
-        if instance.directors.values().any(|one| one.priority.is_some()) || is_weighted(config, instance) {
+        if instance.directors.values().any(|one| one.priority.is_some())
+            || is_weighted(config, instance)
+        {
             self.warn(
                 format!("{name} is shared, so priorities and tracking weights have no effect"),
                 "every fit director serves it; a tracked item of weight 0 takes one out",
@@ -62,7 +69,9 @@ impl Check {
         if server.ha_suspend {
             self.at("ha_suspend", |check| {
                 check.error(
-                    format!("{name} is shared, so a director must check real servers before it serves"),
+                    format!(
+                        "{name} is shared, so a director must check real servers before it serves"
+                    ),
                     "remove ha_suspend",
                 );
             });
@@ -90,8 +99,14 @@ impl Check {
 /// Whether a tracked script, process or interface changes the priority instead of being a fault.
 fn is_weighted(config: &Config, instance: &Instance) -> bool {
     let tracking = &instance.tracking;
-    let scripts = tracking.scripts.iter().map(|(name, own)| own.weight.or_else(|| config.scripts.get(name)?.weight.weight));
-    let processes = tracking.processes.iter().map(|(name, own)| own.weight.or_else(|| config.processes.get(name)?.weight.weight));
+    let scripts = tracking
+        .scripts
+        .iter()
+        .map(|(name, own)| own.weight.or_else(|| config.scripts.get(name)?.weight.weight));
+    let processes = tracking
+        .processes
+        .iter()
+        .map(|(name, own)| own.weight.or_else(|| config.processes.get(name)?.weight.weight));
     let interfaces = tracking.interfaces.values().map(|own| own.weight);
     scripts.chain(processes).chain(interfaces).flatten().any(|weight| weight != 0)
 }

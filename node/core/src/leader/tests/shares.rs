@@ -29,7 +29,10 @@ impl Site {
         assert_eq!(self.state.applied, applied);
         let confirmed = self.directors.iter().filter(|(_, one)| !one.confirmed.is_empty());
         let servers: Vec<NodeId> = confirmed.map(|(node, _)| *node).collect();
-        assert_eq!(Vec::from_iter(self.state.leases.values().filter_map(|one| one.holder)), servers);
+        assert_eq!(
+            Vec::from_iter(self.state.leases.values().filter_map(|one| one.holder)),
+            servers
+        );
         servers
     }
 

@@ -18,7 +18,8 @@ impl Log {
     }
 
     fn retire(&mut self, holder: NodeId) {
-        let items = self.state.retiring.iter().filter(|one| one.holder == holder).cloned().collect();
+        let items =
+            self.state.retiring.iter().filter(|one| one.holder == holder).cloned().collect();
         self.apply(Command::Retired { items });
     }
 }

@@ -1,0 +1,149 @@
+//! Real servers and a client that keep many connections going, and notice each that breaks.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+pub(crate) const LONG: u16 = 80;
+pub(crate) const SHORT: u16 = 81;
+
+/// A download gets a piece this often.
+const PIECE_EVERY: Duration = Duration::from_millis(200);
+const PIECE: [u8; 1000] = [b'x'; 1000];
+const READ_EVERY: Duration = Duration::from_millis(50);
+
+/// A new connection that takes longer has failed.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// What the client has seen.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) broken: usize,
+    /// The longest time between two pieces of one download.
+    pub(crate) gap: Duration,
+    pub(crate) opened: usize,
+    pub(crate) failed: usize,
+    pub(crate) slowest: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Load {
+    is_over: AtomicBool,
+    seen: Mutex<Seen>,
+    /// For each download, when its last piece came.
+    heard: Mutex<Vec<Instant>>,
+    /// When each new connection under way was begun.
+    opening: Mutex<Vec<Instant>>,
+}
+
+/// Ends the load's threads when it is dropped, also by a failing test.
+pub(crate) struct Ending<'a>(pub(crate) &'a Load);
+
+impl Drop for Ending<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Load {
+    /// Runs `step` once in each `period`, as far as the machine keeps up.
+    fn repeat(&self, period: Duration, mut step: impl FnMut()) {
+        while !self.is_over.load(Ordering::Relaxed) {
+            let begun = Instant::now();
+            step();
+            // Sleeps to keep the rate.
+            std::thread::sleep(period.saturating_sub(begun.elapsed()));
+        }
+    }
+
+    /// Sends an endless download to each client of [`LONG`], and a byte to each of [`SHORT`].
+    pub(crate) fn serve(&self) {
+        let [long, short] = [LONG, SHORT].map(|port| {
+            let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("a free port");
+            listener.set_nonblocking(true).expect("a socket");
+            listener
+        });
+        let (mut downloads, mut sent) = (Vec::new(), Instant::now());
+        self.repeat(Duration::from_millis(10), || {
+            for mut one in short.incoming().map_while(Result::ok) {
+                // The client notices a failure.
+                let _ = one.write(b"x");
+            }
+            let new = long.incoming().map_while(Result::ok);
+            downloads.extend(new.filter(|one| one.set_nonblocking(true).is_ok()));
+            if sent.elapsed() >= PIECE_EVERY {
+                sent = Instant::now();
+                downloads.retain_mut(|one| !is_broken(&one.write(&PIECE)));
+            }
+        });
+    }
+
+    /// Reads so many downloads. One that breaks is counted, and not begun again.
+    pub(crate) fn download(&self, vip: Ipv4Addr, count: usize) {
+        let open = |_| {
+            let one = TcpStream::connect_timeout(&(vip, LONG).into(), PATIENCE).expect("a server");
+            one.set_nonblocking(true).expect("a socket");
+            one
+        };
+        let all: Vec<TcpStream> = (0..count).map(open).collect();
+        let mut all: Vec<_> = all.into_iter().map(|one| (one, Instant::now())).collect();
+        let mut buffer = vec![0; 1 << 16];
+        self.repeat(READ_EVERY, || {
+            all.retain_mut(|(one, heard)| {
+                let read = one.read(&mut buffer);
+                if is_broken(&read) {
+                    self.note(|seen| seen.broken += 1);
+                } else if read.is_ok() {
+                    self.note(|seen| seen.gap = seen.gap.max(heard.elapsed()));
+                    *heard = Instant::now();
+                }
+                !is_broken(&read)
+            });
+            *self.heard.lock().expect("no panic") = all.iter().map(|(_, heard)| *heard).collect();
+        });
+    }
+
+    /// Opens a connection in each `period`, one after the other.
+    pub(crate) fn visit(&self, vip: Ipv4Addr, period: Duration) {
+        self.repeat(period, || {
+            let begun = Instant::now();
+            self.opening.lock().expect("no panic").push(begun);
+            let server = SocketAddr::from((vip, SHORT));
+            let answer = TcpStream::connect_timeout(&server, PATIENCE).and_then(|mut one| {
+                one.set_read_timeout(Some(PATIENCE))?;
+                one.read_exact(&mut [0])
+            });
+            self.note(|seen| {
+                seen.opened += 1;
+                seen.failed += usize::from(answer.is_err());
+                seen.slowest = seen.slowest.max(begun.elapsed());
+            });
+            self.opening.lock().expect("no panic").retain(|one| *one != begun);
+        });
+    }
+
+    /// Whether every download has gone on since `then`, and every connection of before has ended.
+    pub(crate) fn has_passed(&self, then: Instant) -> bool {
+        let (heard, opening) =
+            (self.heard.lock().expect("no panic"), self.opening.lock().expect("no panic"));
+        !heard.is_empty() && heard.iter().chain(opening.iter()).all(|one| *one > then)
+    }
+
+    /// What was seen since the last call.
+    pub(crate) fn take(&self) -> Seen {
+        std::mem::take(&mut self.seen.lock().expect("no panic"))
+    }
+
+    fn note(&self, change: impl FnOnce(&mut Seen)) {
+        change(&mut self.seen.lock().expect("no panic"));
+    }
+}
+
+fn is_broken(result: &std::io::Result<usize>) -> bool {
+    match result {
+        Ok(bytes) => *bytes == 0,
+        Err(error) => !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
+    }
+}
