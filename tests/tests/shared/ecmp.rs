@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use leasehold_lab::cluster::Cluster;
 use leasehold_lab::site::{LATER, Mode, RealServer, plan};
 use leasehold_lab::vm::with_module;
-use leasehold_lab::{End, Host, Lan, Process, Program, Result, Scratch, Signal, until};
+use leasehold_lab::{Host, Lan, Process, Program, Result, Scratch, Signal, until};
 
 use super::load::{Ending, LONG, Load, SHORT};
 use super::{ALL, VIP, instance};
