@@ -119,7 +119,7 @@ fn configurations(desk: &mut Desk) -> Result<()> {
         "keywords not served, and one that is unknown",
         "n.conf",
         "vrrp_instance VI_1 {\n    interface eth0\n    virtual_router_id 88\n    colour blue\n    \
-         track_bfd {\n        check\n    }\n    virtual_ipaddress {\n        192.168.1.100/24\n    }\n}\n",
+         track_src_ip\n    virtual_ipaddress {\n        192.168.1.100/24\n    }\n}\n",
     )?;
     desk.apply("a name that tells no format", "o.txt", VIP)?;
     desk.ask("a file that is not there", "ds1", &["apply", "/nonexistent.toml"])?;

@@ -2,6 +2,7 @@
 //! line on stderr, 2 usage.
 
 mod args;
+mod bfd;
 mod ca;
 mod client;
 mod close;
@@ -57,6 +58,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Apply(args) => config::apply(&target, &args),
         Command::Import(args) => config::import(&args),
         Command::Doctor(args) => doctor::doctor(&target, &args),
+        Command::Bfd(args) => bfd::bfd(&args),
         Command::Close(args) => close::close(&arguments.data_dir, &args),
         Command::Leave => leave::leave(&target),
         Command::Realserver { command } => realserver::realserver(&command),

@@ -74,7 +74,7 @@ fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Rep
     let mut report = Report::default();
     refuse_ambiguous(sources, &mut report);
     let nodes = sources.iter().filter_map(|source| source.node).collect();
-    let mut files = Vec::new();
+    let mut parsed = Vec::new();
     let mut readers = BTreeMap::new();
     for source in sources {
         let Source { node, file, text } = *source;
@@ -87,8 +87,11 @@ fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Rep
         let opened = report.files().len();
         let statements = syntax::statements(source, &nodes, includes, &mut report);
         warn_of_shared_includes(source, opened, &mut readers, &mut report);
-        files.push((node, lower::lower(&statements, &mut report)));
+        parsed.push((node, statements));
     }
+    let directors = parsed.iter().flat_map(|(_, file)| lower::directors(file)).collect();
+    let lowered = |(node, file)| (node, lower::lower(file, &directors, &mut report));
+    let mut files: Vec<_> = parsed.into_iter().map(lowered).collect();
     let (config, places) = merge::merge(&mut files, includes, &mut report);
     (config, places, report)
 }

@@ -18,6 +18,7 @@ pub(super) use node::*;
 pub(super) use realserver::*;
 pub(super) use show::*;
 
+use super::bfd::Bfd;
 use super::recover::Recover;
 use super::revisions::{Diff, History, Rollback};
 
@@ -170,6 +171,10 @@ pub(super) enum Command {
     },
     /// Check kernel, clock, disk, sysctls, peers and the link for what would not work.
     Doctor(Doctor),
+    /// Ask BIRD or FRR whether the BFD session to a neighbour is up. Exits with 1 if it is not.
+    ///
+    /// Use it in a tracked script or a misc check, as root.
+    Bfd(Bfd),
     /// Clean up after a killed daemon and guard: close the fence and unbind the VIPs.
     ///
     /// The systemd unit runs this after the daemon exits.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Entrance, Instance, Vip};
+use leasehold_model::{CheckKind, Config, Entrance, Instance, Vip};
 
 use super::{Command, Member, State};
 
@@ -17,7 +17,7 @@ use super::{Command, Member, State};
 /// 2. [`Command::Leases`], [`Command::Address`], [`Command::Unpin`], one address on several links,
 ///    and `track_gateway`;
 /// 3. [`Command::Revise`], [`Command::Discard`], [packed](State::pack) snapshots, `script_at`,
-///    and documents that earlier versions refuse;
+///    `lo`, `leasehold bfd`, and documents that earlier versions refuse;
 /// 4. [`Command::Asked`], [`Command::Record`] and [`Command::Silence`].
 pub const FORMAT: u8 = 4;
 
@@ -68,7 +68,7 @@ impl Command {
 
 /// The earliest format whose documents have every setting of this one.
 fn format_of(config: &Config) -> u8 {
-    if breaks_earlier_rules(config) {
+    if breaks_earlier_rules(config) || uses_routing(config) {
         return 3;
     }
     let mut seen = BTreeSet::new();
@@ -103,6 +103,23 @@ fn breaks_earlier_rules(config: &Config) -> bool {
         || serves_itself
         || services.max(config.groups.len()) > 16_384
         || destinations.max(config.files.len()) > 65_536
+}
+
+/// Whether `config` has an instance or VIP on `lo`, which earlier versions refuse, or runs
+/// `leasehold bfd`, which would always fail there.
+fn uses_routing(config: &Config) -> bool {
+    let is_on_lo = |one: &Instance| {
+        let own = one.directors.values().filter_map(|own| own.interface.as_ref());
+        let devs = one.vips().filter_map(|vip| vip.dev.as_ref());
+        own.chain(devs).chain([&one.interface]).any(|name| name == "lo")
+    };
+    let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
+    let checks = reals.flat_map(|real| &real.checks).filter_map(|check| {
+        if let CheckKind::Misc(misc) = &check.kind { Some(&misc.script) } else { None }
+    });
+    let mut scripts = config.scripts.values().map(|one| &one.script).chain(checks);
+    config.instances.values().any(is_on_lo)
+        || scripts.any(|script| script.command.starts_with("leasehold bfd "))
 }
 
 impl State {

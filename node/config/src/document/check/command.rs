@@ -27,7 +27,8 @@ impl Check {
             self.warn(format!("there is no shell: {program} is no program"), SHELL);
         } else if let Some(operator) = operator {
             self.warn(format!("there is no shell: {operator} is an argument of {program}"), SHELL);
-        } else if !program.contains('/') {
+        } else if !program.contains('/') && program != "leasehold" {
+            // The import of BFD names `leasehold` so, since it is not in the same place everywhere.
             self.warn(format!("{program} is looked for in PATH, on each director"), WHOLE_PATH);
         }
     }

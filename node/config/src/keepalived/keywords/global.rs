@@ -33,7 +33,11 @@ const ROOT: &[Row] = &[
         "the holder of its address serves it; real servers must be the same in every file",
     ),
     ("virtual_server_group", Served, "the same entries in every file"),
-    ("bfd_instance", NotYet, "no BFD session is opened"),
+    (
+        "bfd_instance",
+        Served,
+        "BIRD or FRR runs the session: see [routing](routing.md#tracking-a-bfd-session)",
+    ),
     ("static_ipaddress", NotYet, "give the addresses to the system's network configuration"),
     ("static_routes", NotYet, "give the routes to the system's network configuration"),
     ("static_rules", NotYet, "give the rules to the system's network configuration"),

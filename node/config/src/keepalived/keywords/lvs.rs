@@ -4,11 +4,9 @@ use super::Block::{
     Bfd, BfdCheck, Checker, Dns, FileCheck, Http, Misc, RealServer, Smtp, Udp, Url, VirtualServer,
     VirtualServerGroup,
 };
-use super::Status::{NoMeaning, NotYet, Served};
+use super::Status::{NoMeaning, Served};
 use super::{Row, Table};
 
-const NO_CHECK: &str = "the real server is not checked by it, and is up if nothing else checks it";
-const NO_BFD: &str = "no BFD session is opened";
 const INHERITED: &str = "for the checks within; what stands further in counts";
 
 pub(super) const TABLE: Table = &[
@@ -25,7 +23,7 @@ pub(super) const TABLE: Table = &[
     (Dns, DNS),
     (Misc, MISC),
     (Udp, UDP),
-    (BfdCheck, &[("name alpha", NotYet, NO_CHECK)]),
+    (BfdCheck, &[("name", Served, "of a bfd_instance"), ("alpha", Served, "as in other checks")]),
     (FileCheck, FILE_CHECK),
     (Bfd, BFD),
 ];
@@ -99,7 +97,7 @@ const REAL_SERVER: &[Row] = &[
         Served,
         "every check must pass",
     ),
-    ("BFD_CHECK", NotYet, NO_CHECK),
+    ("BFD_CHECK", Served, "becomes a misc check that asks BIRD or FRR once a second"),
 ];
 
 const CHECKER: &[Row] = &[
@@ -191,9 +189,14 @@ const FILE_CHECK: &[Row] = &[
     ("weight", Served, "-32767 to 32767, and reverse; the file's own where it is left out"),
 ];
 
-const BFD: &[Row] = &[(
-    "neighbor_ip neighbour_ip source_ip min_rx min_tx idle_tx multiplier passive ttl hoplimit \
-     max_hops multihop weight vrrp checker",
-    NotYet,
-    NO_BFD,
-)];
+const BFD: &[Row] = &[
+    ("neighbor_ip neighbour_ip", Served, "a session to another director is left out"),
+    ("source_ip", Served, "only marks a director's address; give it to BIRD or FRR too"),
+    ("weight", Served, "-253 to 253, and reverse"),
+    ("vrrp checker", Served, "only track_bfd, or only BFD_CHECK, may name the session"),
+    (
+        "min_rx min_tx idle_tx multiplier passive ttl hoplimit max_hops multihop",
+        NoMeaning,
+        "set it in BIRD or FRR, which runs the session",
+    ),
+];

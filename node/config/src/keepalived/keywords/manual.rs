@@ -39,7 +39,8 @@ keepalived.conf and prints it; `leasehold apply FILE.conf` applies one file to e
   then; its checks keep the port that was written.
 - Every url of HTTP_GET and SSL_GET is asked in each check; keepalived asks one, and the next a
   delay_loop later, which fast_recovery shortens.
-- BFD_CHECK is not served: a real server that nothing else checks is up.
+- BFD sessions are [run by BIRD or FRR](routing.md#tracking-a-bfd-session), and have no effect until
+  one of them does. Sessions between directors are left out.
 - A value such as `<NETMASK>` was never filled in: its line is ignored, with a warning.
 - What is not served is reported once, with file, line and column. Nothing is dropped silently.
 - A mail address without a domain, such as `root`, gets `@localhost`, with a warning.

@@ -143,7 +143,7 @@ const INSTANCE_TRACKING: &[Row] = &[
         Served,
         "NAME [weight -254 to 254 [reverse]]; without a weight, its own",
     ),
-    ("track_bfd", NotYet, "no BFD session is watched and the priority follows none"),
+    ("track_bfd", Served, "becomes a tracked script that asks BIRD or FRR"),
     ("dont_track_primary", Served, "the instance's own interface may be down"),
     ("track_src_ip", NotYet, "the source address of adverts is not watched"),
 ];
@@ -217,7 +217,7 @@ const SYNC_GROUP: &[Row] = &[
         Served,
         "of every instance in it; otherwise as in vrrp_instance",
     ),
-    ("track_bfd", NotYet, "no BFD session is watched and the priority follows none"),
+    ("track_bfd", Served, "becomes a tracked script that asks BIRD or FRR"),
     (
         "notify_master notify_backup notify_fault notify_stop notify notify_priority_changes",
         Served,

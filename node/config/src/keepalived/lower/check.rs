@@ -13,18 +13,17 @@ use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::report::{At, Pos};
 use crate::keepalived::syntax::Statement;
 
-/// The keywords of health checks. BFD is unsupported and has no kind.
-pub(super) const CHECKERS: [(&str, Option<Kind>); 10] = [
-    ("TCP_CHECK", Some(Kind::Tcp)),
-    ("HTTP_GET", Some(Kind::Http)),
-    ("SSL_GET", Some(Kind::Http)),
-    ("SMTP_CHECK", Some(Kind::Smtp)),
-    ("DNS_CHECK", Some(Kind::Dns)),
-    ("MISC_CHECK", Some(Kind::Misc)),
-    ("PING_CHECK", Some(Kind::Ping)),
-    ("UDP_CHECK", Some(Kind::Udp)),
-    ("BFD_CHECK", None),
-    ("FILE_CHECK", Some(Kind::File)),
+/// The keywords of health checks. `BFD_CHECK` has become a `MISC_CHECK` by now.
+pub(super) const CHECKERS: [(&str, Kind); 9] = [
+    ("TCP_CHECK", Kind::Tcp),
+    ("HTTP_GET", Kind::Http),
+    ("SSL_GET", Kind::Http),
+    ("SMTP_CHECK", Kind::Smtp),
+    ("DNS_CHECK", Kind::Dns),
+    ("MISC_CHECK", Kind::Misc),
+    ("PING_CHECK", Kind::Ping),
+    ("UDP_CHECK", Kind::Udp),
+    ("FILE_CHECK", Kind::File),
 ];
 
 /// The connection options: `co_*` in keepalived's `check_api.c`.
@@ -111,7 +110,7 @@ impl CheckDraft<'_> {
 }
 
 pub(super) fn kind_of(one: &Statement) -> Option<Kind> {
-    CHECKERS.iter().find(|(name, _)| *name == one.name())?.1
+    CHECKERS.iter().find(|(name, _)| *name == one.name()).map(|(_, kind)| *kind)
 }
 
 /// Whether `name` is a common check keyword that keepalived ignores in this kind of check, such as

@@ -3,6 +3,7 @@
 //! Most modules here read one kind of block. `statement` and `value` are their shared tools, and
 //! `unserved` warns of the keywords that none of them reads.
 
+mod bfd;
 mod check;
 mod check_http;
 mod check_kinds;
@@ -23,7 +24,7 @@ mod vip;
 mod virtual_server;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use leasehold_model::{
     Global, LvsTimeouts, TrackFile, TrackProcess, TrackScript, VirtualServerGroup, Weight,
@@ -36,6 +37,7 @@ use crate::keepalived::report::{At, Pos, Report};
 use crate::keepalived::syntax::{Statement, Word};
 use notify::SmtpAlerts;
 
+pub(super) use bfd::directors;
 pub(super) use global::LoweredSyncDaemon;
 pub(super) use instance::Router;
 pub(super) use sync_group::LoweredSyncGroup;
@@ -105,7 +107,12 @@ impl Positions {
     }
 }
 
-pub(super) fn lower(statements: &[Statement], report: &mut Report) -> NodeFile {
+/// `directors` are the directors' addresses, as far as the files of this import give them.
+pub(super) fn lower(
+    mut statements: Vec<Statement>,
+    directors: &BTreeSet<IpAddr>,
+    report: &mut Report,
+) -> NodeFile {
     let mut lower = Lower {
         report,
         weights: BTreeMap::new(),
@@ -117,6 +124,8 @@ pub(super) fn lower(statements: &[Statement], report: &mut Report) -> NodeFile {
         at: statements.first().map(|first| first.keyword.at).unwrap_or_default(),
         ..NodeFile::default()
     };
+    lower.rewrite_bfd(&mut statements, directors);
+    let statements = statements.as_slice();
     lower.unserved(Block::Root, statements);
     for one in statements.iter().filter(|one| one.name() == "global_defs") {
         if let Some(block) = lower.block(one) {

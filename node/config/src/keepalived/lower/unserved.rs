@@ -61,7 +61,6 @@ impl Lower<'_> {
         let mut common: Vec<&'s Statement> = Vec::new();
         let mut pages: Vec<&'s Statement> = Vec::new();
         for (name, kind) in CHECKERS {
-            let Some(kind) = kind else { continue };
             let checks = reals.iter().filter(|one| one.name() == name);
             let lines: Vec<&'s Statement> =
                 checks.flat_map(|one| one.block.iter().flatten()).collect();

@@ -76,3 +76,17 @@ fn a_document_that_earlier_versions_refuse_needs_format_3() {
     plain.scripts.insert("check".to_owned(), serde_json::from_str(script).unwrap());
     assert_eq!(format(plain), 3);
 }
+
+#[test]
+fn a_vip_on_lo_and_a_script_that_asks_for_bfd_need_format_3() {
+    let format = |config| Command::whole(config, None, crate::state::Note::default()).format();
+    let mut on_lo = config(&[("web", &["10.0.0.1"])]);
+    on_lo.instances.values_mut().for_each(|one| one.virtual_ipaddress[0].dev = Some("lo".into()));
+    assert_eq!(format(on_lo), 3);
+    for (command, expected) in [("/bin/a", FIRST), ("leasehold bfd 10.0.0.9", 3)] {
+        let mut tracking = config(&[("web", &["10.0.0.1"])]);
+        let script = serde_json::json!({ "script": { "command": command } });
+        tracking.scripts.insert("check".to_owned(), serde_json::from_value(script).unwrap());
+        assert_eq!(format(tracking), expected);
+    }
+}

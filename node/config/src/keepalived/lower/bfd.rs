@@ -1,0 +1,213 @@
+//! Rewrites BFD as scripts that ask the routing daemon, before the rest of the file is read.
+//!
+//! `bfd_instance` becomes a `vrrp_script`, `track_bfd` a `track_script` and `BFD_CHECK` a
+//! `MISC_CHECK`, which weigh and fail in the same way. The new lines keep the places of the old.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::Lower;
+use super::value::host;
+use crate::keepalived::keywords::Block;
+use crate::keepalived::report::Pos;
+use crate::keepalived::syntax::{Statement, Word};
+
+/// The `bfd_instance`s of a file by name; `None` for one that is left out, with a warning.
+type Sessions = BTreeMap<String, Option<Session>>;
+
+struct Session {
+    at: Pos,
+    neighbour: IpAddr,
+    weight: Option<Statement>,
+    for_vrrp: bool,
+    for_checkers: bool,
+    /// The values of `reverse` that its trackers have. Each needs a script: see [`command`].
+    tracked: BTreeSet<bool>,
+}
+
+/// The addresses that a file gives to its own director and to the other ones.
+pub(in crate::keepalived) fn directors(file: &[Statement]) -> impl Iterator<Item = IpAddr> {
+    let blocks = file.iter().filter(|one| matches!(one.name(), "vrrp_instance" | "bfd_instance"));
+    let words = blocks.flat_map(lines).flat_map(|one| match one.name() {
+        "source_ip" | "unicast_src_ip" | "mcast_src_ip" => one.arguments.iter().collect(),
+        "unicast_peer" => lines(one).iter().map(|peer| &peer.keyword).collect(),
+        _ => Vec::new(),
+    });
+    words.filter_map(|word| host(&word.text))
+}
+
+impl Lower<'_> {
+    pub(super) fn rewrite_bfd(&mut self, file: &mut Vec<Statement>, directors: &BTreeSet<IpAddr>) {
+        let mut sessions = Sessions::new();
+        for one in file.extract_if(.., |one| one.name() == "bfd_instance") {
+            let Some(name) = self.block_name(&one) else { continue };
+            if sessions.contains_key(&name.text) {
+                self.warn_repeated(&one, &format!("bfd_instance {}", name.text), "first");
+            } else {
+                sessions.insert(name.text.clone(), self.session(&one, name, directors));
+            }
+        }
+        for one in file.iter_mut() {
+            match (one.keyword.text.as_str(), &mut one.block) {
+                ("vrrp_instance" | "vrrp_sync_group", Some(block)) => {
+                    self.rewrite_trackers(block, &mut sessions);
+                }
+                ("virtual_server", Some(block)) => {
+                    let reals = block.iter_mut().filter(|one| one.name() == "real_server");
+                    for real in reals.filter_map(|one| one.block.as_mut()) {
+                        real.retain_mut(|one| {
+                            one.name() != "BFD_CHECK" || self.rewrite_check(one, &sessions)
+                        });
+                    }
+                }
+                _ => {}
+            }
+        }
+        let sessions = sessions.iter().filter_map(|(name, one)| Some((name, one.as_ref()?)));
+        let scripts = sessions
+            .flat_map(|(name, one)| one.tracked.iter().map(|reverse| script(name, one, *reverse)));
+        file.splice(..0, scripts);
+    }
+
+    fn session(
+        &mut self,
+        one: &Statement,
+        name: &Word,
+        directors: &BTreeSet<IpAddr>,
+    ) -> Option<Session> {
+        let (at, name, block) = (one.keyword.at, &name.text, self.block(one)?);
+        let last = |names: &[&str]| block.iter().rfind(|line| names.contains(&line.name()));
+        let Some(neighbour) = last(&["neighbor_ip", "neighbour_ip"]) else {
+            let message = format!("bfd_instance {name} has no neighbor_ip: it is ignored");
+            self.report.warn(at, message, "neighbor_ip 192.0.2.1");
+            return None;
+        };
+        let neighbour = self.value(neighbour, "an address", host)?;
+        if directors.contains(&neighbour) {
+            let message = format!(
+                "bfd_instance {name} is needless: {neighbour} is a director, and the lease already \
+                 tells when it is gone"
+            );
+            self.report.warn(at, message, "remove it; what tracks it is left out too");
+            return None;
+        }
+        self.unserved(Block::Bfd, block);
+        let message = format!(
+            "bfd_instance {name} has no effect until BIRD or FRR runs a session to {neighbour}"
+        );
+        let hint = format!(
+            "BIRD: `protocol bfd {{ neighbor {neighbour}; }}`; FRR: `peer {neighbour}` below `bfd`"
+        );
+        self.report.warn(at, message, &hint);
+        let (vrrp, checker) = (last(&["vrrp"]).is_some(), last(&["checker"]).is_some());
+        Some(Session {
+            at,
+            neighbour,
+            weight: last(&["weight"]).cloned(),
+            for_vrrp: vrrp || !checker,
+            for_checkers: checker || !vrrp,
+            tracked: BTreeSet::new(),
+        })
+    }
+
+    /// Moves the lines of `track_bfd` to the `track_script` of the same block.
+    fn rewrite_trackers(&mut self, block: &mut Vec<Statement>, sessions: &mut Sessions) {
+        let mut trackers = Vec::new();
+        for one in block.extract_if(.., |one| one.name() == "track_bfd") {
+            for mut line in self.block(&one).unwrap_or_default().iter().cloned() {
+                if self.session_for(&line.keyword, sessions, |one| one.for_vrrp).is_some()
+                    && let Some(Some(session)) = sessions.get_mut(line.name())
+                {
+                    let inherited = session.weight.as_ref().is_some_and(|one| has(one, "reverse"));
+                    let reverse = has(&line, "reverse") || (inherited && !has(&line, "noreverse"));
+                    session.tracked.insert(reverse);
+                    line.keyword = word(&script_name(line.name(), reverse), line.keyword.at);
+                    trackers.push(line);
+                }
+            }
+        }
+        let Some(at) = trackers.first().map(|first| first.keyword.at) else { return };
+        match block.iter_mut().find(|one| one.name() == "track_script") {
+            Some(Statement { block: Some(scripts), .. }) => scripts.extend(trackers),
+            _ => block.push(Statement { block: Some(trackers), ..line(&["track_script"], at) }),
+        }
+    }
+
+    /// False if the check is left out.
+    fn rewrite_check(&mut self, one: &mut Statement, sessions: &Sessions) -> bool {
+        let at = one.keyword.at;
+        let Some(block) = self.block(one) else { return false };
+        self.unserved(Block::BfdCheck, block);
+        let Some(name) = block.iter().find(|line| line.name() == "name") else {
+            self.report.warn(at, "BFD_CHECK without name is ignored", "name a bfd_instance");
+            return false;
+        };
+        let Some(name) = self.argument(name) else { return false };
+        let Some(session) = self.session_for(name, sessions, |one| one.for_checkers) else {
+            return false;
+        };
+        let path = ["misc_path", &command(session, false)];
+        let new =
+            [path, ["user", "root"], ["delay_loop", "1"], ["retry", "0"], ["misc_timeout", "5"]];
+        let alpha = block.iter().filter(|line| line.name() == "alpha").cloned();
+        let new = new.iter().map(|words| line(words, at)).chain(alpha).collect();
+        *one = Statement { block: Some(new), ..line(&["MISC_CHECK"], at) };
+        true
+    }
+
+    /// The session `name`, if it `serves` this use. Warns unless its definition had a warning.
+    fn session_for<'s>(
+        &mut self,
+        name: &Word,
+        sessions: &'s Sessions,
+        serves: fn(&Session) -> bool,
+    ) -> Option<&'s Session> {
+        let hint = match sessions.get(&name.text) {
+            Some(None) => return None,
+            Some(Some(session)) if serves(session) => return Some(session),
+            Some(Some(_)) => "remove `vrrp` or `checker` from its definition",
+            None => "define it",
+        };
+        let message = format!(
+            "there is no bfd_instance {} for this: it is ignored, as in keepalived",
+            name.text
+        );
+        self.report.warn(name.at, message, hint);
+        None
+    }
+}
+
+/// Until a routing daemon has the session, it has the state that is no fault. Otherwise an import
+/// would take the VIP from every director.
+fn command(session: &Session, reverse: bool) -> String {
+    let missing = if reverse { "down" } else { "up" };
+    format!("leasehold bfd {} --missing {missing}", session.neighbour)
+}
+
+fn script_name(session: &str, reverse: bool) -> String {
+    format!("bfd:{session}{}", if reverse { ":reverse" } else { "" })
+}
+
+fn script(name: &str, session: &Session, reverse: bool) -> Statement {
+    let new = [["script", &command(session, reverse)], ["user", "root"], ["timeout", "5"]];
+    let new = new.iter().map(|words| line(words, session.at)).chain(session.weight.clone());
+    let head = line(&["vrrp_script", &script_name(name, reverse)], session.at);
+    Statement { block: Some(new.collect()), ..head }
+}
+
+fn lines(one: &Statement) -> &[Statement] {
+    one.block.as_deref().unwrap_or_default()
+}
+
+fn has(line: &Statement, option: &str) -> bool {
+    line.arguments.iter().any(|word| word.text == option)
+}
+
+fn line(words: &[&str], at: Pos) -> Statement {
+    let arguments = words[1..].iter().map(|text| word(text, at)).collect();
+    Statement { keyword: word(words[0], at), arguments, block: None }
+}
+
+fn word(text: &str, at: Pos) -> Word {
+    Word { text: text.to_owned(), at, escaped: None, quoted: false }
+}
