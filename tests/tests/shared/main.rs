@@ -61,7 +61,7 @@ fn every_fit_director_serves_and_says_so() -> Result<()> {
         node.host.ip("link add inside0 up type veth peer name beyond0")?;
         node.host.ip("link set beyond0 up")?;
     }
-    cluster.apply("toml", &(instance("lo", true) + "tracking.track_interface.inside0 = {}\n"))?;
+    cluster.apply("toml", &(instance("lo", true) + "track_interface.inside0 = {}\n"))?;
     wait_for_servers(&cluster, &ALL)?;
     wait_for_words(&cluster, &["status"], "ds1,ds2,ds3")?;
     wait_for_words(&cluster, &["explain", "WEB"], "WEB is shared by ds1, ds2, ds3")?;

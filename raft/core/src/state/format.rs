@@ -76,6 +76,9 @@ fn writes_shared(change: &Change) -> bool {
 
 /// The earliest format whose documents have every setting of this one.
 fn format_of(config: &Config) -> u8 {
+    if has_shared(config) {
+        return SHARED;
+    }
     if breaks_earlier_rules(config) || uses_routing(config) {
         return 3;
     }
