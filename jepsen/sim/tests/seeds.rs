@@ -48,6 +48,12 @@ fn five_directors_of_the_fast_profile_keep_their_promises() {
 }
 
 #[test]
+fn several_directors_answer_for_a_shared_address() {
+    let run = simulate(&["--seed", "5", "--hours", "0.002", "--trace"]);
+    assert!(run.status.success() && text(&run).contains("(\"shared\", "), "{}", text(&run));
+}
+
+#[test]
 fn what_is_planted_is_found_twice_alike() {
     let asked = ["--seed", "4", "--hours", "0.02", "--plant", "no-wait-after-election"];
     let [first, again] = [simulate(&asked), simulate(&asked)];

@@ -134,7 +134,7 @@ impl Site {
             routed.as_millis(),
             seen.broken,
             seen.gap.as_millis(),
-            seen.opened as f64 / begun.elapsed().as_secs_f64(),
+            seen.opened as f64 / seen.since.unwrap_or(begun).elapsed().as_secs_f64(),
             seen.failed,
             seen.slowest.as_millis(),
         );

@@ -24,6 +24,8 @@ pub(crate) struct Seen {
     /// The longest time between two pieces of one download.
     pub(crate) gap: Duration,
     pub(crate) opened: usize,
+    /// When the first of those ended.
+    pub(crate) since: Option<Instant>,
     pub(crate) failed: usize,
     pub(crate) slowest: Duration,
 }
@@ -117,6 +119,7 @@ impl Load {
             });
             self.note(|seen| {
                 seen.opened += 1;
+                seen.since.get_or_insert_with(Instant::now);
                 seen.failed += usize::from(answer.is_err());
                 seen.slowest = seen.slowest.max(begun.elapsed());
             });

@@ -70,7 +70,7 @@ fn every_fit_director_serves_and_says_so() -> Result<()> {
 
     cluster.cli(0, &["drain", "ds2"])?;
     wait_for_servers(&cluster, &[0, 2])?;
-    wait_for_words(&cluster, &["events", "WEB"], "ds2 stopped serving WEB")?;
+    wait_for_words(&cluster, &["events", "--instance", "WEB"], "ds2 stopped serving WEB")?;
     cluster.cli(0, &["undrain", "ds2"])?;
     cluster.nodes()[2].host.ip("link set beyond0 down")?;
     wait_for_servers(&cluster, &[0, 1])?;
