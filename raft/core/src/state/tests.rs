@@ -461,7 +461,7 @@ proptest! {
                 for vip in log.vips(one) {
                     prop_assert!(!log.vips(other).contains(&vip), "{} at both", vip);
                     let vip = Zoned::new(vip.parse().unwrap(), "eth0");
-                    prop_assert!(!state.retiring_elsewhere(one).has(vip));
+                    prop_assert!(state.retiring.iter().all(|it| it.holder == one || it.vip != vip));
                 }
             }
         }

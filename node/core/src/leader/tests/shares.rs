@@ -132,6 +132,7 @@ fn the_real_servers_of_other_instances_keep_nobody_waiting() {
     site.drain(DS1, true);
     site.finds_down(DS1, Some("10.0.0.2:80"));
     site.finds_down(DS2, None);
+    site.finds_down(DS3, None);
     site.run(TTL);
     site.drain(DS1, false);
     assert_eq!(site.servers(), ALL);
