@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Entrance, Instance, Vip};
+use leasehold_model::{Change, CheckKind, Config, Entrance, Instance, Vip};
 
 use super::{Command, Member, State};
 
@@ -17,12 +17,15 @@ use super::{Command, Member, State};
 /// 2. [`Command::Leases`], [`Command::Address`], [`Command::Unpin`], one address on several links,
 ///    and `track_gateway`;
 /// 3. [`Command::Revise`], [`Command::Discard`], [packed](State::pack) snapshots, `script_at`,
-///    and documents that earlier versions refuse;
-/// 4. [`Command::Asked`], [`Command::Record`] and [`Command::Silence`].
+///    `lo`, `leasehold bfd`, and documents that earlier versions refuse;
+/// 4. [`Command::Asked`], [`Command::Record`], [`Command::Silence`] and shared instances.
 pub const FORMAT: u8 = 4;
 
 /// The first format in which members add to the journal.
 pub const EVENTS: u8 = 4;
+
+/// The first format with shared instances.
+const SHARED: u8 = 4;
 
 /// The first format in which a revision is stored as its changes.
 pub const CHANGES: u8 = 3;
@@ -46,6 +49,7 @@ impl Command {
     pub fn format(&self) -> u8 {
         match self {
             Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
+            Self::Revise(part) if part.changes.iter().any(writes_shared) => SHARED,
             Self::Revise(_) | Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
             Self::Apply { config, .. } => format_of(config),
@@ -66,9 +70,16 @@ impl Command {
     }
 }
 
+fn writes_shared(change: &Change) -> bool {
+    matches!(change, Change::Instance(_, Some(instance)) if instance.shared)
+}
+
 /// The earliest format whose documents have every setting of this one.
 fn format_of(config: &Config) -> u8 {
-    if breaks_earlier_rules(config) {
+    if has_shared(config) {
+        return SHARED;
+    }
+    if breaks_earlier_rules(config) || uses_routing(config) {
         return 3;
     }
     let mut seen = BTreeSet::new();
@@ -78,6 +89,10 @@ fn format_of(config: &Config) -> u8 {
         one.track_gateway.is_empty() && one.vips().all(|vip| seen.insert(vip.address))
     };
     if config.instances.values().all(is_first) { FIRST } else { 2 }
+}
+
+fn has_shared(config: &Config) -> bool {
+    config.instances.values().any(|one| one.shared)
 }
 
 /// Whether an earlier version could not decode `config`, or would refuse every edit of it.
@@ -103,6 +118,23 @@ fn breaks_earlier_rules(config: &Config) -> bool {
         || serves_itself
         || services.max(config.groups.len()) > 16_384
         || destinations.max(config.files.len()) > 65_536
+}
+
+/// Whether `config` has an instance or VIP on `lo`, which earlier versions refuse, or runs
+/// `leasehold bfd`, which would always fail there.
+fn uses_routing(config: &Config) -> bool {
+    let is_on_lo = |one: &Instance| {
+        let own = one.directors.values().filter_map(|own| own.interface.as_ref());
+        let devs = one.vips().filter_map(|vip| vip.dev.as_ref());
+        own.chain(devs).chain([&one.interface]).any(|name| name == "lo")
+    };
+    let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
+    let checks = reals.flat_map(|real| &real.checks).filter_map(|check| {
+        if let CheckKind::Misc(misc) = &check.kind { Some(&misc.script) } else { None }
+    });
+    let mut scripts = config.scripts.values().map(|one| &one.script).chain(checks);
+    config.instances.values().any(is_on_lo)
+        || scripts.any(|script| script.command.starts_with("leasehold bfd "))
 }
 
 impl State {
@@ -140,7 +172,9 @@ impl State {
     #[must_use]
     pub fn format(&self) -> u8 {
         if self.draft.is_some() || self.history.is_shared() {
-            return CHANGES;
+            let draft = self.draft.iter().map(|draft| &*draft.config);
+            let mut all = self.history.documents().chain(draft).chain([&*self.config]);
+            return if all.any(has_shared) { SHARED } else { CHANGES };
         }
         let past = self.history.documents().map(format_of);
         past.fold(format_of(&self.config), u8::max)

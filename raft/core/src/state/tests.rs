@@ -16,6 +16,7 @@ mod format;
 mod history;
 mod journal;
 mod overrides;
+mod shares;
 mod zones;
 
 const A: NodeId = NodeId(1);
@@ -293,7 +294,7 @@ fn letting_go_once_is_not_letting_go_twice() {
     assert_eq!(log.vips(b), ["192.0.2.3"]);
     let vip = Zoned::new("192.0.2.1".parse().unwrap(), "eth0");
     let index = log.index - 1;
-    let left = Retiring { vip, group: WEB, epoch, holder: A, index };
+    let left = Retiring { vip, group: WEB, epoch, holder: A, index, shared: false };
     assert_eq!(log.state.retiring, [left]);
 }
 
@@ -460,7 +461,7 @@ proptest! {
                 for vip in log.vips(one) {
                     prop_assert!(!log.vips(other).contains(&vip), "{} at both", vip);
                     let vip = Zoned::new(vip.parse().unwrap(), "eth0");
-                    prop_assert!(!state.retiring_elsewhere(one).has(vip));
+                    prop_assert!(state.retiring.iter().all(|it| it.holder == one || it.vip != vip));
                 }
             }
         }
