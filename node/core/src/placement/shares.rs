@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_model::{Cause, NodeId, RealName, Service};
 
 use super::decide::{Board, Unfit, why_not};
-use super::{Soundness, Standing};
+use super::{Lag, Soundness, Standing};
 
 /// How long a director waits to agree on the real servers. A difference that lasts is no longer a
 /// matter of timing, and the director may be the one that is right.
@@ -39,6 +39,8 @@ pub(super) struct Share<'a> {
     pub(super) standing: &'a Standing,
     /// It has the lease, and has not been asked to give it up.
     pub(super) serves: bool,
+    /// It follows the log, so it has learned of its grant.
+    follows: bool,
 }
 
 impl Share<'_> {
@@ -57,7 +59,9 @@ impl Board<'_> {
         let share = |slot: usize| {
             let one = &self.slots[slot];
             let (node, serves) = (one.owner?, !one.over && one.handover.is_none());
-            Some(Share { slot, node, standing: self.standing(slot, node)?, serves })
+            let lag = self.directors.iter().find(|one| one.node == node)?.lag;
+            let follows = matches!(lag, Lag::None | Lag::Probation);
+            Some(Share { slot, node, standing: self.standing(slot, node)?, serves, follows })
         };
         (first..self.slots.len()).take_while(is_alike).filter_map(share).collect()
     }
@@ -65,7 +69,8 @@ impl Board<'_> {
     pub(super) fn step(&self, slot: usize) -> Step {
         let all = self.shares(slot);
         let Some(own) = all.iter().find(|one| one.slot == slot) else { return Step::Stay };
-        let serving = || all.iter().filter(|one| one.serves && one.standing.eligible());
+        let reliable = || all.iter().filter(|one| one.follows && one.standing.eligible());
+        let serving = || reliable().filter(|one| one.serves);
         if own.serves {
             let (to, cause) = match why_not(own.standing) {
                 Some(Unfit::Because(cause)) => (serving().next(), cause),
@@ -77,7 +82,7 @@ impl Board<'_> {
             };
             return to.map_or(Step::Stay, |to| Step::Leave { to: to.node, cause });
         }
-        let is_needed = own.is_sound() || !all.iter().any(Share::is_sound);
+        let is_needed = own.is_sound() || !reliable().any(Share::is_sound);
         if !(self.slots[slot].over && own.standing.eligible() && is_needed) {
             return Step::Stay;
         }

@@ -137,3 +137,15 @@ fn the_real_servers_of_other_instances_keep_nobody_waiting() {
     site.drain(DS1, false);
     assert_eq!(site.servers(), ALL);
 }
+
+#[test]
+fn a_drained_director_does_not_leave_for_one_that_lags() {
+    let mut site = sharing(&[DS1]);
+    assert_eq!(site.servers(), [DS1]);
+    site.director(DS2).delay = Duration::from_secs(3600);
+    site.drain(DS1, true);
+    site.run(TTL + 3);
+    site.director(DS2).eligibility.without_neighbours.insert("eth0".to_owned());
+    site.run(TTL);
+    assert!(!site.director(DS1).confirmed.is_empty(), "{}", site.told());
+}
