@@ -36,15 +36,25 @@ pub(in crate::keepalived) fn directors(file: &[Statement]) -> impl Iterator<Item
     words.filter_map(|word| host(&word.text))
 }
 
+/// The sessions that a `BFD_CHECK` names.
+fn checked(file: &[Statement]) -> BTreeSet<String> {
+    let in_reals = file.iter().flat_map(lines).flat_map(lines);
+    let names = in_reals.filter(|one| one.name() == "BFD_CHECK").flat_map(lines);
+    let names = names.filter(|one| one.name() == "name").flat_map(|one| &one.arguments);
+    names.map(|word| word.text.clone()).collect()
+}
+
 impl Lower<'_> {
     pub(super) fn rewrite_bfd(&mut self, file: &mut Vec<Statement>, directors: &BTreeSet<IpAddr>) {
-        let mut sessions = Sessions::new();
+        let (mut sessions, checked) = (Sessions::new(), checked(file));
         for one in file.extract_if(.., |one| one.name() == "bfd_instance") {
             let Some(name) = self.block_name(&one) else { continue };
             if sessions.contains_key(&name.text) {
                 self.warn_repeated(&one, &format!("bfd_instance {}", name.text), "first");
             } else {
-                sessions.insert(name.text.clone(), self.session(&one, name, directors));
+                // No lease tells that a real server is gone, even if it is a director.
+                let is_needless = |at| directors.contains(&at) && !checked.contains(&name.text);
+                sessions.insert(name.text.clone(), self.session(&one, name, is_needless));
             }
         }
         for one in file.iter_mut() {
@@ -73,7 +83,7 @@ impl Lower<'_> {
         &mut self,
         one: &Statement,
         name: &Word,
-        directors: &BTreeSet<IpAddr>,
+        is_needless: impl Fn(IpAddr) -> bool,
     ) -> Option<Session> {
         let (at, name, block) = (one.keyword.at, &name.text, self.block(one)?);
         let last = |names: &[&str]| block.iter().rfind(|line| names.contains(&line.name()));
@@ -82,8 +92,9 @@ impl Lower<'_> {
             self.report.warn(at, message, "neighbor_ip 192.0.2.1");
             return None;
         };
-        let neighbour = self.value(neighbour, "an address", host)?;
-        if directors.contains(&neighbour) {
+        let neighbour =
+            self.value(neighbour, "an address", |text| host(text.split('%').next()?))?;
+        if is_needless(neighbour) {
             let message = format!(
                 "bfd_instance {name} is needless: {neighbour} is a director, and the lease already \
                  tells when it is gone"
