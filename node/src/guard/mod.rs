@@ -166,8 +166,9 @@ fn finish(
                 report::tell_peers(identity, charge).await
             }
             None => {
-                strip(None, charge, services).await?;
+                unbind(None, charge).await?;
                 disarm(watchdog);
+                clear(services)?;
                 say_farewell(&charge.farewells);
                 report::tell_peers(identity, charge).await
             }
@@ -177,7 +178,8 @@ fn finish(
                 say_farewell(&charge.farewells);
                 // The fence is closed, so release first: unbinding may be slow.
                 let told = report::tell_peers(identity, charge).await;
-                strip(Some(gate), charge, services).await?;
+                unbind(Some(gate), charge).await?;
+                clear(services)?;
                 told
             }
         };
@@ -208,10 +210,13 @@ fn say_farewell(farewells: &[Farewell]) {
     }
 }
 
-async fn strip(gate: Option<&mut Gate>, charge: &Charge, services: &Path) -> anyhow::Result<()> {
-    let stripped = leasehold_dataplane::strip(gate, &charge.vips).await;
-    stripped.context("guard: unbinding addresses")?;
-    // Virtual servers go last: no client reaches them any more, and the disk may be what is stuck.
+async fn unbind(gate: Option<&mut Gate>, charge: &Charge) -> anyhow::Result<()> {
+    leasehold_dataplane::strip(gate, &charge.vips).await.context("guard: unbinding addresses")?;
+    Ok(())
+}
+
+/// Virtual servers go last: no client reaches them any more, and the disk may be what is stuck.
+fn clear(services: &Path) -> anyhow::Result<()> {
     leasehold_dataplane::clear(services).context("guard: removing virtual servers")
 }
 
