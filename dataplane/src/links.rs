@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane_core::frame::Mac;
+use leasehold_model::Network;
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use rtnetlink::Handle;
 
 use crate::netlink::dump;
-use crate::{DataplaneError, macvlan};
+use crate::{DataplaneError, macvlan, sysctl};
 
 /// An interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +28,7 @@ pub struct Link {
     /// False for `lo`, a dummy and any link with `arp off`. A VIP there is reached by a route, and
     /// nothing is announced or asked on the link.
     pub has_neighbours: bool,
+    pub is_veth: bool,
 }
 
 /// Every interface of this network namespace, by name.
@@ -63,6 +65,22 @@ pub fn without_neighbours() -> BTreeSet<String> {
     all.filter(|one| !has_neighbours(one.flags)).map(|one| one.interface_name).collect()
 }
 
+/// The IPv4 subnets in which this machine answers ARP for addresses of its other interfaces too,
+/// each with its interface. It reads every address of this namespace.
+#[must_use]
+pub fn answers_arp_in() -> Vec<(String, Network)> {
+    let all = getifaddrs().into_iter().flatten().filter(|one| has_neighbours(one.flags));
+    let subnets = all.filter_map(|one| {
+        let [address, mask] = [one.address, one.netmask].map(|at| Some(at?.as_sockaddr_in()?.ip()));
+        let prefix = u8::try_from(mask?.to_bits().count_ones()).ok()?;
+        // A label, such as eth0:1, has no sysctls.
+        let name = one.interface_name.split(':').next()?.to_owned();
+        Some((name, Network::of(address?.into(), prefix)))
+    });
+    let subnets: BTreeSet<_> = subnets.collect();
+    subnets.into_iter().filter(|(name, _)| sysctl::answers_for_others(name)).collect()
+}
+
 /// A point-to-point tunnel has no ARP either, but its other end may listen for adverts.
 pub(crate) fn has_neighbours(flags: InterfaceFlags) -> bool {
     flags.contains(InterfaceFlags::IFF_POINTOPOINT)
@@ -72,7 +90,7 @@ pub(crate) fn has_neighbours(flags: InterfaceFlags) -> bool {
 fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let mut mac = None;
-    let mut mtu = 0;
+    let (mut mtu, mut is_veth) = (0, false);
     for attribute in &message.attributes {
         if let LinkAttribute::IfName(value) = attribute {
             name = Some(value.clone());
@@ -80,6 +98,8 @@ fn link(message: &LinkMessage) -> Option<(String, Link)> {
             mac = value.as_slice().try_into().ok().map(Mac);
         } else if let LinkAttribute::Mtu(value) = attribute {
             mtu = *value;
+        } else if let LinkAttribute::LinkInfo(infos) = attribute {
+            is_veth = infos.contains(&LinkInfo::Kind(InfoKind::Veth));
         }
     }
     // The kernel sets RUNNING from `operstate`, and LOWER_UP from the carrier.
@@ -87,5 +107,8 @@ fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let up = message.header.flags.contains(up);
     let flags = InterfaceFlags::from_bits_truncate(message.header.flags.bits().cast_signed());
     let (index, ours) = (message.header.index, macvlan::is_ours(message));
-    Some((name?, Link { index, up, mac, mtu, ours, has_neighbours: has_neighbours(flags) }))
+    Some((
+        name?,
+        Link { index, up, mac, mtu, ours, has_neighbours: has_neighbours(flags), is_veth },
+    ))
 }

@@ -90,6 +90,12 @@ pub fn drops_detours(interface: &str) -> bool {
     own.iter().max().is_some_and(|one| one == "1")
 }
 
+/// Whether `interface` answers ARP for addresses of other interfaces.
+#[must_use]
+pub fn answers_for_others(interface: &str) -> bool {
+    [interface, "all"].iter().all(|one| read(one, "arp_ignore").is_some_and(|is| is == "0"))
+}
+
 impl Rule {
     fn check(&self, interface: &str) -> Option<Finding> {
         let own = read(interface, self.name)?;

@@ -96,7 +96,9 @@ impl Spoken {
         let source = named
             .or_else(|| kept.and_then(|one| one.source))
             .or_else(|| sources.of(&interface, family));
-        let has_neighbours = !sources.without_neighbours.contains(&interface);
+        // Unicast adverts need no ARP, as on an ipvlan or a multipoint tunnel.
+        let has_peers = !instance.adverts.unicast_peer.is_empty() && interface != "lo";
+        let has_neighbours = has_peers || !sources.without_neighbours.contains(&interface);
         let default = match family {
             Family::Inet => global.vrrp_mcast_group4.unwrap_or(GROUP4).into(),
             Family::Inet6 => global.vrrp_mcast_group6.unwrap_or(GROUP6).into(),

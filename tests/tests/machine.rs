@@ -227,7 +227,7 @@ fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() 
     })?;
     // One for each director, and one of those may be quoted twice.
     let events = cluster.cli(0, &["events"])?;
-    assert!(events.matches("not in the kernel yet").count() <= 4, "{events}");
+    assert!((1..=4).contains(&events.matches("not in the kernel yet").count()), "{events}");
     Ok(())
 }
 

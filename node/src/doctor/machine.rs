@@ -156,13 +156,16 @@ pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
         let text = format!("there is no interface {interface}, which VIPs should go on");
         return vec![Finding::failure("sysctl", text)];
     }
-    if leasehold_dataplane::links::without_neighbours().contains(interface) {
-        let text = format!("{interface} has no neighbours: its VIPs need a route that leads here");
-        return vec![Finding::ok("sysctl", text)];
-    }
-    let findings = sysctl::check(interface);
+    let is_routed = leasehold_dataplane::links::without_neighbours().contains(interface);
+    let mut findings = sysctl::check(if is_routed { "all" } else { interface });
+    // What matters for a routed VIP is how the uplink asks for its router.
+    findings.retain(|one| !is_routed || one.name.ends_with("arp_announce"));
     if findings.is_empty() {
-        return vec![Finding::ok("sysctl", format!("{interface} is set up for VIPs"))];
+        let state = match is_routed {
+            true => "has no neighbours: its VIPs need a route that leads here",
+            false => "is set up for VIPs",
+        };
+        return vec![Finding::ok("sysctl", format!("{interface} {state}"))];
     }
     let findings = findings.into_iter().map(|one| {
         let sysctl::Finding { name, is, should_be, why } = one;

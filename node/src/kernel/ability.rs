@@ -13,7 +13,7 @@ use leasehold_raft::state::{Cause, State};
 use tokio::time::Instant;
 
 use super::lookout::{changed, unheard};
-use super::obstacles::{Machine, obstacles};
+use super::obstacles::{Machine, answered_on, obstacles};
 use super::{KernelThread, is_among};
 
 /// The most own addresses that a report lists, since every renewal carries the report.
@@ -48,18 +48,26 @@ impl KernelThread {
         self.surrender(groups);
     }
 
-    /// Removes from `desired`, and gives up, shared VIPs on a link with neighbours. The leader grants
-    /// none such, but the link or the configuration may have changed since.
+    /// Removes from `desired`, and gives up, shared VIPs that neighbours would see. The leader
+    /// grants none such once it knows, but the link or the configuration may have just changed.
     pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
+        self.look_at_arp(&desired.state);
         let is_refused = |one: &mut Binding| self.is_shared_on_wire(&desired.state, one);
         let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
-        let why = "a shared VIP needs an interface without neighbours";
+        let why = "a shared VIP must not answer on a link with neighbours";
         self.give_up(refused.iter().map(|one| (one, why)));
     }
 
-    fn is_shared_on_wire(&self, state: &State, vip: &Binding) -> bool {
-        self.links.get(&vip.interface).is_none_or(|link| link.has_neighbours)
-            && state.owner(vip.group).is_some()
+    pub(super) fn is_shared_on_wire(&self, state: &State, vip: &Binding) -> bool {
+        let is_seen = self.links.get(&vip.interface).is_none_or(|link| link.has_neighbours)
+            || answered_on(&self.answers_arp_in, vip.address).is_some();
+        is_seen && state.owner(vip.group).is_some()
+    }
+
+    fn look_at_arp(&mut self, state: &State) {
+        if !state.shares.is_empty() {
+            self.answers_arp_in = links::answers_arp_in();
+        }
     }
 
     fn surrender(&self, groups: BTreeSet<GroupId>) {
@@ -133,11 +141,13 @@ impl KernelThread {
         if is_known && before.is_none() && self.kernel.fence.is_some() {
             self.unable.handle_start(config, now);
         }
+        self.look_at_arp(&state);
         let theirs = self.links.iter().filter(|(_, link)| !link.ours);
         let machine = Machine {
             name: &self.name,
             interfaces: &theirs.map(|(name, _)| name.as_str()).collect(),
             refuses_ipv6: &sysctl::refuses_ipv6,
+            answers_arp_in: &self.answers_arp_in,
             fenced: &self.fenced,
         };
         let mut unable = obstacles(config, &machine);

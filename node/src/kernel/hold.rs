@@ -10,13 +10,12 @@ use tokio::time::Instant;
 
 use super::KernelThread;
 
-/// How long a new address waits for its services. Two ttls leave the third for the takeover, and
-/// `nft` can need a second on any busy machine.
+/// How long a new address waits for its services. On a busy machine `nft` can need a second.
 pub(super) fn services_within(ttl: Duration) -> Duration {
     (ttl * 2).max(Duration::from_secs(1))
 }
 
-/// Late services are reported only this often. If every director is slow, as with a large nftables
+/// A group's late services are reported only this often. If all are slow, as with a large nftables
 /// table, each report would pass the VIPs on to one that is late in turn, for ever.
 const REPORTS_APART: Duration = Duration::from_secs(600);
 
@@ -60,12 +59,11 @@ impl KernelThread {
             return;
         }
         tracing::error!("virtual servers are not in the kernel yet: their VIPs do not wait longer");
-        if self.reported_late.is_some_and(|at| at.elapsed() < REPORTS_APART) {
-            return;
-        }
-        self.reported_late = Some(Instant::now());
+        self.reported_late.retain(|_, at| at.elapsed() < REPORTS_APART);
+        let groups = desired.bindings.iter().filter(|one| new(one)).map(|one| one.group);
         let groups: BTreeSet<GroupId> =
-            desired.bindings.iter().filter(|one| new(one)).map(|one| one.group).collect();
+            groups.filter(|group| !self.reported_late.contains_key(group)).collect();
+        self.reported_late.extend(groups.iter().map(|group| (*group, Instant::now())));
         let late = desired.state.groups.iter().filter(|(_, group)| groups.contains(group));
         let why = "its virtual servers are not in the kernel yet";
         let late: Vec<_> = late.map(|(name, _)| (name.clone(), why.to_owned())).collect();

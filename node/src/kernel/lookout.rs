@@ -38,8 +38,8 @@ impl Lookout {
     }
 }
 
-/// Interfaces that appeared, vanished, went up or down, or were replaced under the same name. Our
-/// own macvlans are ignored: they say nothing about the machine.
+/// Interfaces that appeared, vanished, went up or down, got another MTU, or were replaced under the
+/// same name. Our own macvlans are ignored: they say nothing about the machine.
 pub(super) fn changed(
     before: &BTreeMap<String, Link>,
     now: &BTreeMap<String, Link>,
@@ -78,6 +78,7 @@ mod tests {
             mtu: 1500,
             ours: false,
             has_neighbours: true,
+            is_veth: false,
         };
         [("eth0".to_owned(), link)].into()
     }

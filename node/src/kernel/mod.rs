@@ -27,7 +27,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Announcements, Binding};
 use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
-use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
+use leasehold_model::{Config, Eligibility, Epoch, GroupId, Network, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{State, What};
@@ -115,8 +115,8 @@ struct KernelThread {
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
     services_within: Duration,
-    /// When this director last told the leader that its services were late.
-    reported_late: Option<tokio::time::Instant>,
+    /// When this director last told the leader that a group's services were late.
+    reported_late: BTreeMap<GroupId, tokio::time::Instant>,
     announcements: Announcements,
     /// Instances that could not be served, or have to be tried first.
     unable: Unable,
@@ -124,6 +124,8 @@ struct KernelThread {
     judged: Option<Arc<Config>>,
     /// The interfaces as they were last seen.
     links: BTreeMap<String, Link>,
+    /// See [`obstacles::Machine`]. Kept up to date only while an instance is shared.
+    answers_arp_in: Vec<(String, Network)>,
     /// The indices of those that the last pass left the fence on.
     guarded: BTreeSet<u32>,
     /// VIPs that other nodes' fences drop, each with a message for the operator.
@@ -165,11 +167,12 @@ impl KernelThread {
             carried_out: None,
             hold: None,
             services_within: hold::services_within(inputs.ttl),
-            reported_late: None,
+            reported_late: BTreeMap::new(),
             announcements: Announcements::default(),
             unable: Unable::default(),
             judged: None,
             links: BTreeMap::new(),
+            answers_arp_in: Vec::new(),
             guarded: BTreeSet::new(),
             fenced: BTreeMap::new(),
             own_vips: BTreeSet::new(),
@@ -201,7 +204,11 @@ impl KernelThread {
             tokio::select! {
                 biased;
                 // Before all other work: an address whose lifetime is not refreshed expires.
-                _ = brief.tick(), if !self.brief.is_empty() => self.refresh(&self.brief).await,
+                _ = brief.tick(), if !self.brief.is_empty() => {
+                    self.refresh(&self.brief).await;
+                    // Or slow refreshes would leave no time for anything else.
+                    brief.reset();
+                }
                 _ = refresh.tick() => {
                     // Covers missed events, and the removal of a tcx link, which sends none.
                     self.look(true).await?;

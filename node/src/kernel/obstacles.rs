@@ -2,9 +2,10 @@
 //! them at once keeps the leader from granting a VIP that this director would only drop.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use leasehold_dataplane::plan::Macvlan;
-use leasehold_model::{Config, Zoned};
+use leasehold_model::{Config, Network, Zoned};
 
 /// What is known of this machine.
 pub(super) struct Machine<'a> {
@@ -14,6 +15,8 @@ pub(super) struct Machine<'a> {
     pub(super) interfaces: &'a BTreeSet<&'a str>,
     /// Whether the kernel refuses IPv6 addresses on an interface.
     pub(super) refuses_ipv6: &'a dyn Fn(&str) -> bool,
+    /// The subnets in which it answers ARP for addresses of other interfaces, with their links.
+    pub(super) answers_arp_in: &'a [(String, Network)],
     /// VIPs that another node's fence drops, each with a message for the operator.
     pub(super) fenced: &'a BTreeMap<Zoned, String>,
 }
@@ -39,6 +42,15 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
             let interface = instance.interface_of(vip, machine.name);
             let interface = Macvlan::or(macvlan.as_ref(), interface);
             why = machine.fenced.get(&Zoned::new(vip.address, interface)).cloned();
+            if instance.shared
+                && let Some(link) = answered_on(machine.answers_arp_in, vip.address)
+            {
+                why = Some(format!(
+                    "{} is shared, and every director would answer ARP for it on {link}: set \
+                     net.ipv4.conf.all.arp_ignore to 1",
+                    vip.address
+                ));
+            }
             if vip.address.is_ipv6()
                 && *refused
                     .entry(interface.to_owned())
@@ -54,6 +66,12 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
         found.extend(why.map(|why| (name.clone(), why)));
     }
     found
+}
+
+/// The link on which neighbours would ask for `address`, if it is in one of `subnets`.
+pub(super) fn answered_on(subnets: &[(String, Network)], address: IpAddr) -> Option<&str> {
+    let has_it = |(_, one): &&(String, Network)| Network::of(address, one.prefix) == *one;
+    subnets.iter().find(has_it).map(|(link, _)| link.as_str())
 }
 
 #[cfg(test)]
@@ -81,8 +99,13 @@ mod tests {
             .iter()
             .map(|one| (Zoned::new(one.parse().unwrap(), "eth0"), "dropped".to_owned()));
         let fenced = fenced.collect();
-        let machine =
-            Machine { name: "ds1", interfaces: &interfaces, refuses_ipv6, fenced: &fenced };
+        let machine = Machine {
+            name: "ds1",
+            interfaces: &interfaces,
+            refuses_ipv6,
+            answers_arp_in: &[],
+            fenced: &fenced,
+        };
         obstacles(&config, &machine).into_keys().collect()
     }
 

@@ -41,8 +41,9 @@ impl KernelThread {
         let (bindings, lifetimes) = {
             let desired = self.desired.borrow();
             let is_due = |vip: Zoned| vips.contains(&vip) && self.bound.contains(&vip);
+            let due = desired.bindings.iter().filter(|one| is_due(one.vip()));
             let bindings: Vec<_> =
-                desired.bindings.iter().filter(|one| is_due(one.vip())).cloned().collect();
+                due.filter(|one| !self.is_shared_on_wire(&desired.state, one)).cloned().collect();
             let lifetimes = self.lifetimes(&bindings, &desired.open);
             (bindings, lifetimes)
         };

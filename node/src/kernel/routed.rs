@@ -30,12 +30,12 @@ pub(super) fn brief(bindings: &[Binding], is_routed: impl Fn(&Binding) -> bool) 
 }
 
 impl KernelThread {
-    /// Whether the VIP's interface has no neighbours, or the VIP is a /32 or /128 on an interface
-    /// without an address of the machine, such as a veth that stands in for a dummy.
+    /// Whether the VIP's interface has no neighbours, or the VIP is a /32 or /128 on a veth without
+    /// an address of the machine, which stands in for a dummy.
     pub(super) fn is_routed(&self, vip: &Binding) -> bool {
         let is_host = vip.prefix == if vip.address.is_ipv4() { 32 } else { 128 };
         self.links.get(&vip.interface).is_some_and(|link| {
-            let is_bare = !link.ours && !self.kernel.has_address_on(&vip.interface);
+            let is_bare = link.is_veth && !self.kernel.has_address_on(&vip.interface);
             !link.has_neighbours || (is_host && is_bare)
         })
     }

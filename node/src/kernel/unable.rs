@@ -1,7 +1,7 @@
 //! The instances that this director failed to serve or has not bound yet, and the backoff of their
 //! trials.
 //!
-//! A trial binds the VIPs behind the closed fence, which no client notices. After a start, a
+//! A trial binds the VIPs behind the closed fence, so they answer no client. After a start, a
 //! director must pass one before it takes an instance from a healthy holder. After a failed lease
 //! or trial, only a successful trial makes it eligible again; time alone does not.
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use leasehold_lab::{Result, find_binary};
 
-use crate::site::{Daemon, Site};
+use crate::site::{Daemon, Site, page};
 
 /// Director `nth` tracks its router, and the first one has the highest priority. The first router is
 /// also a real server.
@@ -28,8 +28,6 @@ fn with_neighbour(config: String) -> String {
     config.replace("\nbfd\n", "\nbfd\n peer 10.0.1.1\n exit\n")
 }
 
-/// Imports the directors' files. The binary is not installed and the sockets are not the usual
-/// ones, so a script stands in for `leasehold` and adds them.
 fn import(site: &Site) -> Result<String> {
     let mut words = vec!["import".to_owned()];
     for nth in 1..=3 {
@@ -38,6 +36,12 @@ fn import(site: &Site) -> Result<String> {
         words.push(format!("ds{nth}={}", file.display()));
     }
     let document = site.cluster.cli(0, &words.iter().map(String::as_str).collect::<Vec<_>>())?;
+    with_sockets(site, &document)
+}
+
+/// The binary is not installed and the sockets are not the usual ones, so a script stands in for
+/// `leasehold` and adds them.
+fn with_sockets(site: &Site, document: &str) -> Result<String> {
     let script = site.folder.join("leasehold");
     let text = format!(
         "#!/bin/sh\nat={}/$(ip netns identify)\n\
@@ -91,4 +95,29 @@ fn tracking_and_checks_follow_a_session_of_bird() -> Result<()> {
 #[test]
 fn tracking_and_checks_follow_a_session_of_frr() -> Result<()> {
     a_vip_leaves_a_director_whose_session_is_down(Daemon::Frr)
+}
+
+#[test]
+fn a_vip_leaves_a_director_whose_routing_daemon_dies() -> Result<()> {
+    let mut site = Site::new("default")?;
+    site.route(Daemon::Bird, |unchanged| unchanged)?;
+    let document = page("routed.toml") + "preempt = false\n" + &page("router.toml");
+    site.cluster.apply("toml", &with_sockets(&site, &document)?)?;
+    let holder = site.wait_for_routes(|to| site.cluster.holder("web") == Some(to))?;
+    site.kill_routing(holder)?;
+    site.wait_for_routes(|to| to != holder).map(drop)
+}
+
+#[test]
+fn a_check_of_a_real_server_that_is_a_director_is_kept() {
+    let folder = leasehold_tests::Folder::readable();
+    let peer = "priority 199\n unicast_peer {\n 10.0.1.1\n }\n";
+    let file = folder.join("ds1.conf");
+    fs::write(&file, keepalived_conf(1).replace("priority 199\n", peer)).expect("a file");
+    let mut import = std::process::Command::new(find_binary().expect("the binary"));
+    let said =
+        import.arg("import").arg(format!("ds1={}", file.display())).output().expect("it runs");
+    let document = String::from_utf8_lossy(&said.stdout);
+    assert_eq!(document.matches("leasehold bfd 10.0.1.1").count(), 1, "{said:?}");
+    assert!(!document.contains("bfd:router"), "{document}");
 }

@@ -89,6 +89,11 @@ impl Site {
         self.wait_for_sessions()
     }
 
+    pub(crate) fn kill_routing(&self, director: usize) -> Result<()> {
+        let is_there = |one: &&Process| one.host().namespace() == self.host(director).namespace();
+        self.daemons.iter().filter(is_there).try_for_each(Process::kill_tree)
+    }
+
     /// Where a director's routing daemon has its sockets.
     pub(crate) fn sockets(&self, director: usize) -> PathBuf {
         self.folder.join(self.host(director).namespace())

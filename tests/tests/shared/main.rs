@@ -123,3 +123,17 @@ fn a_vip_goes_from_one_holder_to_all_and_back() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_shared_vip_in_a_subnet_of_the_directors_needs_arp_ignore() -> Result<()> {
+    let (cluster, _webs) = start()?;
+    for node in cluster.nodes() {
+        node.host.add_address("eth0", &format!("192.0.2.{}/24", &node.name[2..]))?;
+    }
+    cluster.apply("toml", &instance("lo", true))?;
+    wait_for_words(&cluster, &["explain", "WEB"], "would answer ARP for it on eth0")?;
+    wait_for_words(&cluster, &["explain", "WEB"], "held by nobody")?;
+    assert_eq!(bound(&cluster), Some(Vec::new()));
+    cluster.nodes()[1].host.sysctl("net.ipv4.conf.all.arp_ignore", "1")?;
+    wait_for_servers(&cluster, &[1])
+}
