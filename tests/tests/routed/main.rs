@@ -109,6 +109,7 @@ fn frr_announces_the_holder_through_every_fault() -> Result<()> {
     through_every_fault(Daemon::Frr)
 }
 
+#[expect(clippy::print_stdout, reason = "the silences are what the page quotes")]
 fn through_every_fault(daemon: Daemon) -> Result<()> {
     let mut site = Site::new("default")?;
     site.route(daemon, |unchanged| unchanged)?;
