@@ -11,6 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Desk, Plan, SOON, instance};
+use leasehold_lab::observer::observation::Duplicate;
 use leasehold_lab::{Observer, Result, Returns, now_ns};
 
 use super::failed;
@@ -41,7 +42,7 @@ pub struct Row {
     lost: usize,
     silence_ns: u64,
     /// Since the beginning.
-    duplicates: usize,
+    duplicates: Vec<Duplicate>,
 }
 
 impl Row {
@@ -50,7 +51,7 @@ impl Row {
 
     #[must_use]
     pub fn is_good(&self) -> bool {
-        self.lost == 0 && self.duplicates == 0
+        self.lost == 0 && self.duplicates.is_empty()
     }
 }
 
@@ -58,7 +59,9 @@ impl std::fmt::Display for Row {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Row { step, acknowledged, failed, lost, silence_ns, duplicates } = self;
         let silence = *silence_ns as f64 / 1e6;
-        write!(f, "| {step} | {acknowledged} | {failed} | {lost} | {silence:.0} | {duplicates} |")
+        let count = duplicates.len();
+        write!(f, "| {step} | {acknowledged} | {failed} | {lost} | {silence:.0} | {count} |")?;
+        duplicates.iter().try_for_each(|one| write!(f, "\n{one:?}"))
     }
 }
 
@@ -161,7 +164,7 @@ impl Upgrade<'_> {
             failed: pairs().map(|(now, then)| now.1 - then.1).sum(),
             lost,
             silence_ns: seen.worst_outage(begun).map_or(0, |outage| outage.length_ns),
-            duplicates: seen.duplicates_total(Returns::ANY),
+            duplicates: VIPS.map(|vip| seen.duplicates(vip.into(), Returns::ANY)).concat(),
         };
         (self.row)(&row);
         Ok(())
