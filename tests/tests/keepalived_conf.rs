@@ -116,7 +116,8 @@ fn interfaces(host: &Host, documents: &[(PathBuf, Table)]) -> Result<()> {
             collect("", value, &mut names);
         }
     }
-    for (number, name) in (1..).zip(names) {
+    host.ip("link set lo up")?;
+    for (number, name) in (1..).zip(names).filter(|(_, name)| name != "lo") {
         host.ip(&format!("link add {name} type veth peer name other{number}"))?;
         host.ip(&format!("link set {name} up"))?;
         host.ip(&format!("link set other{number} up"))?;
