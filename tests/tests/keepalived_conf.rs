@@ -10,7 +10,7 @@ use leasehold_lab::{Host, LabError, Result, find_binary};
 use toml::{Table, Value};
 
 /// What keepalived 2.2.7 says of a text that is right, and why that is no fault of the text.
-const EXPECTED: [(&str, &str); 22] = [
+const EXPECTED: [(&str, &str); 24] = [
     ("No VIP specified; at least one is sensible", "nor has the document any"),
     ("Unknown keyword 'v3_checksum_as_v2'", "a word of 2.4"),
     ("vrrp script interval '0.5' must be", "a fraction is a value of 2.4"),
@@ -32,6 +32,8 @@ const EXPECTED: [(&str, &str); 22] = [
     ("protocol will be ignored", "of a group of marks, the document has a protocol too"),
     ("Truncating auth_pass to 8 characters", "both take the first eight"),
     ("with no interface specified, not tracking", "a route without one is not watched"),
+    ("(on_lo) ", "keepalived has no instances on lo"),
+    ("has only 1 virtual router", "nor has the document more"),
     ("Rule has no preference specified", "the document leaves it to the kernel too"),
 ];
 /// The same, of what is tracked twice: keepalived watches an instance's own interface anyway.
