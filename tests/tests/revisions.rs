@@ -335,11 +335,7 @@ fn a_plan_says_what_changes_and_where_everything_goes() -> Result<()> {
     let file = desk.file("document", &document(1, &more));
     let follower = desk.follower()?;
     let revision = told(&desk.history(0, &[])?)[0].0;
-    // The plan rests on the directors' reports, which change just after the first `apply`.
-    let said = desk.cluster.wait_for("a plan that moves VI_1", |this| {
-        let said = this.cli(follower, &["apply", &file, "--dry-run"]).ok()?;
-        said.contains("  VI_1: ").then_some(said)
-    })?;
+    let said = desk.cluster.cli(follower, &["apply", &file, "--dry-run"])?;
     let expected = format!(
         "{file} would replace revision {revision}\n\
          ~ instance VI_1\n    director.{to}.priority: + 200\n\

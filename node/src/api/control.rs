@@ -330,7 +330,7 @@ impl ControlService {
     }
 
     /// A leader that was just elected has yet to hear the others, and would call them silent.
-    async fn hear_all(&self) {
+    pub(super) async fn hear_all(&self) {
         let elected = self.group.leadership().borrow().since;
         while boot_now().since(elected) < self.timing.ttl && !self.view.hears_all() {
             tokio::time::sleep(LOOK_AGAIN).await;

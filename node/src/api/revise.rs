@@ -110,8 +110,14 @@ impl ControlService {
     /// What [`put`](Self::put) would do, from what the leader knows now.
     pub(super) async fn dry_run(&self, wanted: Wanted) -> Attempt {
         let Wanted { config, if_revision, .. } = wanted;
+        let term = self.group.leadership().borrow().own_term();
+        self.hear_all().await;
         let warnings = self.warnings(&config);
         let (state, reports) = (self.state(), self.view.governor.reports());
+        // The reports go with the leadership.
+        if term.is_none() || term != self.group.leadership().borrow().own_term() {
+            return Ok(None);
+        }
         let (leader, revision) = (self.group.node(), state.revision.0);
         // A large document takes a while, which nobody else should wait for.
         let told = tokio::task::spawn_blocking(move || {

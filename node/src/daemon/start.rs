@@ -125,6 +125,7 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
         Role::Director => Eligibility {
             // Read now, or the leader would conclude that all this director's links are down.
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
+            without_neighbours: links::without_neighbours(),
             ways: Some(Ways { looking: true, ..Ways::default() }),
             ..Eligibility::default()
         },

@@ -159,7 +159,7 @@ fn write(folder: &Path, name: &str, text: &str) -> PathBuf {
 
 fn bird(host: &Host, folder: &Path, config: &str) -> Result<Process> {
     let file = write(folder, "bird.conf", config);
-    let program = Program::new("bird", "bird").args(["-f", "-c"]).arg(file);
+    let program = Program::new("bird", "nice").args(["-n", "-15", "bird", "-f", "-c"]).arg(file);
     program.arg("-s").arg(folder.join("bird.ctl")).start(host)
 }
 
@@ -176,7 +176,8 @@ fn frr(host: &Host, folder: &Path, config: &str) -> Result<Vec<Process>> {
         if name == "bfdd" {
             words.push_str(&format!(" --bfdctl {at}/bfdd.sock"));
         }
-        let program = Program::new(name, format!("/usr/lib/frr/{name}"));
+        let program =
+            Program::new(name, "nice").args(["-n", "-15", &format!("/usr/lib/frr/{name}")]);
         daemons.push(program.args(words.split(' ')).start(host)?);
         until(name, SOON, || folder.join(format!("{name}.vty")).exists().then_some(()))?;
     }

@@ -28,7 +28,7 @@ const WATCHED: Duration = Duration::from_secs(4);
 const VISIT_EVERY: Duration = Duration::from_millis(100);
 
 const BFD: &str =
-    "protocol device {}\nprotocol bfd { interface \"eth0\" { interval 300 ms; multiplier 5; }; }\n";
+    "protocol device {}\nprotocol bfd { interface \"eth0\" { interval 500 ms; multiplier 6; }; }\n";
 const BGP: &str = "bfd on; connect delay time 1; connect retry time 1; error wait time 1, 2;";
 
 /// The cluster's client is the router. The directors and real servers are on one side of it.
@@ -135,10 +135,10 @@ impl Site {
             seen.broken,
             seen.gap.as_millis(),
             seen.opened as f64 / seen.since.unwrap_or(begun).elapsed().as_secs_f64(),
-            seen.failed,
+            seen.failed.len(),
             seen.slowest.as_millis(),
         );
-        assert!(seen.opened > 0 && (seen.broken, seen.failed) == (0, 0), "{what}: {seen:?}");
+        assert!(seen.opened > 0 && seen.broken == 0 && seen.failed.is_empty(), "{what}: {seen:?}");
         Ok(())
     }
 
@@ -172,8 +172,10 @@ impl Site {
 fn bird(host: &Host, files: &Scratch, config: &str) -> Result<Process> {
     let file = files.join(format!("{}.conf", host.label()));
     std::fs::write(&file, config).expect("a scratch file");
-    let program = Program::new(&format!("bird in {}", host.label()), "bird").args(["-f", "-c"]);
-    program.arg(&file).arg("-s").arg(file.with_extension("socket")).start(host)
+    // A daemon that starts would otherwise keep the one processor until the BFD sessions end.
+    let program = Program::new(&format!("bird in {}", host.label()), "nice");
+    let program = program.args(["-n", "-20", "bird", "-f", "-c"]).arg(&file);
+    program.arg("-s").arg(file.with_extension("socket")).start(host)
 }
 
 fn config() -> String {

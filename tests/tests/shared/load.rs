@@ -12,7 +12,8 @@ pub(crate) const SHORT: u16 = 81;
 /// A download gets a piece this often.
 const PIECE_EVERY: Duration = Duration::from_millis(200);
 const PIECE: [u8; 1000] = [b'x'; 1000];
-const READ_EVERY: Duration = Duration::from_millis(50);
+const READ_EVERY: Duration = Duration::from_millis(100);
+const ACCEPT_EVERY: Duration = Duration::from_millis(25);
 
 /// A new connection that takes longer has failed.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -26,7 +27,8 @@ pub(crate) struct Seen {
     pub(crate) opened: usize,
     /// When the first of those ended.
     pub(crate) since: Option<Instant>,
-    pub(crate) failed: usize,
+    /// The errors of the new connections that failed.
+    pub(crate) failed: Vec<String>,
     pub(crate) slowest: Duration,
 }
 
@@ -68,7 +70,7 @@ impl Load {
             listener
         });
         let (mut downloads, mut sent) = (Vec::new(), Instant::now());
-        self.repeat(Duration::from_millis(10), || {
+        self.repeat(ACCEPT_EVERY, || {
             for mut one in short.incoming().map_while(Result::ok) {
                 // The client notices a failure.
                 let _ = one.write(b"x");
@@ -120,7 +122,7 @@ impl Load {
             self.note(|seen| {
                 seen.opened += 1;
                 seen.since.get_or_insert_with(Instant::now);
-                seen.failed += usize::from(answer.is_err());
+                seen.failed.extend(answer.err().map(|error| error.to_string()));
                 seen.slowest = seen.slowest.max(begun.elapsed());
             });
             self.opening.lock().expect("no panic").retain(|one| *one != begun);

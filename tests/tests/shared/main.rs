@@ -83,6 +83,9 @@ fn every_fit_director_serves_and_says_so() -> Result<()> {
     wait_for_words(&cluster, &["status"], "ds1,ds3")?;
     cluster.run(1)?;
     wait_for_servers(&cluster, &ALL)?;
+    let said = cluster.daemon(1)?.output().join("\n");
+    assert!(!said.contains("has neighbours"), "{said}");
+    assert!(!cluster.cli(0, &["events"])?.contains("no director is left"));
 
     let new = cluster.add("ds4", "director", "default")?;
     let host = &cluster.nodes()[new].host;
@@ -104,6 +107,7 @@ fn on_a_link_with_neighbours_a_shared_vip_is_not_served() -> Result<()> {
     wait_for_servers(&cluster, &[])?;
     wait_for_words(&cluster, &["status"], "eth0 has neighbours")?;
     wait_for_words(&cluster, &["explain", "WEB"], "WEB is shared, and held by nobody")?;
+    wait_for_words(&cluster, &["events"], "stopped serving WEB, and no director is left")?;
 
     cluster.nodes()[1].host.ip("link add vips0 up arp off type veth peer name vips1")?;
     cluster.nodes()[1].host.ip("link set vips1 up")?;
@@ -121,6 +125,8 @@ fn a_vip_goes_from_one_holder_to_all_and_back() -> Result<()> {
         cluster.apply("toml", &instance("lo", true))?;
         wait_for_servers(&cluster, &ALL)?;
     }
+    let said = cluster.apply_with("toml", &exclusive.replace("WEB", "ONE"), &["--dry-run"])?;
+    assert!(said.contains(&format!("{VIP}: its directors -> ds2 (from WEB to ONE")), "{said}");
     Ok(())
 }
 

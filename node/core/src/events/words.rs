@@ -90,7 +90,7 @@ pub fn time_of_day(unix_ms: u64) -> String {
 fn level(moved: &Move) -> Level {
     match moved.cause {
         _ if moved.shared && moved.to.is_some() => Level::Info,
-        _ if !moved.shared && moved.to.is_none() => Level::Error,
+        _ if moved.to.is_none() && (moved.last || !moved.shared) => Level::Error,
         Cause::Expired | Cause::DaemonDied | Cause::Unserviceable | Cause::Yielded => {
             Level::Warning
         }
@@ -107,6 +107,9 @@ fn of_move(moved: &Move, account: &Account) -> String {
     let names = names(&moved.instances);
     let mut text = match (&moved.from, &moved.to) {
         (_, Some(to)) if moved.shared => return format!("{to} began to serve {names}"),
+        (Some(from), None) if moved.last => {
+            format!("{from} stopped serving {names}, and no director is left")
+        }
         (Some(from), None) if moved.shared => format!("{from} stopped serving {names}"),
         (Some(from), Some(to)) if from == to => format!("{names} went to {to} anew"),
         (Some(from), Some(to)) => format!("{names} moved from {from} to {to}"),

@@ -194,7 +194,7 @@ impl<'a> Board<'a> {
 
     /// `None` while the director has no report, or has not checked its routes.
     fn condition(&self, slot: usize, node: NodeId) -> Option<Condition> {
-        let director = self.directors.iter().find(|one| one.node == node)?;
+        let director = Director::find(self.directors, node)?;
         let matters = |lack: &&Lack| self.slots[slot].is_hit_by(lack, director.name);
         let lacks = match &director.report?.ways {
             Some(ways) if ways.looking => return None,

@@ -98,7 +98,7 @@ struct Teller<'a> {
 
 impl Teller<'_> {
     fn name(&self, node: NodeId) -> String {
-        let known = self.board.directors.iter().find(|one| one.node == node);
+        let known = Director::find(self.board.directors, node);
         known.map_or_else(|| format!("node {node}, no longer a member"), |one| one.name.to_owned())
     }
 

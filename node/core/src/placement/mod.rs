@@ -53,6 +53,17 @@ pub struct Director<'a> {
     pub lag: Lag,
 }
 
+impl Director<'_> {
+    pub(crate) fn find(all: &[Self], node: NodeId) -> Option<&Self> {
+        all.iter().find(|one| one.node == node)
+    }
+
+    /// The name of `node`, or its number if it is not among `all`.
+    pub(crate) fn name_of(all: &[Self], node: NodeId) -> String {
+        Self::find(all, node).map_or_else(|| format!("node {node}"), |one| one.name.to_owned())
+    }
+}
+
 /// A group (the instances that one lease covers) and the state of its lease.
 #[derive(Clone, Debug)]
 pub struct Slot<'a> {

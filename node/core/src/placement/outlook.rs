@@ -33,10 +33,7 @@ impl Outlook {
     #[must_use]
     pub fn of(directors: &[Director<'_>], slots: &[Slot<'_>], leader: NodeId) -> Self {
         let board = Board::new(directors, slots, leader);
-        let name = |node: NodeId| {
-            let known = directors.iter().find(|one| one.node == node);
-            known.map_or_else(|| format!("node {node}"), |one| one.name.to_owned())
-        };
+        let name = |node| Director::name_of(directors, node);
         let mut prospects: BTreeMap<Prospect, Vec<GroupId>> = BTreeMap::new();
         for (index, slot) in slots.iter().enumerate() {
             let is_other = |node| slot.holder != Some(node);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_model::{Cause, NodeId, RealName, Service};
 
 use super::decide::{Board, Unfit, why_not};
-use super::{Lag, Soundness, Standing};
+use super::{Director, Lag, Soundness, Standing};
 
 /// How long a director waits to agree on the real servers. A difference that lasts is no longer a
 /// matter of timing, and the director may be the one that is right.
@@ -59,7 +59,7 @@ impl Board<'_> {
         let share = |slot: usize| {
             let one = &self.slots[slot];
             let (node, serves) = (one.owner?, !one.over && one.handover.is_none());
-            let lag = self.directors.iter().find(|one| one.node == node)?.lag;
+            let lag = Director::find(self.directors, node)?.lag;
             let follows = matches!(lag, Lag::None | Lag::Probation);
             Some(Share { slot, node, standing: self.standing(slot, node)?, serves, follows })
         };
@@ -94,7 +94,7 @@ impl Board<'_> {
     /// The real servers that may be the instance's and that the director finds down, and how many
     /// more it does not name. `None` until it has said.
     fn down(&self, share: &Share<'_>) -> Option<(Vec<&RealName>, u32)> {
-        let director = self.directors.iter().find(|one| one.node == share.node)?;
+        let director = Director::find(self.directors, share.node)?;
         let down = director.report?.down.as_ref()?;
         let (_, instance) = self.slots[share.slot].members[0];
         let matters = |name: &&RealName| match &name.service {

@@ -56,7 +56,7 @@ pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Mov
             slot.members.iter().map(move |(name, _)| (*name, (slot, rest)))
         })
         .collect();
-    let name = |node: NodeId| name_of(outlook.directors, node);
+    let name = |node: NodeId| Director::name_of(outlook.directors, node);
     let was_shared = |name: &str| before.instances.get(name).is_some_and(|one| one.shared);
     let mut all = Vec::new();
     for instance in after.instances.keys() {
@@ -97,7 +97,9 @@ fn shared(
     let is_of_it = |slot: &&Slot<'_>| slot.members.iter().any(|(name, _)| *name == instance);
     let slots: Vec<&Slot<'_>> = outlook.slots.iter().filter(is_of_it).collect();
     let names = |holder: &dyn Fn(&Slot<'_>) -> Option<NodeId>| {
-        let all = slots.iter().filter_map(|slot| Some(name_of(outlook.directors, holder(slot)?)));
+        let all = slots
+            .iter()
+            .filter_map(|slot| Some(Director::name_of(outlook.directors, holder(slot)?)));
         all.reduce(|all, one| format!("{all}, {one}"))
     };
     let to = names(&|slot| rests.get(&slot.group)?.holder);
@@ -106,7 +108,7 @@ fn shared(
         (true, None) => (Some(SHARERS.to_owned()), "it is no longer shared"),
         (false, _) => {
             let holder = outlook.held.get(instance);
-            (holder.map(|node| name_of(outlook.directors, *node)), "it is shared")
+            (holder.map(|node| Director::name_of(outlook.directors, *node)), "it is shared")
         }
     };
     if was_shared && from == to {
@@ -122,11 +124,6 @@ fn shared(
 /// Who holds the group once it has gone to `to`. A share that is handed over just ends.
 fn holder_after(slot: &Slot<'_>, to: NodeId) -> Option<NodeId> {
     slot.owner.is_none_or(|owner| owner == to).then_some(to)
-}
-
-fn name_of(directors: &[Director<'_>], node: NodeId) -> String {
-    let known = directors.iter().find(|one| one.node == node);
-    known.map_or_else(|| format!("node {node}"), |one| one.name.to_owned())
 }
 
 /// Runs placement until it settles, applying each decision at once. The flag is true if the round
@@ -169,7 +166,7 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
     // Placement leaves an instance with an ineligible holder if no other director can take it, but
     // that holder releases the lease by itself.
     let serves = |slot: &Slot<'_>, node: NodeId| {
-        let director = outlook.directors.iter().find(|one| one.node == node);
+        let director = Director::find(outlook.directors, node);
         director.is_some_and(|one| standing(one, slot).eligible())
     };
     let rest = |slot: &Slot<'_>| {
@@ -181,7 +178,7 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
 
 fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: &Rest) -> String {
     let bars = |node: NodeId| {
-        let director = directors.iter().find(|one| one.node == node)?;
+        let director = Director::find(directors, node)?;
         let bar = standing(director, slot).bars.into_iter().next()?;
         Some(format!("{}: {bar}", director.name))
     };
@@ -192,7 +189,7 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: 
     let Some((cause, at)) = rest.decided else {
         return format!("it goes with {}", slot.name);
     };
-    let to = name_of(directors, to);
+    let to = Director::name_of(directors, to);
     let told = match cause {
         Cause::Created => "it is new".to_owned(),
         Cause::Preempted => format!("{to} has the higher priority"),
@@ -225,18 +222,22 @@ fn vips(
     for (address, new) in is {
         let Some(old) = was.get(&address).filter(|old| **old != new) else { continue };
         let (from, to) = (outlook.held.get(*old).copied(), rests_at(new));
-        let is_shared = after.instances[new].shared;
-        let Some(holder) = from.filter(|_| from != to || is_shared) else { continue };
-        let holder = name_of(outlook.directors, holder);
+        let (was_shared, is_shared) = (before.instances[*old].shared, after.instances[new].shared);
+        let holder = match from {
+            _ if was_shared => SHARERS.to_owned(),
+            Some(holder) if from != to || is_shared => Director::name_of(outlook.directors, holder),
+            _ => continue,
+        };
+        let has = if was_shared { "have" } else { "has" };
         all.push(Move {
             subject: Subject::Vip,
             name: address.to_string(),
             to: if is_shared {
                 Some(SHARERS.to_owned())
             } else {
-                to.map(|node| name_of(outlook.directors, node))
+                to.map(|node| Director::name_of(outlook.directors, node))
             },
-            why: format!("from {old} to {new}, once {holder} has let go of it"),
+            why: format!("from {old} to {new}, once {holder} {has} let go of it"),
             from: Some(holder),
         });
     }

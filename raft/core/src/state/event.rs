@@ -97,6 +97,9 @@ pub struct Move {
     /// The instances are shared: `from` stopped serving them, or `to` began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// `from` was the last director to serve these shared instances.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub last: bool,
 }
 
 /// What only the leader knows of a move. It adds this once the new holder has renewed.

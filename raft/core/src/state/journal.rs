@@ -201,16 +201,18 @@ impl State {
         for (instance, group) in self.all_groups() {
             if let Some(from) = before.holders.get(group) {
                 let lease = &self.leases[group];
-                let shared = self.shares.contains_key(instance);
+                let shares = self.shares.get(instance);
+                let is_free = |share| self.leases.get(share).is_none_or(|one| one.holder.is_none());
+                let last = shares.is_some_and(|all| all.values().all(is_free));
                 moves
-                    .entry((*from, lease.holder, lease.cause, shared))
+                    .entry((*from, lease.holder, lease.cause, shares.is_some(), last))
                     .or_default()
                     .push(instance.clone());
             }
         }
-        for ((from, to, cause, shared), instances) in moves {
+        for ((from, to, cause, shared, last), instances) in moves {
             let [from, to] = [from, to].map(|node| node.map(|node| self.name_of(node)));
-            let mut moved = Move { instances, epoch, from, to, cause, author: None, shared };
+            let mut moved = Move { instances, epoch, from, to, cause, author: None, shared, last };
             moved.author = self.journal.author_of(&moved);
             Arc::make_mut(&mut self.journal).push(Event::new(at, What::Moved(moved)));
         }

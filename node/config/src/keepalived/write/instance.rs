@@ -28,6 +28,9 @@ impl Writer<'_> {
         self.line("state BACKUP");
         let interface = self.name(instance.interface_at(self.director));
         self.line(&format!("interface {interface}"));
+        if interface == "lo" {
+            self.leave_out("interface", "keepalived runs no instance on lo: name a real interface");
+        }
         self.flag("dont_track_primary", instance.dont_track_primary);
         if let Some(vmac) = &instance.use_vmac {
             self.vmac(vmac);

@@ -100,6 +100,14 @@ fn what_is_left_out_is_told_with_its_place() {
 }
 
 #[test]
+fn an_instance_on_lo_is_told_of() {
+    let text = "[instance.A]\nvirtual_router_id = 1\ninterface = \"lo\"\npriority = 100\n\
+                virtual_ipaddress = [\"192.0.2.1/32\"]\n";
+    let told = written(text, "ds1").left_out[0].to_string();
+    assert!(told.starts_with("instance.A.interface: keepalived runs no instance on lo"), "{told}");
+}
+
+#[test]
 fn a_name_that_keepalived_can_not_read_refuses_the_whole() {
     let (config, _) = document::parse_toml(
         "a.toml",
