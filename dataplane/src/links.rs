@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane_core::frame::Mac;
-use leasehold_model::Network;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use nix::ifaddrs::getifaddrs;
@@ -11,7 +10,7 @@ use nix::net::if_::InterfaceFlags;
 use rtnetlink::Handle;
 
 use crate::netlink::dump;
-use crate::{DataplaneError, macvlan, sysctl};
+use crate::{DataplaneError, macvlan};
 
 /// An interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,22 +62,6 @@ pub async fn interfaces_up(handle: &Handle) -> Result<BTreeSet<String>, Dataplan
 pub fn without_neighbours() -> BTreeSet<String> {
     let all = getifaddrs().into_iter().flatten();
     all.filter(|one| !has_neighbours(one.flags)).map(|one| one.interface_name).collect()
-}
-
-/// The IPv4 subnets in which this machine answers ARP for addresses of its other interfaces too,
-/// each with its interface. It reads every address of this namespace.
-#[must_use]
-pub fn answers_arp_in() -> Vec<(String, Network)> {
-    let all = getifaddrs().into_iter().flatten().filter(|one| has_neighbours(one.flags));
-    let subnets = all.filter_map(|one| {
-        let [address, mask] = [one.address, one.netmask].map(|at| Some(at?.as_sockaddr_in()?.ip()));
-        let prefix = u8::try_from(mask?.to_bits().count_ones()).ok()?;
-        // A label, such as eth0:1, has no sysctls.
-        let name = one.interface_name.split(':').next()?.to_owned();
-        Some((name, Network::of(address?.into(), prefix)))
-    });
-    let subnets: BTreeSet<_> = subnets.collect();
-    subnets.into_iter().filter(|(name, _)| sysctl::answers_for_others(name)).collect()
 }
 
 /// A point-to-point tunnel has no ARP either, but its other end may listen for adverts.

@@ -1,5 +1,5 @@
-//! Settings of the kernel that make VIPs and real servers behave: read and judged. One is written, as
-//! without it a VIP that ends by itself would take the machine's own addresses with it.
+//! Reads and judges the sysctls that VIPs and real servers depend on, and sets those without which a
+//! VIP would do harm: `promote_secondaries`, and `arp_ignore` for shared VIPs.
 
 use std::path::PathBuf;
 
@@ -21,6 +21,8 @@ struct Rule {
     why: &'static str,
 }
 
+const ARP_IGNORE: &str = "arp_ignore";
+
 const RULES: [Rule; 3] = [
     Rule {
         name: "promote_secondaries",
@@ -28,7 +30,7 @@ const RULES: [Rule; 3] = [
         why: "a VIP that goes must not take the other addresses of its subnet with it",
     },
     Rule {
-        name: "arp_ignore",
+        name: ARP_IGNORE,
         good: &["1", "2"],
         why: "an interface must not answer for a VIP that lives on another",
     },
@@ -90,10 +92,19 @@ pub fn drops_detours(interface: &str) -> bool {
     own.iter().max().is_some_and(|one| one == "1")
 }
 
+/// Raises `all.arp_ignore` from 0 to 1, for good. True if it did.
+pub fn raise_arp_ignore() -> bool {
+    read("all", ARP_IGNORE).is_some_and(|is| is == "0")
+        && std::fs::write(path("all", ARP_IGNORE), "1").is_ok()
+}
+
 /// Whether `interface` answers ARP for addresses of other interfaces.
 #[must_use]
 pub fn answers_for_others(interface: &str) -> bool {
-    [interface, "all"].iter().all(|one| read(one, "arp_ignore").is_some_and(|is| is == "0"))
+    // An interface without IPv4 has no such setting.
+    let Some(own) = read(interface, ARP_IGNORE) else { return false };
+    let effective = own.max(read("all", ARP_IGNORE).unwrap_or_default());
+    !matches!(effective.as_str(), "1" | "2" | "8")
 }
 
 impl Rule {

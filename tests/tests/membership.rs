@@ -68,7 +68,7 @@ fn members_come_and_go_though_one_is_away() -> Result<()> {
     };
     cluster.wait_for("ds5 to vote", |this| votes(this, "ds5").filter(|votes| *votes))?;
     assert_eq!(votes(&cluster, "ds4"), Some(false));
-    cluster.cli(0, &["member", "remove", "ds4"])?;
+    cluster.cli(0, &["member", "rm", "ds4"])?;
     cluster.mark_down(late);
 
     // The holder hands over before it goes, and is told that it went.

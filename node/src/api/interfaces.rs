@@ -1,6 +1,7 @@
 //! Compares the interfaces of a configuration with those that the directors report.
 
-use leasehold_model::{Config, Eligibility, NodeId, Role};
+use leasehold_model::{Config, Eligibility, Instance, NodeId, Role};
+use leasehold_node_core::placement::{Bar, wire_of};
 use leasehold_node_core::plan::missing_interfaces;
 use leasehold_raft::state::State;
 
@@ -15,4 +16,22 @@ pub(super) fn warn<'a>(
         .filter_map(|(node, member)| Some((member.name.as_str(), &report(*node)?.interfaces_up)))
         .collect();
     missing_interfaces(config, &heard)
+}
+
+/// Refuses a shared instance that every director has on a link with neighbours: none would serve it.
+pub(super) fn refuse_shared<'a>(
+    config: &Config,
+    state: &State,
+    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+) -> Option<String> {
+    let directors = || state.members.iter().filter(|(_, member)| member.role == Role::Director);
+    let why = |(name, instance): (&String, &Instance)| {
+        // Every director has `lo`, so an empty list is from a version that does not report them.
+        let knows = |one: &&Eligibility| !one.without_neighbours.is_empty();
+        let wires = directors()
+            .map(|(node, member)| wire_of(instance, &member.name, report(*node).filter(knows)?));
+        let wire = *wires.collect::<Option<Vec<_>>>()?.first()?;
+        Some(format!("{name} is shared, but {}", Bar::Neighbours(wire.to_owned())))
+    };
+    config.instances.iter().filter(|(_, one)| one.shared).find_map(why)
 }

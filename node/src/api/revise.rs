@@ -94,17 +94,20 @@ impl ControlService {
     /// Why this cluster can't serve a configuration that is valid in itself.
     pub(super) async fn refusal(&self, config: &Config) -> Option<String> {
         let state = self.state();
-        let refused =
-            addresses::refuse(config, &state).or_else(|| self.check_backends(config).err());
+        let refused = addresses::refuse(config, &state).or(self.refuse_by_reports(config).await);
         refused.or(addresses::refuse_by_name(config, &state).await)
     }
 
-    fn check_backends(&self, config: &Config) -> Result<(), String> {
-        if !backends::needs_ipvs(config) {
-            return Ok(());
+    /// The refusals that rest on what the directors report.
+    async fn refuse_by_reports(&self, config: &Config) -> Option<String> {
+        let needs_ipvs = backends::needs_ipvs(config);
+        if needs_ipvs || config.instances.values().any(|one| one.shared) {
+            self.hear_all().await;
         }
-        let reports = self.view.governor.reports();
-        backends::refuse(config, &self.state(), &reports).map_or(Ok(()), Err)
+        let (state, reports) = (self.state(), self.view.governor.reports());
+        let report = |node| reports.get(node).map(|one| &one.eligibility);
+        let by_kernel = needs_ipvs.then(|| backends::refuse(config, &state, &reports)).flatten();
+        by_kernel.or_else(|| interfaces::refuse_shared(config, &state, report))
     }
 
     /// What [`put`](Self::put) would do, from what the leader knows now.

@@ -9,11 +9,11 @@ use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{GroupId, Instance, Zoned};
 use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
 use leasehold_node_lease::holding::Order;
-use leasehold_raft::state::{Cause, State};
+use leasehold_raft::state::Cause;
 use tokio::time::Instant;
 
 use super::lookout::{changed, unheard};
-use super::obstacles::{Machine, answered_on, obstacles};
+use super::obstacles::{Machine, obstacles};
 use super::{KernelThread, is_among};
 
 /// The most own addresses that a report lists, since every renewal carries the report.
@@ -46,28 +46,6 @@ impl KernelThread {
         }
         self.tell_ability();
         self.surrender(groups);
-    }
-
-    /// Removes from `desired`, and gives up, shared VIPs that neighbours would see. The leader
-    /// grants none such once it knows, but the link or the configuration may have just changed.
-    pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
-        self.look_at_arp(&desired.state);
-        let is_refused = |one: &mut Binding| self.is_shared_on_wire(&desired.state, one);
-        let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
-        let why = "a shared VIP must not answer on a link with neighbours";
-        self.give_up(refused.iter().map(|one| (one, why)));
-    }
-
-    pub(super) fn is_shared_on_wire(&self, state: &State, vip: &Binding) -> bool {
-        let is_seen = self.links.get(&vip.interface).is_none_or(|link| link.has_neighbours)
-            || answered_on(&self.answers_arp_in, vip.address).is_some();
-        is_seen && state.owner(vip.group).is_some()
-    }
-
-    fn look_at_arp(&mut self, state: &State) {
-        if !state.shares.is_empty() {
-            self.answers_arp_in = links::answers_arp_in();
-        }
     }
 
     fn surrender(&self, groups: BTreeSet<GroupId>) {
@@ -147,7 +125,7 @@ impl KernelThread {
             name: &self.name,
             interfaces: &theirs.map(|(name, _)| name.as_str()).collect(),
             refuses_ipv6: &sysctl::refuses_ipv6,
-            answers_arp_in: &self.answers_arp_in,
+            answers_arp_on: self.answers_arp_on.as_deref(),
             fenced: &self.fenced,
         };
         let mut unable = obstacles(config, &machine);
@@ -198,15 +176,16 @@ impl KernelThread {
     /// Runs the trials that are due: binds the VIPs behind their closed fence, then unbinds them.
     pub(super) async fn try_out(&mut self) -> anyhow::Result<()> {
         let (config, now) = (self.desired.borrow().state.config.clone(), Instant::now());
-        let is_there = |name: &String| {
+        let can_try = |name: &String| {
             let instance = config.instances.get(name);
             instance.is_some_and(|one| {
                 interfaces(one, &self.name).iter().all(|one| self.links.contains_key(one))
+                    && !self.is_kept_off_wire(one)
             })
         };
-        let (due, absent): (Vec<String>, Vec<String>) =
-            self.unable.due(now).into_iter().partition(is_there);
-        for name in absent {
+        let (due, later): (Vec<String>, Vec<String>) =
+            self.unable.due(now).into_iter().partition(can_try);
+        for name in later {
             self.unable.postpone(&name, now);
         }
         if due.is_empty() {

@@ -14,6 +14,7 @@ mod obstacles;
 mod refresh;
 mod routed;
 mod routing;
+mod shared;
 mod unable;
 mod way_home;
 
@@ -27,7 +28,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Announcements, Binding};
 use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
-use leasehold_model::{Config, Eligibility, Epoch, GroupId, Network, Zoned};
+use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{State, What};
@@ -124,8 +125,8 @@ struct KernelThread {
     judged: Option<Arc<Config>>,
     /// The interfaces as they were last seen.
     links: BTreeMap<String, Link>,
-    /// See [`obstacles::Machine`]. Kept up to date only while an instance is shared.
-    answers_arp_in: Vec<(String, Network)>,
+    /// See [`obstacles::Machine`]. Kept up to date only while an IPv4 VIP is shared.
+    answers_arp_on: Option<String>,
     /// The indices of those that the last pass left the fence on.
     guarded: BTreeSet<u32>,
     /// VIPs that other nodes' fences drop, each with a message for the operator.
@@ -172,7 +173,7 @@ impl KernelThread {
             unable: Unable::default(),
             judged: None,
             links: BTreeMap::new(),
-            answers_arp_in: Vec::new(),
+            answers_arp_on: None,
             guarded: BTreeSet::new(),
             fenced: BTreeMap::new(),
             own_vips: BTreeSet::new(),

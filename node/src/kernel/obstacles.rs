@@ -2,10 +2,9 @@
 //! them at once keeps the leader from granting a VIP that this director would only drop.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use leasehold_dataplane::plan::Macvlan;
-use leasehold_model::{Config, Network, Zoned};
+use leasehold_model::{Config, Zoned};
 
 /// What is known of this machine.
 pub(super) struct Machine<'a> {
@@ -15,8 +14,8 @@ pub(super) struct Machine<'a> {
     pub(super) interfaces: &'a BTreeSet<&'a str>,
     /// Whether the kernel refuses IPv6 addresses on an interface.
     pub(super) refuses_ipv6: &'a dyn Fn(&str) -> bool,
-    /// The subnets in which it answers ARP for addresses of other interfaces, with their links.
-    pub(super) answers_arp_in: &'a [(String, Network)],
+    /// A link on which it answers ARP for addresses of other interfaces.
+    pub(super) answers_arp_on: Option<&'a str>,
     /// VIPs that another node's fence drops, each with a message for the operator.
     pub(super) fenced: &'a BTreeMap<Zoned, String>,
 }
@@ -42,12 +41,13 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
             let interface = instance.interface_of(vip, machine.name);
             let interface = Macvlan::or(macvlan.as_ref(), interface);
             why = machine.fenced.get(&Zoned::new(vip.address, interface)).cloned();
-            if instance.shared
-                && let Some(link) = answered_on(machine.answers_arp_in, vip.address)
+            if let Some(link) = machine.answers_arp_on
+                && instance.shared
+                && vip.address.is_ipv4()
             {
                 why = Some(format!(
-                    "{} is shared, and every director would answer ARP for it on {link}: set \
-                     net.ipv4.conf.all.arp_ignore to 1",
+                    "{} is shared, and this director would answer ARP for it on {link}: set \
+                     net.ipv4.conf.all.arp_ignore and net.ipv4.conf.{link}.arp_ignore to 1",
                     vip.address
                 ));
             }
@@ -66,12 +66,6 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
         found.extend(why.map(|why| (name.clone(), why)));
     }
     found
-}
-
-/// The link on which neighbours would ask for `address`, if it is in one of `subnets`.
-pub(super) fn answered_on(subnets: &[(String, Network)], address: IpAddr) -> Option<&str> {
-    let has_it = |(_, one): &&(String, Network)| Network::of(address, one.prefix) == *one;
-    subnets.iter().find(has_it).map(|(link, _)| link.as_str())
 }
 
 #[cfg(test)]
@@ -103,7 +97,7 @@ mod tests {
             name: "ds1",
             interfaces: &interfaces,
             refuses_ipv6,
-            answers_arp_in: &[],
+            answers_arp_on: None,
             fenced: &fenced,
         };
         obstacles(&config, &machine).into_keys().collect()

@@ -89,7 +89,7 @@ impl Unable {
         }
     }
 
-    /// The trial could not run: an interface is missing, or a newer desired state is on its way.
+    /// The trial could not run: an interface is missing or unfit, or a newer desired state is on its way.
     pub(super) fn postpone(&mut self, name: &str, now: Instant) {
         let complaint = self.complaints.get_mut(name).map(|one| &mut one.due);
         for due in complaint.into_iter().chain(self.untried.get_mut(name)) {

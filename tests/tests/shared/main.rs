@@ -100,19 +100,23 @@ fn on_a_link_with_neighbours_a_shared_vip_is_not_served() -> Result<()> {
     let (cluster, _webs) = start()?;
     cluster.apply("toml", &instance("lo", true))?;
     wait_for_servers(&cluster, &ALL)?;
-    // Their leases are open when the VIP comes to the wire.
-    let said = cluster.apply_with("toml", &instance("eth0", true), &["--dry-run"])?;
-    assert!(said.contains("eth0 has neighbours"), "{said}");
-    cluster.apply("toml", &instance("eth0", true))?;
+    let refused =
+        cluster.apply("toml", &instance("eth0", true)).expect_err("nobody could serve it");
+    assert!(refused.to_string().contains("WEB is shared, but eth0 has neighbours"), "{refused}");
+
+    // The leases of ds1 and ds3 are open when their VIP comes to the wire.
+    let apart = &cluster.nodes()[1].host;
+    apart.ip("link add vips0 up arp off type veth peer name vips1")?;
+    apart.ip("link set vips1 up")?;
+    let text = instance("eth0", true) + "director.ds2.interface = \"vips0\"\n";
+    cluster.apply("toml", &text)?;
+    wait_for_servers(&cluster, &[1])?;
+
+    apart.ip("link del vips0")?;
     wait_for_servers(&cluster, &[])?;
     wait_for_words(&cluster, &["status"], "eth0 has neighbours")?;
     wait_for_words(&cluster, &["explain", "WEB"], "WEB is shared, and held by nobody")?;
-    wait_for_words(&cluster, &["events"], "stopped serving WEB, and no director is left")?;
-
-    cluster.nodes()[1].host.ip("link add vips0 up arp off type veth peer name vips1")?;
-    cluster.nodes()[1].host.ip("link set vips1 up")?;
-    cluster.apply("toml", &(instance("eth0", true) + "director.ds2.interface = \"vips0\"\n"))?;
-    wait_for_servers(&cluster, &[1])
+    wait_for_words(&cluster, &["events"], "stopped serving WEB, and no director is left")
 }
 
 #[test]
@@ -131,15 +135,20 @@ fn a_vip_goes_from_one_holder_to_all_and_back() -> Result<()> {
 }
 
 #[test]
-fn a_shared_vip_in_a_subnet_of_the_directors_needs_arp_ignore() -> Result<()> {
+fn no_director_answers_arp_for_a_shared_vip() -> Result<()> {
     let (cluster, _webs) = start()?;
-    for node in cluster.nodes() {
-        node.host.add_address("eth0", &format!("192.0.2.{}/24", &node.name[2..]))?;
-    }
+    // With 3, the kernel answers for the addresses of other interfaces, whatever `all` says.
+    let (odd, setting) = (&cluster.nodes()[1].host, "net.ipv4.conf.eth0.arp_ignore");
+    odd.sysctl(setting, "3")?;
+    let vip = VIP.parse::<IpAddr>().expect("an address");
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     cluster.apply("toml", &instance("lo", true))?;
     wait_for_words(&cluster, &["explain", "WEB"], "would answer ARP for it on eth0")?;
-    wait_for_words(&cluster, &["explain", "WEB"], "held by nobody")?;
-    assert_eq!(bound(&cluster), Some(Vec::new()));
-    cluster.nodes()[1].host.sysctl("net.ipv4.conf.all.arp_ignore", "1")?;
-    wait_for_servers(&cluster, &[1])
+    wait_for_servers(&cluster, &[0, 2])?;
+    odd.sysctl(setting, "0")?;
+    wait_for_servers(&cluster, &ALL)?;
+    let seen = observer.stop()?;
+    assert!(!seen.records[&vip].sent_ns.is_empty());
+    assert_eq!(seen.reigns(vip), []);
+    Ok(())
 }

@@ -31,7 +31,7 @@ pub(crate) fn check(pattern: &str) -> Result<(), PatternError> {
 
 fn hint(problem: &str) -> &'static str {
     if problem.starts_with("look-around") {
-        "patterns are matched in linear time: a second url with no_match = true says what must \
+        "patterns are matched in linear time: a second url with no_match (regex_no_match) says what must \
          not be there"
     } else if problem.starts_with("backreferences") {
         "patterns are matched in linear time: write out what must be there twice"

@@ -260,6 +260,8 @@ fn instance(one: &mut Instance, path: &[&str]) {
             let sources: Vec<_> = one.directors.values().filter_map(|own| own.src_ip).collect();
             one.adverts.unicast_peer.retain(|peer| !sources.contains(peer));
         }
+        // Written as it is, with a warning.
+        ["interface"] => assert_eq!(one.interface, "lo"),
         ["track_gateway"] => one.track_gateway.clear(),
         ["use_vmac", "name"] => one.use_vmac.as_mut().unwrap().name = None,
         ["garp", "master_delay_s"] => one.garp.master_delay_s = None,

@@ -37,7 +37,7 @@ pub use decide::{BALANCE_AFTER, Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
 pub use outlook::{Outlook, Prospect};
 pub use reach::{Reach, complaints, networks};
-pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing};
+pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing, wire_of};
 
 /// A member and its latest report.
 #[derive(Clone, Copy, Debug)]

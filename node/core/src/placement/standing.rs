@@ -139,7 +139,9 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
                 slot.members.iter().flat_map(|(_, one)| interfaces(one, director.name)).collect();
             let down = needed.into_iter().filter(|name| !report.interfaces_up.contains(*name));
             bars.extend(down.map(|name| Bar::InterfaceDown(name.to_owned())));
-            bars.extend(with_neighbours(director.name, report, slot).map(Bar::Neighbours));
+            let shared = slot.members.iter().find(|(_, one)| one.shared);
+            let wire = shared.and_then(|(_, one)| wire_of(one, director.name, report));
+            bars.extend(wire.map(|name| Bar::Neighbours(name.to_owned())));
             let of = |map: &BTreeMap<String, String>| {
                 slot.members.iter().filter_map(|(name, _)| map.get(*name).cloned()).collect()
             };
@@ -177,12 +179,16 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
         .with_lag(director.lag, slot.holder == Some(director.node) && !slot.over)
 }
 
-/// An interface of a shared VIP that is up, and that the director has not found to lack neighbours.
-fn with_neighbours(director: &str, report: &Eligibility, slot: &Slot<'_>) -> Option<String> {
-    let (_, instance) = slot.members.iter().find(|(_, one)| one.shared)?;
+/// An interface of the instance's VIPs that is up at the director, and has neighbours there.
+#[must_use]
+pub fn wire_of<'a>(
+    instance: &'a Instance,
+    director: &'a str,
+    report: &Eligibility,
+) -> Option<&'a str> {
     let all = instance.vips().map(|vip| instance.interface_of(vip, director));
     let mut up = all.filter(|name| report.interfaces_up.contains(*name));
-    up.find(|name| !report.without_neighbours.contains(*name)).map(str::to_owned)
+    up.find(|name| !report.without_neighbours.contains(*name))
 }
 
 /// The effective priority, configured priority and tracking delta of the instance with the lowest

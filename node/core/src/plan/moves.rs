@@ -224,6 +224,7 @@ fn vips(
         let (from, to) = (outlook.held.get(*old).copied(), rests_at(new));
         let (was_shared, is_shared) = (before.instances[*old].shared, after.instances[new].shared);
         let holder = match from {
+            _ if was_shared && is_shared => continue,
             _ if was_shared => SHARERS.to_owned(),
             Some(holder) if from != to || is_shared => Director::name_of(outlook.directors, holder),
             _ => continue,

@@ -42,7 +42,7 @@ const ROOT: &[Row] = &[
     ("static_routes", NotYet, "give the routes to the system's network configuration"),
     ("static_rules", NotYet, "give the rules to the system's network configuration"),
     ("track_group", NotYet, "no static item is watched"),
-    ("garp_group", NotYet, "announcements are not paced"),
+    ("garp_group", NotYet, "no pace per group: use vrrp_garp_interval"),
     ("SSL", NotYet, "SSL_GET shows no certificate of its own, and trusts any, as keepalived does"),
     ("net_namespace net_namespace_ipvs", NotYet, "start the daemon inside the namespace"),
     ("interface_up_down_delays", NotYet, "a link counts as soon as it changes"),
@@ -53,8 +53,11 @@ const ROOT: &[Row] = &[
     ("child_wait_time", NoMeaning, "there are no child processes to wait for"),
 ];
 
-const GARP_GROUP: &[Row] =
-    &[("garp_interval gna_interval interface interfaces", NotYet, "announcements are not paced")];
+const GARP_GROUP: &[Row] = &[(
+    "garp_interval gna_interval interface interfaces",
+    NotYet,
+    "no pace per group: use vrrp_garp_interval",
+)];
 
 const TRACK_GROUP: &[Row] = &[("group", NotYet, "no static item is watched")];
 

@@ -114,8 +114,7 @@ then start keepalived. Two masters are what happens otherwise: the lease binds L
   checks, a name for SNI that is no virtualhost and `foreign_master` have no word.
 - A name with a double quote or a control character can't be written: the export is refused and
   names it. A command whose backslashes keepalived reads otherwise than a shell is left out.
-- Scripts without a user run as keepalived_script or root there, and as keepalived_script or nobody
-  here.
+- If a script names no user, the export adds `script_user nobody`, so that it does not run as root.
 - The words are those of keepalived 2.4.3. 2.2.7 knows no `v3_checksum_as_v2`, and counts `interval`
   and `timeout` of a vrrp_script and `smtp_connect_timeout` in whole seconds.
 - Lines are at most 1000 bytes, as keepalived reads no more than 1023 of one.

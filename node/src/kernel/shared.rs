@@ -1,0 +1,55 @@
+//! Keeps shared VIPs off the wire: on a link, only one director may answer for a VIP.
+
+use std::net::IpAddr;
+
+use leasehold_dataplane::plan::Binding;
+use leasehold_dataplane::sysctl;
+use leasehold_model::Instance;
+use leasehold_node_core::member::Desired;
+use leasehold_raft::state::State;
+
+use super::KernelThread;
+
+impl KernelThread {
+    /// Removes from `desired`, and gives up, shared VIPs that neighbours would see. The leader
+    /// grants none such once it knows, but the link or the configuration may have just changed.
+    pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
+        self.look_at_arp(&desired.state);
+        let is_refused = |one: &mut Binding| self.is_shared_on_wire(&desired.state, one);
+        let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
+        let why = "a shared VIP must not answer on a link with neighbours";
+        self.give_up(refused.iter().map(|one| (one, why)));
+    }
+
+    pub(super) fn is_shared_on_wire(&self, state: &State, vip: &Binding) -> bool {
+        self.is_seen(vip.address, &vip.interface) && state.owner(vip.group).is_some()
+    }
+
+    /// Whether `instance` is shared, and would be refused here.
+    pub(super) fn is_kept_off_wire(&self, instance: &Instance) -> bool {
+        let mut vips = instance.vips();
+        instance.shared
+            && vips.any(|vip| self.is_seen(vip.address, instance.interface_of(vip, &self.name)))
+    }
+
+    /// Whether neighbours would get an answer for `address` if it were bound to `interface`.
+    fn is_seen(&self, address: IpAddr, interface: &str) -> bool {
+        self.links.get(interface).is_none_or(|link| link.has_neighbours)
+            || (address.is_ipv4() && self.answers_arp_on.is_some())
+    }
+
+    /// By default Linux answers ARP on every link for every local address. Turns that off if an
+    /// IPv4 VIP is shared, and notes a link where it stays on.
+    pub(super) fn look_at_arp(&mut self, state: &State) {
+        let shared = state.shares.keys().filter_map(|name| state.config.instances.get(name));
+        if !shared.flat_map(Instance::vips).any(|vip| vip.address.is_ipv4()) {
+            return;
+        }
+        if sysctl::raise_arp_ignore() {
+            tracing::info!("net.ipv4.conf.all.arp_ignore is now 1, as a shared VIP needs");
+        }
+        let mut wires = self.links.iter().filter(|(_, link)| link.has_neighbours);
+        let answering = wires.find(|(name, _)| sysctl::answers_for_others(name));
+        self.answers_arp_on = answering.map(|(name, _)| name.clone());
+    }
+}
