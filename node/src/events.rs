@@ -141,7 +141,7 @@ async fn watch_leases(group: &Group, mut open: watch::Receiver<OpenLeases>, repo
     }
 }
 
-/// Leadership is lost by silence, which no event tells of: so this looks four times in a ttl.
+/// Polls four times per ttl, because no event signals a leader's silence.
 async fn watch_quorum(
     group: &Group,
     timing: &Timing,

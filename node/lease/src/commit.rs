@@ -13,7 +13,7 @@ use crate::Group;
 /// Up to so many changes are logged one by one; of a larger batch, only the size.
 const LOGGED_EACH: usize = 8;
 
-/// Between attempts to settle what became of a proposal, while there is no quorum.
+/// The pause between attempts to learn a proposal's outcome, while there is no quorum.
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Between the first attempts of a leader that waits for its first acknowledgement, as a rule for
@@ -68,9 +68,9 @@ fn leads(group: &Group, term: u64) -> bool {
     group.leadership().borrow().own_term() == Some(term)
 }
 
-/// A leader that no quorum has acknowledged yet, as just after its election, takes nothing and
-/// calls itself no leader. What was judged in this term stays true while its group is blocked, so
-/// it is tried again instead of being forgotten, or judged anew at the speed of the processor.
+/// Until a quorum has acknowledged it, as just after its election, a leader rejects proposals as if
+/// it did not lead. A decision of this term stays valid while its group is blocked, so the proposal
+/// is retried, rather than dropped or decided again in a busy loop.
 async fn propose_in(
     group: &Group,
     term: u64,

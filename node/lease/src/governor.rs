@@ -44,7 +44,7 @@ enum Event {
 /// What the voters say of the leaders before `term`.
 struct Takeover {
     term: u64,
-    /// The latest instant at which one of those can have been confirmed.
+    /// The latest instant at which an earlier leader can have been confirmed.
     latest: BootNanos,
     /// Since when some voter has had no leader. Only for the journal.
     earliest: BootNanos,
@@ -79,7 +79,7 @@ struct Governor {
     timing: Timing,
     published: watch::Sender<Arc<Reports>>,
     news: broadcast::Sender<News>,
-    /// Who waits for the answer to which request.
+    /// The reply channel of each pending request.
     waiting: BTreeMap<u64, (NodeId, oneshot::Sender<Reply>)>,
     last_request: u64,
     tasks: JoinSet<Event>,
@@ -239,7 +239,7 @@ async fn takeover_bound(group: Group, timing: Timing) -> Option<Takeover> {
                 earliest: each.fold(latest, Ord::min),
             });
         }
-        // Later than this it would tell nothing new.
+        // A later reply would add no information.
         if boot_now().since(begun) > timing.ttl {
             return None;
         }

@@ -25,7 +25,7 @@ pub trait Host {
     /// Whether the machine was suspended since the last call.
     fn was_suspended(&mut self) -> bool;
 
-    /// The timer ran out so much too late.
+    /// Records how late the timer fired.
     fn woke_late(&mut self, late: Duration);
 }
 
@@ -89,7 +89,8 @@ impl<H: Host> Holding<'_, H> {
                     changed.ok()?;
                     self.member.handle_news(boot_now());
                 }
-                // All that wait: a link that goes down takes thousands of groups along.
+                // Take all queued orders: a link that goes down affects thousands of groups at
+                // once.
                 count = self.inputs.orders.recv_many(&mut orders, usize::MAX) => {
                     let groups: Vec<_> = orders.drain(..).filter_map(surrendered).collect();
                     self.member.handle_surrender(&groups, boot_now());

@@ -1,4 +1,4 @@
-//! Calls to whoever leads: over the network, or across this process where this node does.
+//! Calls to the leader: over the network, or within this process if this node leads.
 
 use std::sync::Arc;
 use std::time::Duration;

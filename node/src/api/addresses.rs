@@ -1,5 +1,5 @@
-//! VIPs that are an address of one of the machines: that machine would be cut off wherever another
-//! holds the VIP.
+//! Detects VIPs that are also a machine's own address: that machine would be cut off whenever
+//! another director holds the VIP.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::net::lookup_host;
 
 const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Why a configuration can't be served: its members would not reach each other.
+/// Refuses a configuration in which a VIP is a member's address: peers could not reach that member.
 pub(super) fn refuse(config: &Config, state: &State) -> Option<String> {
     let homes = config.homes();
     state.members.values().find_map(|member| {
@@ -45,14 +45,14 @@ fn taken(address: IpAddr, instance: &str, member: &str) -> String {
     )
 }
 
-/// Why a member can't be reached at `address`: it goes wherever its instance does.
+/// Refuses a VIP as a member's `address`, since a VIP moves with its instance.
 pub(super) fn refuse_member(config: &Config, address: &str) -> Option<String> {
     let ip = address.parse::<SocketAddr>().ok()?.ip().to_canonical();
     let instance = config.homes().of(ip)?;
     Some(format!("{ip} is a VIP of instance {instance}: give an address that stays on the machine"))
 }
 
-/// VIPs that are a machine's own address, as far as the directors told.
+/// Warns of VIPs that a director reports as its machine's own address.
 pub(super) fn warn<'a>(
     config: &Config,
     state: &State,

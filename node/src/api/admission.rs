@@ -1,4 +1,4 @@
-//! Letting a machine with a token in.
+//! Admits a machine that presents a join token.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,10 +26,10 @@ pub(crate) struct AdmissionService {
     pub(crate) at_once: Semaphore,
 }
 
-/// Joins under way. A refusal costs a stranger time, and us next to nothing.
+/// The most concurrent joins. A refusal costs an unknown client time, and this node almost nothing.
 pub(crate) const AT_ONCE: usize = 16;
 
-/// A token that was made a moment ago on another node is known here by then.
+/// How long to wait for a token just created on another node to be replicated here.
 const KNOWN_WITHIN: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
@@ -59,7 +59,7 @@ impl AdmissionService {
     async fn admit(&self, request: JoinRequest) -> Result<JoinResponse, Status> {
         let refused =
             |error: &dyn std::fmt::Display| Status::failed_precondition(error.to_string());
-        // Whatever can fail without the token fails before it is used up.
+        // Run the checks that need no token first, so that a failure does not use it up.
         self.identity.authority().map_err(|error| refused(&error))?;
         let busy = |_| Status::resource_exhausted("too many machines are joining: try again");
         let _slot = self.at_once.try_acquire().map_err(busy)?;
@@ -103,7 +103,7 @@ impl AdmissionService {
 }
 
 impl AdmissionService {
-    /// Another certificate for a member, which shows the one that it has.
+    /// Issues a new certificate to a member that authenticated with its current one.
     fn renew(&self, member: NodeId, request: &JoinRequest) -> Result<JoinResponse, Status> {
         if !self.group.state().borrow().members.contains_key(&member) {
             return Err(Status::permission_denied(format!("node {member} is not a member")));
@@ -115,7 +115,7 @@ impl AdmissionService {
         Ok(JoinResponse { node: member.0, certificate_pem, ..JoinResponse::default() })
     }
 
-    /// Whoever shows a token that nobody made writes nothing to the log.
+    /// Waits for the token to appear in the state, so that an unknown token causes no log write.
     async fn expect(&self, hash: &str) -> Result<(), Status> {
         let mut state = self.group.state();
         let known = state.wait_for(|state| state.tokens.contains_key(hash));

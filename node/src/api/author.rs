@@ -1,4 +1,4 @@
-//! Who asks for a change, as it is written down with it.
+//! Identifies the author of a change, to be recorded with it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,19 +9,19 @@ use nix::unistd::{Uid, User};
 use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
 
-/// How long a user is called what it was called.
+/// How long a user's name is cached.
 const KEPT: Duration = Duration::from_secs(10);
 
-/// Users that asked lately, and their names. Few are let in to the control socket.
+/// A cache of recent callers' user names. It stays small: few users may open the control socket.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Authors {
     users: Arc<Mutex<BTreeMap<u32, (Instant, String)>>>,
 }
 
 impl Authors {
-    /// The client's certificate's name, or the user at the other end of the unix socket. A node
-    /// that passes a change on says who asked it, by `passed_on`; of anybody else that is not
-    /// believed.
+    /// The name in the client's certificate, or the user at the other end of the unix socket. A
+    /// node that forwards a change names the author in `passed_on`, which is ignored for other
+    /// callers.
     pub(super) async fn of<T>(
         &self,
         request: &Request<T>,
@@ -46,7 +46,7 @@ impl Authors {
         if let Some(known) = self.known(uid, Instant::now()) {
             return known;
         }
-        // It may ask a directory service.
+        // The lookup may block on a directory service.
         let found = tokio::task::spawn_blocking(move || User::from_uid(Uid::from_raw(uid))).await;
         let Ok(Ok(Some(user))) = found else { return format!("uid {uid}") };
         let name = format!("uid {uid} ({})", user.name);

@@ -10,7 +10,7 @@ pub(crate) const BEYOND_NFTABLES: &str = " has no IPVS, which these settings nee
 /// A refusal travels in a header, which clients limit to a few kilobytes.
 const LISTED: usize = 12;
 
-/// Whether it takes IPVS on every director.
+/// Whether the configuration needs IPVS on every director.
 pub(super) fn needs_ipvs(config: &Config) -> bool {
     match config.global.dataplane {
         Dataplane::Nftables => false,
@@ -19,7 +19,7 @@ pub(super) fn needs_ipvs(config: &Config) -> bool {
     }
 }
 
-/// Why a configuration that takes IPVS can't be served, as far as the directors told.
+/// Refuses a configuration that needs IPVS if a director reports that it has none.
 pub(super) fn refuse(config: &Config, state: &State, reports: &Reports) -> Option<String> {
     let without = state.members.iter().find(|(node, member)| {
         let report = reports.get(**node);

@@ -91,7 +91,7 @@ impl ControlService {
         }
     }
 
-    /// Counts only members that have answered since.
+    /// Refuses if the quorum needs `node`'s vote. Counts only members that answered within `since`.
     fn can_lose(&self, node: NodeId, since: Duration) -> Result<(), Status> {
         if !self.group.members().voters.contains_key(&node) {
             return Ok(());
@@ -102,8 +102,8 @@ impl ControlService {
         }
     }
 
-    /// Has `node` hand over what it holds, where another can take it: a lease that ends with its
-    /// holder's membership has to run out first. True where it was drained for that.
+    /// Drains `node`, so that other directors take its leases now: after its removal they would
+    /// have to wait for the leases to expire. True if this call drained it.
     async fn vacate(&self, node: NodeId, author: &str) -> Result<bool, Status> {
         let empty = |state: &Arc<State>| state.held_by(node).is_empty();
         if empty(&self.state()) {
@@ -111,12 +111,12 @@ impl ControlService {
         }
         self.propose_for(author, Command::Drain { node, drained: true }).await?;
         let mut state = self.group.state();
-        // What it still holds then, no other director can.
+        // Leases that remain after the timeout are those that no other director can take.
         let _ = tokio::time::timeout(VACATED_WITHIN, state.wait_for(empty)).await;
         Ok(true)
     }
 
-    /// Waits until Raft's own membership says what the state wants.
+    /// Waits until Raft's voter set includes or excludes `node`, as `votes` says.
     async fn membership(&self, node: NodeId, votes: bool) -> Result<(), Status> {
         let settled = async {
             while self.group.members().voters.contains_key(&node) != votes {

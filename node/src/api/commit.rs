@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The answer to a change. `None` if nothing was changed and another attempt may succeed.
 pub(super) type Attempt = Result<Option<Response<ApplyResponse>>, Status>;
 
-/// A document that was found to be in order, and what is to be noted with it.
+/// A validated configuration, and the details to record with it.
 pub(super) struct Wanted {
     pub(super) config: Config,
     pub(super) if_revision: Option<Revision>,
@@ -80,7 +80,7 @@ impl ControlService {
         }
         let answer = self.prepare(&config)?;
         let (group, (tell, told)) = (self.group.clone(), oneshot::channel());
-        // A task of its own, so that it cleans up after a caller who goes away.
+        // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
             let note = Note { author, message, bytes: 0 };
             let proposed = group.revise(base, config, note, || !tell.is_closed()).await;

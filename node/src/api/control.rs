@@ -1,4 +1,4 @@
-//! What operators ask for.
+//! The control service, which handles operators' requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// A week.
 const TOKEN_SECONDS_MAX: u64 = 604_800;
 
-/// A new leader is there by then, if there can be one.
+/// An election completes within this, if there is a quorum.
 pub(super) const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long `move` and `drain` wait to see it done.
@@ -52,7 +52,7 @@ pub(crate) struct ControlService {
     pub(crate) authors: Authors,
     pub(crate) timing: Timing,
     pub(crate) watching: watch::Watching,
-    /// Taken by those who change the configuration; see [`super::commit`].
+    /// The lock that writers of the configuration take; see [`super::commit`].
     pub(crate) writers: Arc<RwLock<()>>,
 }
 
@@ -86,7 +86,7 @@ impl Control for ControlService {
         request: Request<ExplainRequest>,
     ) -> Result<Response<ExplainResponse>, Status> {
         let leader = self.leader().await;
-        // A leader that has lost its quorum still takes itself for one.
+        // A leader that has lost its quorum still considers itself the leader.
         if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
             return Err(Status::unavailable(format!(
                 "this node can't hold {}, and without a quorum nobody can: {}",
@@ -221,7 +221,7 @@ impl Control for ControlService {
     ) -> Result<Response<Done>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         let request = OverrideRealServerRequest { author, ..request.into_inner() };
-        // This node may not have heard yet what is configured.
+        // This node's copy of the configuration may be stale.
         if let Some(mut leader) = self.leader().await? {
             return forwarded::change(leader.override_real_server(request).await, "status");
         }
@@ -286,8 +286,8 @@ impl ControlService {
         heard(self.group.propose(self.state().signed(author, command)).await)
     }
 
-    /// The leader, where another node leads: it alone hears the members. Waits for one that is
-    /// being elected.
+    /// A client of the leader, which alone receives the members' reports; `None` if this node
+    /// leads. Waits for an election in progress.
     pub(super) async fn leader(&self) -> Result<Option<ControlClient<Way>>, Status> {
         let mut leadership = self.group.leadership();
         let until = Instant::now() + LEADER_WITHIN;
@@ -329,7 +329,7 @@ impl ControlService {
         Ok(done(format!("priorities decide where {instance} is")))
     }
 
-    /// A leader that was just elected has yet to hear the others, and would call them silent.
+    /// Waits for every member's report, up to a ttl after the election: a new leader has none yet.
     pub(super) async fn hear_all(&self) {
         let elected = self.group.leadership().borrow().since;
         while boot_now().since(elected) < self.timing.ttl && !self.view.hears_all() {
@@ -337,9 +337,9 @@ impl ControlService {
         }
     }
 
-    /// A refusal that rests on who is heard: whoever has only just started, or was only just
-    /// elected, is heard in a moment.
-    /// `look` is told how long ago it was asked for.
+    /// Retries a check that depends on hearing from members, for up to two ttls: just after a start
+    /// or an election, their answers are still to come. `look` is passed the time since the first
+    /// attempt.
     pub(super) async fn patiently(
         &self,
         look: impl Fn(Duration) -> Result<(), Status>,

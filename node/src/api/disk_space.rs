@@ -3,7 +3,7 @@
 use leasehold_model::{Eligibility, NodeId};
 use leasehold_raft::state::State;
 
-/// Why none can be written, as far as the members told. One whose log can't grow would end.
+/// Refuses a change if a member reports a full disk: a member exits if its log can't grow.
 pub(super) fn refuse<'a>(
     state: &State,
     report: impl Fn(NodeId) -> Option<&'a Eligibility>,

@@ -1,11 +1,11 @@
-//! Who may have a connection at all, before anybody has said who they are.
+//! Limits connections, including those whose client has not authenticated yet.
 //!
-//! A stranger can complete a TLS handshake without a certificate, since that is how a machine
-//! joins; and whoever has one is a stranger until its first call was let through. So strangers
-//! share a bounded number of connections, one address has fewer still, and none lasts long. Where
-//! they are too many it is the oldest that goes, never the newest that is turned away: a member
-//! shows its certificate within a few round trips, and then counts among its own connections only,
-//! whatever address it came from and whoever else is there.
+//! A client can complete a TLS handshake without a certificate, since that is how a machine joins.
+//! Even with a certificate, it counts as a *stranger* until its first call is authorized.
+//! Strangers' connections are limited in total, per source address and in duration. At a limit the
+//! oldest connection is closed; the newest is never refused. A member authenticates within a few
+//! round trips, and from then on counts only against its own limit, regardless of its source
+//! address and of other clients.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -25,20 +25,20 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use super::turns::{Turn, Turns};
 
-/// Connections of one stranger's address, and of one certificate. Automation may start
-/// hundreds of commands at once.
+/// The most connections per stranger's address, and per certificate. Automation may start hundreds
+/// of commands at once.
 const EACH: usize = 256;
-/// Connections of all strangers.
+/// The most connections of all strangers together.
 const STRANGERS: usize = 512;
-/// A stranger is here to join, and that takes less.
+/// How long a connection may stay unauthenticated. A join takes less.
 const STRANGERS_STAY: Duration = Duration::from_secs(10);
-/// After an error of `accept`, as a rule for want of file descriptors.
+/// The pause after `accept` fails, usually for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The two ends of a connection, ours first: no two have the same.
+/// A connection's local and remote address, which together identify it.
 pub(crate) type Ends = (SocketAddr, SocketAddr);
 
-/// The list of who is inside.
+/// The table of open connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Door {
     inside: Arc<Mutex<Inside>>,
@@ -54,10 +54,10 @@ struct Inside {
 
 #[derive(Debug)]
 struct Seat {
-    /// The order in which they came.
+    /// The connection's number, in order of arrival.
     nth: u64,
     whose: Whose,
-    /// Dropped, it shows the guest out.
+    /// Dropping this closes the connection.
     _stay: oneshot::Sender<()>,
 }
 
@@ -67,11 +67,11 @@ enum Whose {
     Known(Caller),
 }
 
-/// A connection that counts for as long as it lives.
+/// A connection that counts against the limits until it is dropped.
 pub(crate) struct Guest {
     stream: TcpStream,
     pass: Pass,
-    /// Until when it may stay without having been recognised.
+    /// The deadline for authenticating.
     patience: Option<Pin<Box<Sleep>>>,
     shown_out: bool,
     turn: Turn,
@@ -84,7 +84,7 @@ struct Pass {
     stays: oneshot::Receiver<()>,
 }
 
-/// Accepts by all listeners that come until the receiving end is gone.
+/// Accepts connections on every listener from `listeners`, until the returned stream is dropped.
 pub(crate) fn open(
     mut listeners: mpsc::Receiver<TcpListener>,
     door: Door,
@@ -112,11 +112,11 @@ async fn accept(listener: TcpListener, door: Door, sender: mpsc::Sender<io::Resu
                 continue;
             }
         };
-        // A connection without an end of ours is gone already.
+        // Without a local address, the connection is closed already.
         let Ok(ours) = stream.local_addr() else { continue };
         let pass = door.let_in((ours, theirs));
         let patience = Some(Box::pin(tokio::time::sleep(door.strangers_stay)));
-        // What it delays is heartbeats; where it fails, the connection is going anyway.
+        // Nagle's algorithm would delay heartbeats. This fails only on a dying connection.
         let _ = stream.set_nodelay(true);
         let guest = Guest { stream, pass, patience, shown_out: false, turn: Turn::default() };
         if sender.send(Ok(guest)).await.is_err() {
@@ -132,7 +132,7 @@ impl Default for Door {
 }
 
 impl Door {
-    /// Everybody is let in as a stranger; the oldest makes room.
+    /// Registers a new connection as a stranger's. At a limit, closes the oldest to make room.
     fn let_in(&self, ends: Ends) -> Pass {
         let from = neighbourhood(ends.1.ip());
         let mut inside = self.inside();
@@ -151,7 +151,7 @@ impl Door {
         Pass { door: self.clone(), ends, nth, stays }
     }
 
-    /// A call on this connection showed that it is this member's, or this client's.
+    /// Counts this connection as `caller`'s, after a call on it was authenticated.
     pub(crate) fn recognise(&self, ends: Ends, caller: &Caller) {
         let mut inside = self.inside();
         let known = |seat: &Seat| matches!(seat.whose, Whose::Known(_));
@@ -171,7 +171,7 @@ impl Door {
 }
 
 impl Inside {
-    /// Strangers by where they are from.
+    /// The number of strangers' connections per source.
     fn strangers(&self) -> BTreeMap<IpAddr, usize> {
         let mut strangers = BTreeMap::new();
         for seat in self.seats.values() {
@@ -182,7 +182,7 @@ impl Inside {
         strangers
     }
 
-    /// Sees that there is room for one more of these.
+    /// Closes the oldest connection of `whose` if it is at its limit.
     fn make_room(&mut self, whose: &Whose) {
         if self.seats.values().filter(|seat| seat.whose == *whose).count() >= EACH {
             self.show_out_oldest(whose);
@@ -199,7 +199,7 @@ impl Inside {
     }
 }
 
-/// One host of IPv6 has a whole network of addresses.
+/// The source that a connection counts against: for IPv6 the /64, since one host may have it all.
 fn neighbourhood(from: IpAddr) -> IpAddr {
     match from.to_canonical() {
         IpAddr::V6(from) => Ipv6Addr::from_bits(from.to_bits() & !u128::from(u64::MAX)).into(),
@@ -225,8 +225,8 @@ impl Pass {
 }
 
 impl Guest {
-    /// An error for whoever was shown out. Polled with everything it does, or a guest who neither
-    /// sends nor reads would not be.
+    /// Fails if the connection was evicted or has timed out. Called on every I/O poll, or a client
+    /// that neither sends nor reads would never be disconnected.
     fn may_stay(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if !self.shown_out {
             // It resolves when its other end is dropped.

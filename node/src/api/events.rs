@@ -18,7 +18,7 @@ use super::watch::until_stop;
 /// Messages that may wait for one reader.
 const AHEAD: usize = 16;
 
-/// Between two looks for new events.
+/// The minimum time between two checks for new events.
 const LOOKS_APART: Duration = Duration::from_millis(100);
 
 /// How long a follower's next move waits for the leader's account of it.

@@ -1,12 +1,12 @@
-//! What the leader answered, or that the way to it broke before it could.
+//! The result of a forwarded call: the leader's reply, or a connection failure before the reply.
 
 use std::error::Error;
 
 use tonic::{Code, Status};
 
-/// The answer to a change. The leader's own words stay as they are. Where the way to it broke, the
-/// change may have been made: whoever tries again without a look could undo what another did in
-/// between. `look` is the command that tells.
+/// The reply to a change. The leader's own errors pass through unchanged. After a connection
+/// failure the change may have been made, and a blind retry could undo another operator's change.
+/// `look` names the command that shows whether it was made.
 pub(super) fn change<T>(answer: Result<T, Status>, look: &str) -> Result<T, Status> {
     answer.map_err(|status| match status.source() {
         None => status,
@@ -17,11 +17,11 @@ pub(super) fn change<T>(answer: Result<T, Status>, look: &str) -> Result<T, Stat
     })
 }
 
-/// The answer to a question, which may be asked again.
+/// The reply to a read-only request, which is safe to retry.
 pub(super) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
     answer.map_err(|status| match status.source() {
         None => status,
-        // Whoever asks again for what was not answered in time waits as long once more.
+        // Report a timeout as such: a client that retried would wait as long again.
         Some(why) if matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) => {
             Status::deadline_exceeded(format!("the leader did not answer in time ({why})"))
         }
@@ -29,7 +29,7 @@ pub(super) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
     })
 }
 
-/// A change that `looks` only, as a dry run does, is a question.
+/// Treats a change as a read-only request if `looks` is set, as for a dry run.
 pub(super) fn either<T>(looks: bool, answer: Result<T, Status>, look: &str) -> Result<T, Status> {
     if looks { question(answer) } else { change(answer, look) }
 }

@@ -5,7 +5,7 @@ use leasehold_node_core::placement::{Bar, wire_of};
 use leasehold_node_core::plan::missing_interfaces;
 use leasehold_raft::state::State;
 
-/// One warning for each interface that is missing. It is no refusal: the interface may be made next.
+/// One warning for each missing interface. Not a refusal: the interface may be created later.
 pub(super) fn warn<'a>(
     config: &'a Config,
     state: &'a State,

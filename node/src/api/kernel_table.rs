@@ -1,4 +1,4 @@
-//! The kernel's table of services, as this node has it now: ours, and anybody else's.
+//! This node's current IPVS table, including services that other programs created.
 
 use std::collections::BTreeMap;
 

@@ -11,18 +11,19 @@ use tonic::{Code, Response, Status};
 use super::control::{ControlService, done, named};
 use super::{addresses, forwarded, heard};
 
-/// How long the log may take to have it.
+/// How long to wait for the log to record the new address.
 const RECORDED_WITHIN: Duration = Duration::from_secs(10);
 
-/// A member that is up where the log says answers within this.
+/// A member that is up at its recorded address answers within this.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 
-/// What is answered to a change that names none.
+/// The error message for a `ChangeMember` request that specifies no change.
 pub(super) const UNSPECIFIED: &str = "promote, demote or remove?";
 
 impl ControlService {
-    /// The member itself listens there first, where it can be reached: only its machine knows
-    /// whether it has the address. Of one that can't, the log has it from now on, and it follows.
+    /// A reachable member first listens on the new address itself: only its machine knows whether
+    /// it has that address. For an unreachable member, the log records it and the member follows
+    /// later.
     pub(super) async fn change_address(
         &self,
         request: ChangeMemberRequest,
@@ -35,7 +36,7 @@ impl ControlService {
         if let Some(why) = taken.or_else(|| addresses::refuse_member(&state.config, address)) {
             return Err(Status::failed_precondition(why));
         }
-        // Without a leader this state may be of before an upgrade: the log decides later.
+        // Without a leader this state may predate an upgrade, so leave the check to the log.
         let command = Command::Address { node, address: address.clone() };
         if self.group.has_leader()
             && let Some(why) = state.not_understood(&command)
@@ -58,7 +59,7 @@ impl ControlService {
         Ok(done(format!("{name} is looked for at {address} now")))
     }
 
-    /// The member's own answer, if it is reached where it was.
+    /// Forwards the request to the member itself. `None` if it is unreachable at its old address.
     async fn ask_itself(
         &self,
         state: &State,
@@ -72,7 +73,7 @@ impl ControlService {
         Some(forwarded::change(itself.change_member(request.clone()).await, "status"))
     }
 
-    /// Waits for the log to say it; in words what became of it.
+    /// Waits for the log to record the address, and returns a message with the outcome.
     async fn recorded(&self, node: NodeId, name: &str, address: &str) -> String {
         let mut state = self.group.state();
         let there = state.wait_for(|state| {
@@ -90,7 +91,7 @@ impl ControlService {
     }
 }
 
-/// A leader of a version that knows no change of addresses takes it for none at all.
+/// A leader too old to know address changes reads the request as unspecified: say so instead.
 fn older_leader(status: Status) -> Status {
     if status.code() == Code::InvalidArgument && status.message() == UNSPECIFIED {
         return Status::failed_precondition(

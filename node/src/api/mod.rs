@@ -37,7 +37,7 @@ use leasehold_raft::group::ProposeError;
 use leasehold_raft::state::Outcome;
 use tonic::Status;
 
-/// What a client hears of a proposal: the refusal in its own words, or whether to try again.
+/// Maps a proposal's result to a client's status: the refusal's message, or whether to retry.
 pub(crate) fn heard(
     result: Result<leasehold_raft::group::Proposed, ProposeError>,
 ) -> Result<leasehold_raft::group::Proposed, Status> {

@@ -8,7 +8,7 @@ use leasehold_proto::control::OutlookRequest;
 
 use super::control::ControlService;
 
-/// A status is shown without the outlook rather than later than this.
+/// After this timeout, the status is shown without the outlook.
 const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 
 impl ControlService {

@@ -1,4 +1,4 @@
-//! What `leasehold rs` asks for: an operator's word on one real server.
+//! Handles `leasehold rs`: an operator's override of one real server.
 
 use leasehold_model::{Config, Override, Overrides, RealName};
 use leasehold_node_config::servers;
@@ -7,7 +7,7 @@ use leasehold_proto::control::override_real_server_request::Word;
 use leasehold_raft::state::{Command, State};
 use tonic::Status;
 
-/// What is to be proposed, and what is said when that is done.
+/// The command to propose, and the message to show once it is committed.
 pub(super) fn wanted(
     request: &OverrideRealServerRequest,
     state: &State,
@@ -46,7 +46,7 @@ pub(super) fn wanted(
     Ok((Command::Override { real_server, word }, said))
 }
 
-/// What a configuration puts an end to, a line each.
+/// One line for each override that ends because `config` removes its real server.
 pub(super) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
     let ended = overrides.iter().filter(|(name, _)| config.real_server(name).is_none());
     ended
@@ -54,7 +54,7 @@ pub(super) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
         .collect()
 }
 
-/// Whether operators and configuration leave `name`'s virtual server one that takes connections.
+/// Whether `name`'s virtual server has a real server that takes connections, given the overrides.
 fn takes_any(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
     let Some((server, _)) = config.real_server(name) else { return false };
     server.real_servers.iter().any(|one| match overrides.get(&RealName::new(server, one.address)) {

@@ -44,10 +44,11 @@ impl Peers {
         let limit = PROBED_WITHIN + self.connects_within;
         let answer = tokio::time::timeout(limit, health.check(HealthCheckRequest::default())).await;
         if answer.is_err() {
-            // The connection may be what hangs. Calls that are on it keep it.
+            // The connection itself may be hung. Calls in progress keep using it.
             self.connections.forget(|peer| peer == node);
         }
-        // A refusal has no source. It is an answer too, and the call itself will report it.
+        // An error without a source is the peer's refusal: it is alive, and the call will report
+        // it.
         if let Err(status) = answer.context("it is too busy, or cut off")?
             && status.source().is_some()
         {

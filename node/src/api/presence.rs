@@ -1,4 +1,4 @@
-//! Which members are there and which instances are served, as far as this node can tell.
+//! Which members are up and which instances are served, as far as this node can tell.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
 
 use super::status::View;
 
-/// One look at the cluster.
+/// A snapshot of the cluster as this node sees it.
 pub(crate) struct Presence {
     pub(crate) state: Arc<State>,
     pub(crate) no_quorum: Option<NoQuorum>,
@@ -21,11 +21,11 @@ pub(crate) struct Presence {
 
 /// How this node knows of the others.
 enum Source {
-    /// It leads, and hears them.
+    /// This node leads, and receives their reports.
     Reports(Arc<Reports>),
-    /// The leader records who is lost.
+    /// The leader records missing members in the journal.
     Journal,
-    /// It has no quorum, and asks each of them. These don't answer.
+    /// This node has no quorum, and polls each member. The set has those that don't answer.
     Asking(BTreeSet<NodeId>),
     /// An election is under way, or a member runs a version that can't read the journal.
     Nothing,
@@ -107,7 +107,7 @@ impl Presence {
         Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
 
-    /// The log keeps a lost holder for as long as nobody can take its place.
+    /// Whether a live holder serves the lease. The log keeps a lost holder until it is replaced.
     pub(crate) fn is_served(&self, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
         self.no_quorum.is_none()

@@ -1,4 +1,4 @@
-//! Putting a document in force: one that is handed over, or one from the history.
+//! Puts a configuration in force: a submitted one, or one from the history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl ControlService {
         refused.or(addresses::refuse_by_name(config, &state).await)
     }
 
-    /// The refusals that rest on what the directors report.
+    /// The refusals that depend on the directors' reports.
     async fn refuse_by_reports(&self, config: &Config) -> Option<String> {
         let needs_ipvs = backends::needs_ipvs(config);
         if needs_ipvs || config.instances.values().any(|one| one.shared) {
@@ -117,12 +117,12 @@ impl ControlService {
         self.hear_all().await;
         let warnings = self.warnings(&config);
         let (state, reports) = (self.state(), self.view.governor.reports());
-        // The reports go with the leadership.
+        // The reports are discarded when the leadership changes.
         if term.is_none() || term != self.group.leadership().borrow().own_term() {
             return Ok(None);
         }
         let (leader, revision) = (self.group.node(), state.revision.0);
-        // A large document takes a while, which nobody else should wait for.
+        // A large document takes a while, and must not block other calls.
         let told = tokio::task::spawn_blocking(move || {
             foresee(&state, &reports, leader, config, if_revision)
         });
@@ -155,7 +155,7 @@ struct Foreseen {
     changed: bool,
 }
 
-/// Applies the document to a copy of the state, and looks where placement would go from there.
+/// Applies the document to a copy of the state, and computes the resulting placement.
 fn foresee(
     state: &Arc<State>,
     reports: &Reports,
@@ -186,7 +186,7 @@ fn foresee(
     Ok(Foreseen { plan: plan::plan(&state.config, &after.config, &outlook), changed })
 }
 
-/// Somebody else was quicker: who, when and why, in one line.
+/// The error for a revision conflict: who changed the configuration first, when and why.
 pub(super) fn conflict(expected: Revision, now: Revision, origin: Option<&Origin>) -> Status {
     let meanwhile = match origin {
         None => "someone changed it meanwhile".to_owned(),
@@ -206,14 +206,14 @@ fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
 }
 
-/// The first one, in a line.
+/// The configuration's first validation error, on one line.
 fn fault(config: &Config) -> Option<String> {
     let Diagnostic { message, hint, .. } =
         document::validate(config).into_iter().find(Diagnostic::is_error)?;
     Some(hint.map_or(message.clone(), |hint| format!("{message}; {hint}")))
 }
 
-/// A message is shown on terminals: it must not be able to do anything there.
+/// Limits a message's length and rejects control characters, since it is shown on terminals.
 pub(super) fn check_message(message: &str) -> Result<(), Status> {
     if message.len() > MESSAGE_MAX {
         return Err(Status::invalid_argument(format!(

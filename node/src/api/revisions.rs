@@ -15,7 +15,7 @@ use tonic::{Response, Status};
 use super::control::{ControlService, LEADER_WITHIN, LOOK_AGAIN};
 use super::forwarded;
 
-/// What to do where no leader can be proved.
+/// The hint to give if no leader can be confirmed.
 pub(super) const HISTORY_ELSE: &str = "see what this node has with `leasehold history --local`";
 
 impl ControlService {
@@ -86,8 +86,8 @@ impl ControlService {
         }))
     }
 
-    /// The leader, where that is another node. None: this node leads, and has proved it. Another
-    /// may lead by now, and have committed what this node has not heard of: then that one is it.
+    /// A client of the leader, or `None` if a quorum has just confirmed that this node leads.
+    /// Without that check, a newer leader might have committed changes that this node has not seen.
     pub(super) async fn proven_leader(
         &self,
         otherwise: &str,
@@ -100,7 +100,7 @@ impl ControlService {
                 return Ok(Some(leader));
             }
             let Err(error) = self.group.confirm().await else { return Ok(None) };
-            // This node was told that another leads, and reads in a moment which.
+            // Another node leads; `leadership` will name it in a moment.
             let moved = matches!(error, NotLeader::Follows { .. });
             let news = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
             let stays = news.is_err() && leadership.borrow().is_leader && !moved;

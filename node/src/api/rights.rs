@@ -36,7 +36,7 @@ fn check(caller: Option<&Caller>, path: &str) -> Result<(), Status> {
                  {needed}: `leasehold member certificate --role {needed}` issues one"
             )))
         }
-        // A node that passes a call on has checked its client.
+        // A node that forwards a call has already checked its client's rights.
         (Some(Caller::Client(..) | Caller::Node(_) | Caller::Local), _) => Ok(()),
         (None, _) => Err(Status::unauthenticated("nobody says who calls")),
     }

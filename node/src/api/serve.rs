@@ -51,7 +51,7 @@ pub(crate) struct Services {
     pub(crate) state: watch::Receiver<Arc<State>>,
 }
 
-/// The gate; and whoever it lets through is no stranger at the door from then on.
+/// Wraps `gate`: once it authorizes a call, `door` no longer counts the connection as a stranger's.
 fn recognising<M>(door: &Door, mut gate: Gate<M>) -> impl Interceptor + Clone + use<M>
 where
     M: Fn(NodeId) -> bool + Clone,
@@ -106,7 +106,7 @@ pub(crate) async fn local(
     health: HealthServer<impl Health>,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    // It was made on Raft's runtime, whose threads are not to be woken for it.
+    // Re-register the listener on this runtime, so that it does not wake Raft's threads.
     let listener =
         listener.into_std().and_then(UnixListener::from_std).context("the control socket")?;
     let control = ControlServer::new(control).max_decoding_message_size(MESSAGE_LIMIT);

@@ -1,5 +1,5 @@
 //! The standard services beside the control API: `grpc.health.v1.Health` and
-//! `grpc.reflection.v1.ServerReflection`. Whoever may call the one may call the others.
+//! `grpc.reflection.v1.ServerReflection`. Any caller of the control API may call them.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_reflection::server::Builder;
 use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 
-/// How late it may be. Leadership is lost by silence, which no event tells of.
+/// How often the health status is updated. Polled, because no event signals a leader's silence.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Of the control API: it serves while this node has a leader.
+/// The health service. It reports the control API as serving while this node has a leader.
 pub(crate) fn health(
     has_leader: impl Fn() -> bool + Send + Sync + 'static,
 ) -> HealthServer<impl Health> {
@@ -27,7 +27,7 @@ pub(crate) fn health(
         let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status(SERVICE_NAME, status).await;
     };
-    // Before anyone can ask. Nobody else has its lock yet, so there is nothing to wait for.
+    // Set the status before the first request. Its lock is still free, so this does not wait.
     let looked = look().now_or_never();
     debug_assert!(looked.is_some(), "the first look waited");
     let mut looks = tokio::time::interval(LOOK_EVERY);
@@ -41,7 +41,7 @@ pub(crate) fn health(
     server
 }
 
-/// Of what clients may call. What nodes say to each other is not theirs.
+/// Reflection for the services that clients may call; the peer protocol is left out.
 pub(super) fn reflection() -> anyhow::Result<ServerReflectionServer<impl ServerReflection>> {
     Builder::configure()
         .register_encoded_file_descriptor_set(DESCRIPTORS)

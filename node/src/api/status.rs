@@ -68,7 +68,7 @@ impl View {
         let last_leader = last_leader.map(|one| &one.name);
         let heard_ms = self.group.leader_heard_ago().map(|ago| ago.as_millis());
         let witnesses = self.witnesses(state);
-        // Copies: nobody waits for this to be written out.
+        // Copies, so that no writer is blocked while the document is serialized.
         let vrrp = self.vrrp.borrow().clone();
         let health = self.health.borrow().clone();
         let reasons = self.reasons.borrow().clone();
@@ -184,8 +184,8 @@ impl View {
         all
     }
 
-    /// What the checks of each director find, as far as it is known here: only the leader hears
-    /// the others.
+    /// Each director's health check results, as far as known here: only the leader receives the
+    /// other directors' reports.
     fn witnesses<'a>(&self, state: &'a State) -> Vec<Witness<'a>> {
         let reports = self.governor.reports();
         let directors = state.members.iter().filter(|(_, one)| one.role == Role::Director);
@@ -233,7 +233,7 @@ impl View {
         Ok((json, told.to_string() + &real_servers::text(&disagreements)))
     }
 
-    /// Where directors do not see the real servers of this group alike.
+    /// The real servers of this group on whose health the directors disagree.
     fn disagreements(&self, state: &State, group: GroupId) -> Vec<real_servers::Disagreement> {
         let lease = state.leases.get(&group).filter(|_| state.owner(group).is_none());
         let holder = lease.and_then(|lease| lease.holder);
@@ -243,13 +243,13 @@ impl View {
         real_servers::disagreements(&state.config, &self.witnesses(state), holder, served)
     }
 
-    /// The leader answers this node, and its own messages do not get here.
+    /// Whether the leader answers this node's requests, but can't reach this node with its own.
     fn is_unreached(&self, leadership: &Leadership) -> bool {
         let told = self.group.is_told(leadership.term, self.group.silence() * 2);
         !leadership.is_leader && !told && self.group.has_leader()
     }
 
-    /// Every member has said something to this leader.
+    /// Whether this leader has a report from every member.
     pub(crate) fn hears_all(&self) -> bool {
         let reports = self.governor.reports();
         self.group.state().borrow().members.keys().all(|node| reports.get(*node).is_some())

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::health::sight::Reasons;
 use crate::services::Loads;
 
-/// What there is to say of virtual servers, and who says it.
+/// The inputs for the status of virtual servers.
 pub(super) struct Facts<'a> {
     pub(super) config: &'a Config,
     pub(super) overrides: &'a Overrides,
@@ -69,7 +69,7 @@ fn real_server(
     let word = facts.overrides.get(&name).copied();
     let effective = facts.health.effective(server, real, facts.overrides);
     let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
-    // With ha_suspend one who does not hold it does not look.
+    // With `ha_suspend`, only the holder runs the checks.
     let witnesses = if server.ha_suspend { &[] } else { facts.witnesses };
     for witness in witnesses {
         match sight(witness.down.as_ref(), &name) {
@@ -118,7 +118,7 @@ fn dedup(mut names: Vec<&str>) -> Vec<&str> {
     names
 }
 
-/// The connections by every entrance; absent where none is served here.
+/// A real server's load, summed over the services `keys`; absent if none is served here.
 pub(crate) fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
     let of = |key| loads.get(key)?.servers.iter().find(|one| one.address == real.address);
     let found = keys.iter().filter_map(of).map(|one| one.load);

@@ -1,8 +1,8 @@
-//! Every revision, told as this node applies it.
+//! Streams every revision to watchers as this node applies it.
 //!
-//! A watcher is told of one revision at a time, from the state as it is when its turn comes: one
-//! that does not listen holds up nobody, and keeps nothing in memory that would be dropped. It is
-//! told that it missed some instead.
+//! A watcher is sent one revision at a time, read from the current state. So a watcher that stops
+//! reading blocks nobody, and keeps no dropped revision in memory. It is told that it missed some
+//! instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +18,18 @@ use tonic::{Response, Status};
 
 use super::revisions::told;
 
-/// Watchers of one node.
+/// The most watchers per node.
 pub(crate) const WATCHERS: usize = 64;
 
 /// Messages that may wait for one watcher.
 const AHEAD: usize = 4;
 
-/// How long a watcher that does not read may hold up its own farewell.
+/// How long to wait for a watcher that does not read to accept the notice of the stop.
 const FAREWELL: Duration = Duration::from_millis(100);
 
 pub(crate) type Events = ReceiverStream<Result<WatchResponse, Status>>;
 
-/// What watching takes.
+/// The state that all watch streams share.
 #[derive(Clone)]
 pub(crate) struct Watching {
     pub(crate) state: watch::Receiver<Arc<State>>,
@@ -48,7 +48,7 @@ impl Watching {
         Ok(Response::new(ReceiverStream::new(events)))
     }
 
-    /// To be kept as long as the stream lasts.
+    /// Takes one watcher's permit, to be held as long as the stream lasts.
     pub(super) fn seat(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.seats).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
@@ -67,17 +67,17 @@ pub(super) async fn until_stop<T>(
     tokio::select! {
         _ = tell => return,
         () = client.closed() => return,
-        // A sender that is gone means the same.
+        // A dropped sender also means stop.
         _ = ending.wait_for(|ending| *ending) => {}
     }
     let why = Status::unavailable("this node is stopping: watch another member");
-    // One that does not read hears nothing: its stream just ends.
+    // A client that does not read gets no notice: its stream just ends.
     let _ = tokio::time::timeout(FAREWELL, client.send(Err(why))).await;
 }
 
 struct Watcher {
     state: watch::Receiver<Arc<State>>,
-    /// The last revision that it knows.
+    /// The last revision that the watcher knows.
     told: Revision,
     sender: mpsc::Sender<Result<WatchResponse, Status>>,
     _seat: OwnedSemaphorePermit,
@@ -108,7 +108,7 @@ impl Watcher {
     }
 }
 
-/// What follows on `known`, and what is known once it was told.
+/// The next message for a watcher at revision `known`, and the revision that it brings it to.
 fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
     let dropped = state.dropped();
     if known < dropped {
@@ -119,7 +119,7 @@ fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
     for one in state.revisions() {
         if one.revision > known {
             let nothing = Config::default();
-            // Where none was dropped, the oldest is the first there ever was.
+            // If no revision was dropped, the oldest is compared with the empty configuration.
             let before = match before {
                 Some(before) => Some(before),
                 None => (dropped == Revision(0)).then_some(&nothing),

@@ -1,13 +1,13 @@
-//! A configuration that a client sends as people write it.
+//! Parses a configuration that a client sends as TOML.
 
 use leasehold_node_config::document;
 use leasehold_proto::control::ApplyRequest;
 use tonic::Status;
 
-/// The request with its `toml` read.
+/// The request with its `toml` parsed into `config`.
 ///
 /// # Errors
-/// With every fault, a line each; and where nothing is sent, or two.
+/// If the TOML is invalid, with one line for each fault; or if both `toml` and `config` are set.
 pub(super) fn read(request: ApplyRequest) -> Result<ApplyRequest, Status> {
     let ApplyRequest { config, toml, .. } = &request;
     match (config.is_empty(), toml.is_empty()) {

@@ -27,14 +27,14 @@ pub(super) struct Target {
 #[error("{}", words(.0))]
 pub(super) struct Answer(pub(super) tonic::Status);
 
-/// Longer than any wait at the other end.
+/// The request timeout: longer than any wait in the daemon.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 /// The status of the largest configuration is several times as long as its document.
 const ANSWER_LIMIT: usize = 8 * MESSAGE_LIMIT;
 
 const ALIVE_EVERY: Duration = Duration::from_secs(5);
-/// On a slow line a sign of life waits behind the file that is being sent.
+/// On a slow link, a keepalive ping queues behind the file that is being sent.
 const ALIVE_WITHIN: Duration = Duration::from_secs(20);
 
 impl From<&Arguments> for Target {
@@ -69,7 +69,7 @@ impl Target {
         &self.data_dir
     }
 
-    /// Whether another daemon than that of the data directory is meant.
+    /// Whether the target is a remote daemon rather than the data directory's.
     pub(super) fn is_remote(&self) -> bool {
         self.connect.is_some()
     }
@@ -80,7 +80,7 @@ impl Target {
                 .with_context(|| format!("reading the client certificate {}", file.display()))?;
             let endpoint = ClientCertificate::parse(&text)?.endpoint(address)?;
             let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(self.patience);
-            // A node that lost its power says nothing more, and a watch would wait for ever.
+            // Without keepalives, a watch on a node that lost power would wait for ever.
             let endpoint = endpoint
                 .http2_keep_alive_interval(ALIVE_EVERY)
                 .keep_alive_timeout(ALIVE_WITHIN)
@@ -105,7 +105,7 @@ impl Target {
     }
 }
 
-/// A status with a source is the transport's, whose own message says nothing.
+/// A status with a source is a transport error, whose own message is uninformative.
 fn words(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         None => status.message().to_owned(),

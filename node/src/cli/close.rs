@@ -1,6 +1,6 @@
-//! `close`: this node, or whatever node was on this machine, answers for nothing.
+//! `close`: stops this node, or any former node on this machine, from answering for VIPs.
 //!
-//! For a service manager after the daemon's end, and for a package that is removed.
+//! Run by a service manager after the daemon exits, and when the package is removed.
 
 use std::path::Path;
 
@@ -22,19 +22,19 @@ pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
         runtime.block_on(free_all())?;
         return out::data("no fence of a node is left here");
     }
-    // With the locks of both, nobody is left who could open the fence again.
+    // With the daemon's and the guard's locks taken, no process can reopen the fence.
     let directory = Directory::open(data_dir)?;
     runtime.block_on(finish(&directory))?;
     out::data(&format!("{} answers for nothing", directory.settings().name))
 }
 
-/// What the guard would have done.
+/// Does the cleanup that the guard would have done.
 pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     guard::wait_for_predecessor(directory.path()).await?;
     let pins = pin_dir(&directory.identity());
     remainders::outlast_leases(&pins).await;
-    // The program may know VIPs that have left the log, and the log some that the program
-    // never knew: both are tried, whatever becomes of the other.
+    // The BPF program may list VIPs that the log no longer has, and the log some that the program
+    // never had. So both sets are unbound, even if one fails.
     let stripped = remainders::strip_program(&pins, out::note).await;
     let unbound = remainders::unbind(directory).await;
     let cleared = leasehold_dataplane::clear(&services_journal(&directory.identity())?);
@@ -43,7 +43,7 @@ pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     Ok(cleared?)
 }
 
-/// Needs no data directory: what is left is found in the kernel, and in `/run`.
+/// Needs no data directory: leftovers are found in the kernel and in `/run`.
 async fn free_all() -> anyhow::Result<()> {
     if let Some(pid) = guard::presence::any_here() {
         bail!("a daemon runs here, whose guard is process {pid}: stop that daemon first");

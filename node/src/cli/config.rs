@@ -46,7 +46,7 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         ..ApplyRequest::default()
     };
     let answer = submit(target, &config, request).or_else(|error| {
-        // The cluster does not know the file, so its list of faults has no lines.
+        // The cluster does not have the file, so its faults carry no line numbers.
         let refusal = error.to_string();
         let Some((director, _)) = refusal.split_once(BEYOND_NFTABLES) else { return Err(error) };
         let all = match extension == Some("conf") {
@@ -69,7 +69,7 @@ fn parse_file(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic>) {
     }
 }
 
-/// Has the cluster take `config`, as `request` says beside it.
+/// Applies `config`, with the options in `request`.
 pub(super) fn submit(
     target: &Target,
     config: &Config,
@@ -135,14 +135,14 @@ fn fetch(target: &Target, args: &Export) -> anyhow::Result<ExportResponse> {
     Ok(target.call(async |mut client| client.export(request).await)?.into_inner())
 }
 
-/// One director's keepalived.conf, and on the side what that can't say.
+/// Prints one director's keepalived.conf, and notes on what that format can't express.
 fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Result<()> {
     let (name, toml) = match &args.from {
         Some(file) => (file.display().to_string(), read(file)?),
         None => ("the configuration".to_owned(), fetch(target, args)?.toml),
     };
     let (config, diagnostics) = document::parse_toml(&name, &toml);
-    // Warnings were told when it was applied.
+    // Warnings were shown when the configuration was applied.
     let errors: Vec<_> = diagnostics.into_iter().filter(Diagnostic::is_error).collect();
     let config = accept(config, &errors, &[(&name, &toml)])?;
     let named = directors(&config);
@@ -166,8 +166,8 @@ fn directors(config: &Config) -> BTreeSet<&str> {
     of_instances.chain(config.global.router_id.keys()).map(String::as_str).collect()
 }
 
-/// Prints what there is to say, with the lines that it is about; refuses where any of it is an
-/// error. `texts` are the files by their names.
+/// Prints the diagnostics with their source lines, and fails if any is an error. `texts` has each
+/// file's name and content.
 fn accept(
     config: Option<Config>,
     diagnostics: &[Diagnostic],
@@ -175,7 +175,7 @@ fn accept(
 ) -> anyhow::Result<Config> {
     let (errors, warnings): (Vec<_>, Vec<_>) = diagnostics.iter().partition(|one| one.is_error());
     let mut errors = marked(&errors, texts);
-    // The last error becomes the command's own line.
+    // The last error becomes the command's error message.
     let last = errors.pop();
     for one in marked(&warnings, texts).iter().chain(&errors) {
         out::note(one);
@@ -190,23 +190,23 @@ fn accept(
 fn marked(diagnostics: &[&Diagnostic], texts: &[(&str, &str)]) -> Vec<String> {
     Diagnostic::all_marked(diagnostics, |file| match texts.iter().find(|(name, _)| *name == file) {
         Some((_, text)) => (*text).to_owned(),
-        // One that was included.
+        // An included file.
         None => read(Path::new(file)).unwrap_or_default(),
     })
 }
 
-/// The most bytes of a file of configuration: one of 10,000 virtual servers has a few MB. What has
-/// no end, as a device may, is not read for ever.
+/// The size limit of a configuration file; 10,000 virtual servers take a few MB. It keeps an
+/// endless input, such as a device, from being read for ever.
 pub(super) const MAX_FILE: u64 = 16 << 20;
 
-/// A file of text. What can't be decoded is reported where it stands, unless in a comment.
+/// Reads a text file. Undecodable bytes are reported at their position, unless in a comment.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let reading = || format!("reading {}", path.display());
     let file = std::fs::File::open(path).with_context(reading)?;
     read_open(&file).with_context(reading)
 }
 
-/// The same of one that is open. It may be a pipe: a shell hands over the output of a command so.
+/// The same for an open file, which may be a pipe, as with a shell's process substitution.
 pub(super) fn read_open(file: &std::fs::File) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     file.take(MAX_FILE + 1).read_to_end(&mut bytes)?;

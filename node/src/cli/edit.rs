@@ -16,7 +16,7 @@ use super::words::{Kind, Said, misused};
 use crate::api::edit::{edited, read, with_words};
 use crate::out;
 
-/// Each time another change came first. One of several that try at once always succeeds.
+/// Attempts after revision conflicts. One of several concurrent writers always succeeds.
 const TRIES: usize = 32;
 
 /// Reading changes nothing, so it may be repeated.
@@ -88,7 +88,7 @@ fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
     out::data(&lines.join("\n"))
 }
 
-/// Makes one change of the configuration in force, whoever else changes it meanwhile.
+/// Applies one edit to the configuration in force, even if others change it concurrently.
 pub(super) fn edit<K: Kind>(target: &Target, said: &Said<K>) -> anyhow::Result<()> {
     let word = |word| match word {
         Word::Flag { long, value } => edit_request::Word { option: Some(long), value },
@@ -134,7 +134,7 @@ fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResp
             if_revision: Some(revision),
             dry_run: request.dry_run,
             message: request.message.clone().unwrap_or_else(|| edited.done.clone()),
-            // `edited` has seen to that.
+            // `edited` has checked that already.
             allow_empty: true,
             ..ApplyRequest::default()
         };
@@ -151,7 +151,7 @@ fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResp
     bail!("others changed the configuration each of {TRIES} times: nothing was changed; try again")
 }
 
-/// Reads it, also where leadership changes just then.
+/// Reads the configuration in force, and retries during a change of leader.
 fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
     for _ in 0..READS {
         match config::in_force(target) {
@@ -171,7 +171,7 @@ fn told(dry_run: bool, answer: &ApplyResponse) -> String {
     }
 }
 
-/// The last fault becomes the command's own line.
+/// Prints all faults but the last, which becomes the command's error message.
 fn one_by_one(error: anyhow::Error) -> anyhow::Error {
     let text = error.to_string();
     let Some((others, last)) = text.rsplit_once('\n') else { return error };
@@ -179,7 +179,7 @@ fn one_by_one(error: anyhow::Error) -> anyhow::Error {
     anyhow::anyhow!("{last}")
 }
 
-/// The cluster did not do it, and knows that it did not.
+/// Whether the cluster definitely did not apply the change.
 fn is_refused(error: &anyhow::Error) -> bool {
     matches!(code(error), Some(Code::FailedPrecondition | Code::Aborted))
 }

@@ -1,5 +1,5 @@
-//! Files that a keepalived.conf includes, found on this machine's disk as glob(3) finds them for
-//! keepalived: hidden ones only where the dot is written, and no program among them.
+//! Finds the files that a keepalived.conf includes, as keepalived does with glob(3): hidden files
+//! match only an explicit dot, and executables are skipped.
 
 use std::fs;
 use std::io::{Error, ErrorKind};
@@ -45,8 +45,8 @@ enum Entry {
     Skipped(&'static str),
 }
 
-/// It is looked at before it is opened, as that may do something to a device, and again after, as
-/// it may have become another. Nothing of it is waited for: files of `/proc` may have no end.
+/// Checks the file's type before opening it, which may affect a device, and again after, since it
+/// may have been replaced. Reads without blocking: files in `/proc` may never end.
 fn text_of(path: &Path) -> Result<Entry, String> {
     let failed = |error: Error| format!("reading {}: {error}", path.display());
     match fs::metadata(path) {
@@ -55,7 +55,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
                 return Ok(Entry::Skipped(what));
             }
         }
-        // It was seen a moment ago.
+        // The path existed a moment ago, so it is a dangling link.
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Ok(Entry::Skipped("a link to nothing"));
         }
@@ -70,7 +70,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
     text.map(Entry::Text).map_err(|error| format!("reading {}: {error:#}", path.display()))
 }
 
-/// What keepalived would not read either, as it stands in a directory of configuration.
+/// Why keepalived would skip this directory entry too, if it would.
 fn no_text(metadata: &fs::Metadata) -> Option<&'static str> {
     let kind = metadata.file_type();
     if kind.is_dir() {
@@ -88,9 +88,9 @@ fn no_text(metadata: &fs::Metadata) -> Option<&'static str> {
     }
 }
 
-/// What `pattern` in the file `from` matches, in the order of glob(3). The directory of `from` is
-/// no part of the pattern. The `glob` crate's own walk would be: it loses hidden names that are
-/// written out, and knows a `**` that glob(3) does not.
+/// The paths that `pattern` in the file `from` matches, in glob(3) order. The directory of `from`
+/// is taken literally. The `glob` crate's own walk would read it as a pattern, miss hidden names
+/// that are written out, and accept `**`, which glob(3) lacks.
 fn matches(from: &str, pattern: &str) -> Result<Vec<PathBuf>, String> {
     let start = if pattern.starts_with('/') {
         PathBuf::from("/")
@@ -112,8 +112,8 @@ fn matches(from: &str, pattern: &str) -> Result<Vec<PathBuf>, String> {
         }
         paths = next;
     }
-    // Steps without a pattern were not looked for yet. What can't be looked at is not passed over:
-    // half a configuration would take VIPs away.
+    // Literal components were not checked for existence yet. An inaccessible path is an error, not
+    // skipped: a partial configuration would remove VIPs.
     let mut there = Vec::new();
     for path in paths {
         match fs::symlink_metadata(&path) {
@@ -130,7 +130,7 @@ fn is_absent(error: &Error) -> bool {
     [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind())
 }
 
-/// Those in a directory that one step of a pattern matches.
+/// The entries of a directory that match one component of a pattern.
 fn among(folder: &Path, step: &str, wanted: &Pattern) -> std::io::Result<Vec<PathBuf>> {
     let here = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     let entries = match fs::read_dir(here) {
@@ -150,8 +150,8 @@ fn among(folder: &Path, step: &str, wanted: &Pattern) -> std::io::Result<Vec<Pat
     Ok(all)
 }
 
-/// A step of glob(3) in the words of the `glob` crate. glob(3) has escapes, `[^...]`, and brackets
-/// that nothing closes, which mean themselves; it knows no `**`.
+/// Translates a glob(3) path component into the `glob` crate's syntax. glob(3) has escapes,
+/// `[^...]` and literal unclosed brackets, and has no `**`.
 fn translated(step: &str) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = step.chars();
@@ -180,8 +180,8 @@ fn translated(step: &str) -> Result<String, String> {
     Ok(out)
 }
 
-/// What a bracket that was opened before `text` holds, and what follows it. A `]` that comes first
-/// closes nothing.
+/// Splits `text`, which follows a `[`, into the bracket's content and the rest. A leading `]` is
+/// literal.
 fn bracket(text: &str) -> Option<(&str, &str)> {
     let sign = usize::from(text.starts_with(['!', '^']));
     let first = text.get(sign..)?.chars().next()?;

@@ -1,7 +1,7 @@
-//! `leave`: this machine is no member any more, and has nothing of the cluster's left.
+//! `leave`: removes this machine from the cluster, and cleans up the cluster's state on it.
 //!
-//! Each step may fail, and the command be given again: what is held goes to others, the cluster
-//! forgets the node, the daemon ends, the kernel is given back, the data goes.
+//! The command can be repeated if a step fails. The steps: hand over the leases, remove the member,
+//! stop the daemon, clean up the kernel, and set the data directory aside.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use super::close;
 use super::recover::is_mount_point;
 use crate::out;
 
-/// A daemon that hands over, and tells scripts and mail of it, has ended by then.
+/// Enough for a daemon to hand over, run its notify scripts, send mail and exit.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -60,12 +60,12 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     ))
 }
 
-/// What this node is to its cluster, as its daemon knows it.
+/// This node's membership, as its daemon knows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Standing {
     OneOfMany,
     Last,
-    /// By another member, or by this command before.
+    /// Removed by another member, or by an earlier run of this command.
     Removed,
 }
 
@@ -91,7 +91,7 @@ fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
     Ok(if nodes.len() > 1 { Standing::OneOfMany } else { Standing::Last })
 }
 
-/// What no other can hold ends with this node: that is what leaving means.
+/// Drains and removes this node. VIPs that no other director can hold go out of service.
 fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
     let request = DrainRequest { node: name.to_owned(), drain: true };
     if let Err(error) = target.call(async |mut client| client.drain(request).await) {
@@ -108,8 +108,7 @@ fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Ends the daemon, and takes its place in the data directory before a service manager starts
-/// another.
+/// Stops the daemon, and locks the data directory before a service manager starts a new one.
 fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
     let until = Instant::now() + STOPPED_WITHIN;
     let mut told = None;
@@ -134,20 +133,20 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
         }
         std::thread::sleep(LOOK_AGAIN);
     };
-    // It lets go of the directory before it closes its log.
+    // The daemon unlocks the directory before it closes its log.
     while told.is_some_and(is_daemon) && Instant::now() < until {
         std::thread::sleep(LOOK_AGAIN);
     }
     Ok(directory)
 }
 
-/// `close` works in the data directory too, and ends by itself.
+/// Tells the daemon from `close`, which also locks the data directory but exits by itself.
 fn is_daemon(pid: i32) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     line.split(|byte| *byte == 0).any(|word| word == b"run")
 }
 
-/// Beside where it was, as `recover` does it.
+/// Renames the data directory within its parent, as `recover` does.
 fn set_aside(data_dir: &Path, cluster: &str) -> anyhow::Result<PathBuf> {
     let data_dir = data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
     let kept = data_dir.with_added_extension(cluster);

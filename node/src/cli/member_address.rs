@@ -32,7 +32,7 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
         Ok(answer) => Ok(answer.into_inner().message),
         Err(refusal) if refusal.is::<Answer>() => Err(refusal),
         Err(silence) if target.is_remote() => Err(silence),
-        // No daemon. This node's own address is changed all the same.
+        // No daemon answers. This node's own address can still be changed on disk.
         Err(silence) => match Identity::read(target.data_dir()) {
             Ok((settings, _)) if settings.name == node => note(target.data_dir(), node, address),
             Ok(_) | Err(_) => Err(silence),
@@ -49,8 +49,8 @@ fn note(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
     ))
 }
 
-/// `join` on a machine that is a member of the token's cluster already, and has another address
-/// now: that is changed, and the token stays good. False where it is no such machine.
+/// Handles `join` on a machine that already belongs to the token's cluster but has a new address:
+/// changes the address, and leaves the token unused. False for any other machine.
 pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Result<bool> {
     let Ok((settings, identity)) = Identity::read(target.data_dir()) else { return Ok(false) };
     let same = settings.name == args.name && token.ca() == identity.ca_fingerprint();
@@ -65,7 +65,7 @@ pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Res
     Ok(true)
 }
 
-/// Whether `peer` still lets this node in: one that was removed has to join anew.
+/// Whether `peer` still accepts this node; a removed node has to join again.
 fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<bool> {
     let endpoint = identity.any_endpoint(peer)?;
     let endpoint = endpoint.connect_timeout(ANSWER_WITHIN).timeout(ANSWER_WITHIN);
@@ -76,7 +76,7 @@ fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<bool> {
     }))
 }
 
-/// Notes where every member is now, so that they find each other without a quorum.
+/// Saves every member's new address, so that they find each other without a quorum.
 pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyhow::Result<()> {
     let mut directory = Directory::open(data_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -1,4 +1,4 @@
-//! Commands that change who is who and who holds what.
+//! Commands that change the membership or move leases.
 
 use anyhow::Context;
 use leasehold_proto::control::change_member_request::Change;

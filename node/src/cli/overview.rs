@@ -70,7 +70,7 @@ fn notices(sheet: &mut Sheet, status: &Value) {
     }
 }
 
-/// The one that leads; where none does, the last one that was known.
+/// The leader, or if there is none, the last known leader.
 fn leader(cluster: &Value) -> String {
     if let Some(leader) = cluster["leader"].as_str() {
         return leader.to_owned();
@@ -194,7 +194,7 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
     }
 }
 
-/// Why a real server is down, what an operator said of it, and who sees it otherwise than others.
+/// Why a real server is down, any operator's override, and which directors disagree on its health.
 fn note(real: &Value) -> String {
     let mut notes = Vec::from_iter(real["why"].as_str().map(str::to_owned));
     if let Some(said) = real["override"].as_str() {

@@ -10,7 +10,7 @@ use leasehold_dataplane::realserver::{RealServers, default_routes};
 use super::args::{RealServer, RealServerMode, RealServerOptions};
 use crate::out;
 
-/// What is remembered here is the kernel's state, which ends with the boot.
+/// Under `/run`, because it records kernel state, which a reboot resets.
 const STATE: &str = "/run/leasehold/realserver";
 
 pub(super) fn realserver(command: &RealServer) -> anyhow::Result<()> {

@@ -1,8 +1,8 @@
 //! `recover`: a new cluster from one member's data, after a majority is lost for good.
 //!
-//! Nothing is changed before the operator has typed who is gone. The new cluster has a CA and an
-//! id of its own, so a lost member that comes back can't disturb it; what can't be prevented from
-//! here is that enough of them come back to be the old cluster again. Hence the typing.
+//! Nothing is changed until the operator has typed the names of the lost members. The new cluster
+//! has its own CA and id, so a lost member that returns can't disturb it. But enough of them could
+//! return to form the old cluster again, which this node can't prevent: hence the confirmation.
 
 use std::fs::File;
 use std::io::BufRead;
@@ -62,7 +62,7 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         check_address(&listen)?;
         own_address::check_here(&listen)?;
     }
-    // A path that ends in `..` has no name to put another beside.
+    // A path that ends in `..` has no file name from which to derive a sibling's.
     let data_dir = &data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
     if is_mount_point(data_dir)? {
         bail!(
@@ -116,7 +116,7 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a
     Ok(others)
 }
 
-/// Whoever answers may be half of a living cluster.
+/// Refuses if another member answers: it may be part of a working cluster.
 async fn refuse_living(identity: &Arc<Identity>, others: &Others<'_>) -> anyhow::Result<()> {
     for (id, member) in others {
         let endpoint = identity.endpoint(*id, &member.address)?;
@@ -150,7 +150,7 @@ fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
     ));
 }
 
-/// Whoever lost the quorum because all have other addresses has lost nobody.
+/// If this machine lacks its address, explains that the site may be renumbered rather than lost.
 fn explain_place(listen: &str, state: &State) {
     if let Some(gone) = own_address::lacks(listen) {
         let all: Vec<_> =
@@ -208,7 +208,7 @@ fn rebuild(
     let peer = Peer { name: name.clone(), address: listen };
     let store = founded.directory.store();
     store::transplant(&store, (founded.node, peer), survey.last, state)?;
-    // From here on a missing store is a lost one. The write makes the store's name durable too.
+    // From here on a missing store counts as lost. This also syncs the store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;
     Ok(Made { path, cluster: founded.cluster, old_cluster, name })
 }

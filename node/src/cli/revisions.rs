@@ -18,7 +18,7 @@ use super::show::align;
 use crate::out;
 use crate::utc::utc;
 
-/// Documents that have next to nothing in common are compared more coarsely after this.
+/// After this timeout, very different documents get a coarser diff.
 const DIFF_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -114,7 +114,7 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
                     let changed = changed.map_or_else(String::new, |text| format!("  [{text}]"));
                     format!("{number}  {time}  {author}{changed}  {message}").trim_end().to_owned()
                 }
-                // Of a later version.
+                // A kind of message from a later version.
                 None => continue,
             };
             if let Err(error) = out::data(&line) {
@@ -158,7 +158,7 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
     applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
 }
 
-/// What came of putting a document in force, or what would.
+/// Prints the result of applying a document, or of a dry run.
 pub(super) fn applied(
     answer: &ApplyResponse,
     document: &str,
@@ -191,7 +191,7 @@ fn described(one: &control::Revision) -> Value {
     })
 }
 
-/// On one line: of a message its first.
+/// A revision as a table row, with only the first line of its message.
 fn row(one: &control::Revision) -> [String; 4] {
     let author = if one.author.is_empty() { "-" } else { &one.author };
     let message = one.message.lines().next().unwrap_or_default();
@@ -209,7 +209,7 @@ fn items(changed: &Changed) -> Value {
     all.map(|one| json!({"kind": one.kind, "name": one.name, "what": what(one)})).collect()
 }
 
-/// Names of a few, or how many there are.
+/// The names of the changed items if they are few, or else their count.
 fn summary(changed: &Changed) -> String {
     const NAMED: usize = 4;
     let sign = |one: &changed::Item| match one.what() {

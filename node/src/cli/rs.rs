@@ -1,4 +1,4 @@
-//! `leasehold rs`: what an operator says of one real server.
+//! `leasehold rs`: an operator's override of one real server.
 
 use leasehold_proto::control::OverrideRealServerRequest;
 use leasehold_proto::control::override_real_server_request::Word;
@@ -39,7 +39,7 @@ fn apart(words: &[String]) -> (&[String], &str) {
     words.split_last().map_or((&[], ""), |(last, before)| (before, last))
 }
 
-/// Ends the process where it is none, as for any other word that the command line can't have.
+/// Parses a weight, or exits with a usage error.
 fn weight_of(word: &str) -> u16 {
     word.parse().unwrap_or_else(|_| {
         let why = format!("{word} is no weight: a whole number from 0 to 65535, behind VS and RS");

@@ -44,8 +44,8 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     };
     let result = runtime.block_on(daemon::run(settings));
     operators.shutdown_timeout(Duration::from_secs(1));
-    // The log is closed by the last of the tasks; one that waits for a peer must not keep a stopped
-    // daemon alive.
+    // The last task closes the log, but a task that waits for a peer must not keep a stopped daemon
+    // alive.
     runtime.shutdown_timeout(Duration::from_secs(3));
     last_words(result)
 }
@@ -61,8 +61,8 @@ pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
     }))
 }
 
-/// Where nobody reads what is logged, nobody would read why this process ends either, and it would
-/// wait with that for ever.
+/// Flushes the log. If nobody reads it, exits at once: printing the final error would block for
+/// ever.
 fn last_words(result: anyhow::Result<()>) -> anyhow::Result<()> {
     if !log::flush() {
         std::process::exit(i32::from(result.is_err()));

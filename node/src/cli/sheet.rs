@@ -39,7 +39,7 @@ impl Sheet {
         Self { text: String::new(), has_colour: is_terminal && !declines, wraps: is_terminal }
     }
 
-    /// An empty line, unless there is one, or nothing yet.
+    /// Adds an empty line, except at the start or after another.
     pub(super) fn gap(&mut self) {
         if !self.text.is_empty() && !self.text.ends_with("\n\n") {
             self.text.push('\n');

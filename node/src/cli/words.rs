@@ -14,13 +14,13 @@ use super::args::Arguments;
 pub(super) trait Kind {
     const NOUN: Noun;
     const VERB: Verb;
-    /// As a user writes it.
+    /// The command's name as a user types it.
     const NAME: [&'static str; 2];
-    /// What stands behind its options.
+    /// The positional arguments that follow its options.
     const WORDS: &'static str;
 }
 
-/// What was said to it.
+/// The parsed arguments of an editing command.
 #[derive(Debug)]
 pub(super) struct Said<K> {
     pub(super) words: Vec<Word>,
@@ -29,7 +29,7 @@ pub(super) struct Said<K> {
     /// What the change is for.
     pub(super) message: Option<String>,
     pub(super) json: bool,
-    /// The last instance may go.
+    /// Allow removing the last instance.
     pub(super) allow_empty: bool,
     kind: PhantomData<K>,
 }
@@ -82,7 +82,7 @@ impl<K: Kind> clap::Args for Said<K> {
             .long("dry-run")
             .help("Say what would happen, and change nothing")
             .action(ArgAction::SetTrue);
-        // Without a letter: that of `apply` is ipvsadm's for masquerading here.
+        // No short option: `-m`, which `apply` uses, means masquerading here, as in ipvsadm.
         let message = Arg::new("message")
             .long("message")
             .value_name("TEXT")
@@ -162,10 +162,10 @@ impl<K: Kind> clap::FromArgMatches for Said<K> {
     }
 }
 
-/// Ends the process, as for any other word that the command line can't have.
+/// Exits with a usage error, as clap does for any invalid argument.
 pub(super) fn misused(names: &[&str], why: &str) -> ! {
     let mut all = Arguments::command();
-    // Without this a command does not know those that it is part of.
+    // Without this, a subcommand does not know its parent commands.
     all.build();
     let mut here = &mut all;
     for name in names {

@@ -190,7 +190,7 @@ impl Keeper {
             tokio::select! {
                 order = orders.recv() => {
                     let Some(Order { address, answer }) = order else { return };
-                    // Whoever asked may have gone.
+                    // The requester may have stopped waiting.
                     let _ = answer.send(self.listen(address).await);
                 }
                 () = tokio::time::sleep(LOOK_AGAIN) => {}
@@ -207,7 +207,7 @@ impl Keeper {
         match next(&self.listens, self.agreed.as_deref(), &recorded) {
             Step::Rest => self.agreed = Some(recorded),
             Step::Follow(address) => {
-                // Where this machine lacks that address, whoever recorded it was mistaken.
+                // If this machine lacks the recorded address, the record is a mistake.
                 self.agreed = Some(recorded);
                 if own_address::lacks(&address).is_none() {
                     self.listen(address).await?;

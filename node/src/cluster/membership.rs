@@ -1,5 +1,5 @@
-//! Raft's own membership follows the replicated state: whoever was admitted becomes a learner,
-//! and a voter once it has caught up; whoever was removed goes.
+//! Keeps Raft's membership in step with the replicated state: an admitted member becomes a learner,
+//! and a voter once it has caught up; a removed member is dropped.
 //!
 //! The current leader reconciles the two, so the next leader resumes an interrupted change.
 //! [`membership`](leasehold_node_core::membership) says which step can be taken.

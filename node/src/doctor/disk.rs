@@ -1,4 +1,4 @@
-//! The data directory: whether what is acknowledged can be durable, and soon enough.
+//! Checks that writes to the data directory can be made durable, and quickly enough.
 
 use std::io::Write;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! NAT's way back: real servers answer by way of the director that the client asked, which passes it
-//! on. Each part of that is somebody else's setting.
+//! Checks NAT's return path: real servers must reply through the director, which must forward the
+//! replies. Each part of that is configured outside Leasehold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,13 +15,13 @@ use tokio::time::timeout;
 
 use super::Finding;
 
-/// A machine of the same site answers in far less.
+/// The probe's timeout. A machine at the same site answers much sooner.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
-/// Real servers that are asked.
+/// The most real servers to probe.
 const ASKED: usize = 64;
 
-/// A real server of NAT's, and the virtual address that clients ask.
+/// The VIP that clients connect to, and one of its NAT real servers.
 type Pair = (IpAddr, SocketAddr);
 
 pub(super) async fn examine(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
@@ -66,7 +66,7 @@ fn held(settings: &Settings, status: &Value) -> BTreeSet<IpAddr> {
     vips.filter_map(|vip| vip.as_str()?.split('/').next()?.parse().ok()).collect()
 }
 
-/// What rules accept is not known here, so those that have some are only named.
+/// Firewall rules are not evaluated, so a dropping chain that has rules is only named.
 fn firewalls() -> Vec<Finding> {
     let chains = match firewall::forward_drops() {
         Ok(chains) => chains,
@@ -95,8 +95,8 @@ fn firewalls() -> Vec<Finding> {
     chains.iter().map(tell).collect()
 }
 
-/// Asks each real server from the address that clients ask. One that answers this machine and not
-/// that address sends its answers to clients elsewhere.
+/// Connects to each real server with the VIP as source. A server that answers this machine's own
+/// address but not the VIP routes its replies to clients elsewhere.
 async fn ways_back(pairs: Vec<Pair>) -> Vec<Finding> {
     let mut asked = JoinSet::new();
     let count = pairs.len();
@@ -124,7 +124,7 @@ async fn ways_back(pairs: Vec<Pair>) -> Vec<Finding> {
              way of a VIP of the same instance in the real server's network",
             some.join(" and ")
         );
-        // A firewall of the real server's may know only this machine.
+        // Only a warning: the real server's firewall may admit only this machine's own address.
         Finding::warning("way back", text)
     };
     lost.into_iter().map(tell).collect()
@@ -138,7 +138,7 @@ async fn answers_to(vip: IpAddr, real: SocketAddr) -> bool {
     };
     match timeout(ANSWERS_WITHIN, connect).await {
         Ok(Ok(_)) => true,
-        // It has gone to another director meanwhile.
+        // The VIP has moved to another director meanwhile.
         Ok(Err(error)) => error.kind() == std::io::ErrorKind::AddrNotAvailable,
         Err(_) => false,
     }

@@ -1,4 +1,4 @@
-//! Whether the others can reach this node, and will go on to trust it.
+//! Whether peers can reach this node, and will keep trusting its certificate.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,8 +10,8 @@ use super::{Finding, Verdict};
 use crate::own_address;
 use crate::utc::utc;
 
-/// Whether this machine has the address at which the others look for it. A daemon that runs has
-/// looked, and knows the members of today.
+/// Whether this machine has the address that its peers dial. A running daemon's result is
+/// preferred, since it knows the current members.
 pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
     let Settings { name, listen, peers, node, .. } = settings;
     let notice = match status {
@@ -32,10 +32,10 @@ pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
     }
 }
 
-/// A certificate that ends within this should have been made anew long ago.
+/// A certificate that expires within this should have been renewed long ago.
 const LATE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// When this node's certificate ends, and the CA's. Members trust a CA that has ended, other
+/// When this node's and the CA's certificates expire. Members still trust an expired CA, but other
 /// programs may not.
 pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
     let Ends { node, ca } = identity.ends();

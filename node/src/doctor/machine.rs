@@ -13,7 +13,7 @@ use nix::time::{ClockId, clock_getres, clock_gettime};
 
 use super::Finding;
 
-/// What else moves addresses about.
+/// Other programs that move addresses between machines.
 const RIVALS: [&str; 6] = ["keepalived", "ucarp", "vrrpd", "corosync", "pacemakerd", "kube-vip"];
 
 /// A tick of the slowest kernels is ten times this.
@@ -38,7 +38,7 @@ fn kernel() -> Finding {
     )
 }
 
-/// Loads the fence, hangs it nowhere, and takes it down again.
+/// Loads the fence without attaching it to an interface, and removes it again.
 fn fence() -> Finding {
     let probe = format!("/sys/fs/bpf/leasehold/doctor-{}", std::process::id());
     let path = Path::new(&probe);
@@ -149,7 +149,7 @@ fn rivals() -> Vec<Finding> {
     found
 }
 
-/// What is to be said about an interface that VIPs go on.
+/// Findings about an interface that VIPs are bound to.
 pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
     // Not /sys/class/net: that shows the network namespace in which it was mounted.
     if nix::net::if_::if_nametoindex(interface).is_err() {
@@ -158,7 +158,7 @@ pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
     }
     let is_routed = leasehold_dataplane::links::without_neighbours().contains(interface);
     let mut findings = sysctl::check(if is_routed { "all" } else { interface });
-    // What matters for a routed VIP is how the uplink asks for its router.
+    // For a routed VIP, only the source address of the uplink's ARP requests matters.
     findings.retain(|one| !is_routed || one.name.ends_with("arp_announce"));
     if findings.is_empty() {
         let state = match is_routed {

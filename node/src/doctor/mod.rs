@@ -31,7 +31,7 @@ pub(crate) enum Verdict {
     Failure,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Finding {
     verdict: Verdict,
@@ -83,7 +83,7 @@ pub(crate) struct Told {
     pub(crate) toml: String,
 }
 
-/// Looks at everything. `told` is absent where no daemon answers.
+/// Runs all checks. `told` is an error if no daemon answers.
 pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<Finding> {
     let mut found = machine::examine();
     let node = match Identity::read(data_dir) {
@@ -161,8 +161,8 @@ fn daemon(status: &Value) -> Finding {
     }
 }
 
-/// What the daemon misses between this machine and the clients of VIPs. Where another director has
-/// it, that one holds them.
+/// The links, addresses and routes to clients that the daemon reports as missing. A director that
+/// has them holds the VIPs instead.
 fn ways(status: &Value) -> Vec<Finding> {
     let Some(lacks) = status["node"]["lacks"].as_array() else { return Vec::new() };
     if lacks.is_empty() {

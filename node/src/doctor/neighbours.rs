@@ -1,4 +1,4 @@
-//! Peers, and whoever else is on the link.
+//! Checks the peers, and other machines on the link.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::dial;
 const HANDSHAKE: Duration = Duration::from_secs(2);
 const LISTEN: Duration = Duration::from_millis(500);
 
-/// Shakes hands with every other member.
+/// Tries a TLS handshake with every other member.
 pub(super) async fn reach(
     settings: &Settings,
     identity: &Identity,
@@ -62,7 +62,7 @@ fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, St
     others.collect()
 }
 
-/// Asks the link who answers for the VIPs: at most one machine may, and none where we hold it.
+/// Probes the link for each VIP: at most one machine may reply, and none if this node holds it.
 pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
     let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let mut held_here: Vec<IpAddr> = Vec::new();

@@ -25,7 +25,7 @@ pub(crate) struct GuardPipe {
     told: Told,
     /// When a beat was last written.
     beaten: BootNanos,
-    /// What the pipe had no room for.
+    /// Bytes that did not fit into the pipe yet.
     pending: Vec<u8>,
 }
 
@@ -39,7 +39,7 @@ struct Told {
     farewells: Arc<Vec<Farewell>>,
 }
 
-/// Starts the guard. The pipe goes to the lease thread; the child to whoever waits for it.
+/// Starts the guard. Returns the pipe, for the lease thread, and the child process to wait for.
 pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardPipe, Child)> {
     let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).context("guard: pipe")?;
     fcntl(&write, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context("guard: pipe flags")?;

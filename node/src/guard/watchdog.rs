@@ -18,7 +18,7 @@ use crate::sys;
 /// The old name of `watchdog0`.
 const FIRST_DEVICE: (u64, u64) = (10, 130);
 
-/// The timeout if none can beat the lease. The shortest would then only risk needless resets.
+/// Used if no timeout can be shorter than the lease: a short one would only risk needless resets.
 const LENIENT_SECONDS: u64 = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

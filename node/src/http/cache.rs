@@ -1,4 +1,4 @@
-//! Shares one answer among all who ask at about the same time.
+//! Shares one response among requests that arrive at about the same time.
 
 use std::sync::Arc;
 

@@ -127,7 +127,7 @@ struct KernelThread {
     links: BTreeMap<String, Link>,
     /// See [`obstacles::Machine`]. Kept up to date only while an IPv4 VIP is shared.
     answers_arp_on: Option<String>,
-    /// The indices of those that the last pass left the fence on.
+    /// The indices of the interfaces that had the fence after the last pass.
     guarded: BTreeSet<u32>,
     /// VIPs that other nodes' fences drop, each with a message for the operator.
     fenced: BTreeMap<Zoned, String>,

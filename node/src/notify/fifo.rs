@@ -1,8 +1,8 @@
 //! A named pipe that news is written to, one line each, in order.
 //!
-//! A pipe that nobody reads fills up. What does not fit is kept here, the newest lines of it,
-//! and what has to go is counted and said: nothing is lost silently. A reader that is started
-//! from here is told how everything stands whenever it is started anew.
+//! A pipe that nobody reads fills up. The newest lines that don't fit are kept in a backlog;
+//! dropped lines are counted and logged. A reader that the daemon starts is sent all current states
+//! each time it is restarted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -28,7 +28,7 @@ use super::news::{Field, Key, Keys, Lasting, News, is_known};
 use crate::script::{self, Ended, Job, RunAs};
 use crate::wake;
 
-/// How long the next reader waits for one that could not be ended at once.
+/// How long a new reader waits for a previous one that could not be killed at once.
 const GONE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Lines that are kept while the pipe takes none, on top of the 64 KiB of the pipe itself.
@@ -37,11 +37,11 @@ pub(super) const BACKLOG: usize = 4096;
 /// Between two tries to make and open the pipe.
 const REOPEN_AFTER: Duration = Duration::from_secs(5);
 
-/// From one end of the reader to its next start: twice as long each time, and from the beginning
-/// again when it ran for longer than the last of these.
+/// The backoff before a reader is restarted. It doubles each time, and is reset once a reader has
+/// run for longer than the maximum.
 const RESTART_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// Readers that are being started at once, apart from scripts: one that hangs holds up no pipe.
+/// Limits concurrent starts of readers. Not shared, so that a hung script start delays no pipe.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
 /// The reader has no time limit; a job must have one.
@@ -84,7 +84,7 @@ pub(super) struct Settings {
     which: Which,
     path: String,
     script: Option<Script>,
-    /// Whose scripts are run where they don't say.
+    /// The default user and group of scripts.
     user: Option<String>,
     group: Option<String>,
 }
@@ -118,8 +118,8 @@ impl Settings {
         &self.path
     }
 
-    /// Whether a pipe that is there can go on with `other`: who makes the next one is all that
-    /// differs, and nobody has to be told anything again.
+    /// Whether the existing pipe can be kept under `other`: only the owner of a future pipe
+    /// differs, so no state has to be sent again.
     pub(super) fn goes_on_as(&self, other: &Self) -> bool {
         let owned = Self { user: other.user.clone(), group: other.group.clone(), ..self.clone() };
         owned == *other && self.script.is_none()
@@ -145,11 +145,11 @@ impl Settings {
     }
 }
 
-/// How everything stands: the last line about each key that says so.
+/// The current states: the last state line for each key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct States {
     lines: BTreeMap<Key, String>,
-    /// Nothing is remembered of others. None: all that there is.
+    /// The keys whose state is remembered. `None` means all.
     keys: Option<Arc<Keys>>,
 }
 
@@ -164,7 +164,7 @@ impl States {
         }
     }
 
-    /// Forgets what there can be no more news of.
+    /// Forgets the keys that left the configuration.
     pub(super) fn retain(&mut self, keys: &Arc<Keys>) {
         for key in &keys.gone {
             self.lines.remove(key);
@@ -172,7 +172,7 @@ impl States {
         self.keys = Some(keys.clone());
     }
 
-    /// What one of the pipes is to know.
+    /// The states that the pipe `which` receives.
     pub(super) fn of(&self, which: Which) -> Self {
         let mine = self.lines.iter().filter(|(key, _)| which.takes(key));
         let lines = mine.map(|(key, line)| (key.clone(), line.clone())).collect();
@@ -188,14 +188,14 @@ impl States {
     }
 }
 
-/// What happens to a pipe while it is there.
+/// Messages to a pipe's task.
 pub(super) enum ToPipe {
     News(Arc<News>),
-    /// The configuration is another: this is all that there can be news of.
+    /// The configuration changed: these are its keys.
     Keys(Arc<Keys>),
-    /// Who scripts run as is another, and nothing else of it. For a pipe without a reader of ours.
+    /// Only the scripts' user or group changed. For a pipe whose reader the daemon does not start.
     Settings(Settings),
-    /// Another takes its place: the reader is ended, and what waits is not told.
+    /// The pipe is being replaced: its reader is killed and its backlog discarded.
     Leave,
 }
 
@@ -207,12 +207,12 @@ pub(super) struct Fifo {
     pipe: Option<Sender>,
     open_at: Instant,
     opening: JoinSet<io::Result<OwnedFd>>,
-    /// One that had this path until now: while its reader lives, that would take what the next
-    /// one is to be told.
+    /// Resolves when the previous pipe at this path is gone. Until then, its reader would consume
+    /// the lines meant for the new one.
     before: Option<oneshot::Receiver<Infallible>>,
-    /// Dropped with the last of it.
+    /// Dropped with this pipe, which signals its successor.
     _gone: oneshot::Sender<Infallible>,
-    /// Dropped, it ends the reader.
+    /// Dropping this kills the reader.
     leave: Option<oneshot::Sender<Infallible>>,
     reader: JoinSet<Ended>,
     read_from: Option<Instant>,
@@ -221,7 +221,7 @@ pub(super) struct Fifo {
 }
 
 impl Fifo {
-    /// A new pipe is told first how everything stands, and after `before` is gone.
+    /// A new pipe waits until `before` is gone, and then starts with all current states.
     pub(super) fn new(
         settings: Settings,
         states: States,
@@ -251,7 +251,7 @@ impl Fifo {
         let mut ended = false;
         loop {
             self.write();
-            // A pipe that waits for the reader before it is not one that nobody reads.
+            // Waiting for the previous reader to exit does not count as having no reader.
             let nobody = self.pipe.is_none() && self.before.is_none();
             if ended && (self.backlog.is_empty() || nobody) {
                 break;
@@ -303,7 +303,7 @@ impl Fifo {
         self.backlog.push_back(line);
         // What the pipe can take is not dropped, however much comes at once.
         self.write();
-        // How everything stands may be more than that, and is told whole.
+        // The current states may exceed the backlog's limit, and are sent in full.
         if self.backlog.len() > BACKLOG.max(2 * self.states.len()) {
             self.backlog.pop_front();
             self.dropped += 1;
@@ -338,7 +338,7 @@ impl Fifo {
         }
     }
 
-    /// Where file systems hang, this does too: on a thread that nobody waits for.
+    /// Opens the pipe on a thread that nothing waits for, since a file system may hang.
     fn open(&mut self) {
         let path = self.settings.path.clone();
         let owner = RunAs { user: self.settings.user.clone(), group: self.settings.group.clone() };
@@ -391,7 +391,7 @@ impl Fifo {
         );
         self.read_from = Some(Instant::now() + self.pause);
         self.pause = (self.pause * 2).min(RESTART_AFTER.1);
-        // Whatever it had read is forgotten with it. These come in place of what waits.
+        // A new reader knows nothing, so the current states replace the backlog.
         self.backlog = self.states.lines();
     }
 }
@@ -413,8 +413,8 @@ async fn writable(pipe: Option<&Sender>, backlog: &VecDeque<String>) {
     }
 }
 
-/// Makes the pipe where there is none, for whom scripts run as, and opens it. Opened for reading
-/// too, it takes what is written also while nobody reads, and is no error then.
+/// Creates the pipe if it is missing, owned by the scripts' user, and opens it. It is opened for
+/// reading too, so that writes succeed even without a reader.
 fn open(path: &Path, owner: &RunAs) -> io::Result<OwnedFd> {
     match nix::unistd::mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR) {
         Ok(()) => {

@@ -1,8 +1,8 @@
-//! Telling the world of what changes here: scripts, named pipes, mail and webhooks.
+//! Notifications of this director's changes: scripts, named pipes, mail and webhooks.
 //!
-//! All of it happens on a thread of its own, which only ever reads what the others
-//! publish: nothing that a script, a mail relay or a file server does can delay a lease or a
-//! check. The ways of telling don't wait for each other either.
+//! They run on their own thread, which only reads what other threads publish, so no script, mail
+//! relay or file server can delay a lease or a check. Nor does one kind of notification wait for
+//! another.
 
 mod counts;
 mod fifo;
@@ -53,16 +53,16 @@ pub(crate) struct Inputs {
     pub(crate) tallies: watch::Sender<Tallies>,
 }
 
-/// Until this director first said how its interfaces are. They are all down before that.
+/// How long to wait for this director's first report of its interfaces; until then all are down.
 const REPORT_WITHIN: Duration = Duration::from_secs(5);
 
-/// When all were told to stop, what is under way gets this long (keepalived's `child_wait_time`).
+/// At a stop, how long pending notifications may take (keepalived's `child_wait_time`).
 const END_WITHIN: Duration = Duration::from_secs(5);
 
 /// A silence ends by the wall clock, which may be set meanwhile.
 const SILENCE_LOOK: Duration = Duration::from_secs(10);
 
-/// Starts the thread. It ends when the daemon was told to stop and everyone knows.
+/// Starts the thread. At a stop, it ends once all notifications are delivered or time runs out.
 pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let builder = std::thread::Builder::new().name("notify".to_owned());
@@ -90,12 +90,12 @@ pub(crate) async fn run(mut inputs: Inputs) {
 struct Teller {
     inputs: Inputs,
     notifier: Notifier,
-    /// Of the look before: what was deleted is told by it.
+    /// The previous configuration, used to notify of deleted instances and groups.
     config: Arc<Config>,
-    /// Of the leases that are open, or whose addresses are still here: a loss is told when both
-    /// are gone.
+    /// The epochs of leases that are open or still have addresses bound. A loss is notified once
+    /// neither holds.
     epochs: BTreeMap<GroupId, Epoch>,
-    /// The thread that checks has nothing more to say.
+    /// The health thread has sent its last event.
     checked: bool,
     ways: Ways,
 }
@@ -175,7 +175,7 @@ impl Teller {
         self.tell().await;
     }
 
-    /// Whether there are others than before.
+    /// Updates `epochs`. True if they changed.
     fn take_leases(&mut self) -> bool {
         let bound = self.inputs.bound.borrow_and_update();
         let before = self.epochs.clone();
@@ -185,7 +185,7 @@ impl Teller {
         self.epochs != before
     }
 
-    /// Finds out what changed of instances and groups, and has it told in every way.
+    /// Finds the transitions of instances and groups, and sends all their notifications.
     async fn tell(&mut self) {
         let state = self.inputs.state.borrow_and_update().clone();
         let report = self.inputs.eligibility.borrow_and_update().clone();
@@ -221,13 +221,13 @@ impl Teller {
         }
     }
 
-    /// Has it told in every way what became of a real server or a quorum; nothing: no more comes.
+    /// Sends all notifications of a real server's or quorum's change. `None`: no more will come.
     async fn tell_server(&mut self, change: Option<ServerChange>) {
         let Some(change) = change else {
             self.checked = true;
             return;
         };
-        // Whoever is to be told of it may have come with the same configuration.
+        // The event's recipients may have been added by the same configuration.
         if self.inputs.state.is_outdated() {
             self.look().await;
         }
@@ -239,7 +239,7 @@ impl Teller {
         self.ways.tell(news, global).await;
     }
 
-    /// Waits until everyone was told everything.
+    /// Waits until all notifications are delivered.
     async fn finish(&mut self) {
         while !self.checked {
             tokio::select! {

@@ -1,7 +1,7 @@
-//! One piece of news, as every way of telling needs it.
+//! One event, in the forms that scripts, pipes, mail and webhooks need.
 //!
-//! Whatever it is about, an instance that changed its state or a real server that went down, it
-//! becomes this before anybody is told of it: no way of telling knows what there is to tell of.
+//! Every event, such as an instance's transition or a real server's failure, is converted to this
+//! first, so the delivery code need not know the kinds of event.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use leasehold_dataplane::checker::{Name, Subject};
 use leasehold_model::{Config, Script};
 
-/// What it is about. Its news is told in order, and no state of it twice in a row by mail; where
-/// everything is told again, it is in the order of these.
+/// An event's subject. Its events are delivered in order, and the same state is not mailed twice in
+/// a row. When all states are sent again, they are sorted by this key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Instance(String),
@@ -18,8 +18,8 @@ pub(super) enum Key {
     Server(Name, Subject),
 }
 
-/// What runs, waits and is dropped apart: a thousand real servers that go down hold up no news of
-/// an instance.
+/// Each field has its own queues and limits, so a thousand failing real servers delay no
+/// notification about an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Field {
     Vrrp,
@@ -28,11 +28,11 @@ pub(super) enum Field {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lasting {
-    /// So it is until there is other news of it.
+    /// A state that holds until the subject's next event.
     State,
     /// It happened, and changed no state.
     Moment,
-    /// It is in the configuration no more.
+    /// The subject has left the configuration.
     Last,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct News {
     /// The new state in one word, as scripts are told.
     pub(super) state: &'static str,
     pub(super) lasting: Lasting,
-    /// For pipes, without its end.
+    /// The line for pipes, without its newline.
     pub(super) line: String,
     /// To be run one after the other.
     pub(super) scripts: Vec<Call>,

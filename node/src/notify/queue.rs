@@ -1,4 +1,4 @@
-//! What waits to be delivered: a bounded line in which the oldest makes room for the newest.
+//! A bounded queue of pending deliveries, which drops the oldest entry when it is full.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,10 +8,10 @@ use tokio::sync::Notify;
 
 use super::Way;
 
-/// What the other side gets to take one thing once nothing more comes.
+/// How long the consumer gets for one delivery after the queue is closed.
 const LAST_TRY_WITHIN: Duration = Duration::from_secs(1);
 
-/// One task takes what another puts in, and never makes it wait.
+/// A queue between two tasks that never blocks the producer.
 pub(crate) struct Queue<T> {
     what: &'static str,
     capacity: usize,
@@ -52,7 +52,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Nothing more comes; what waits can be taken still.
+    /// Closes the queue; queued entries can still be taken.
     pub(super) fn close(&self) {
         self.line().closed = true;
         self.changed.notify_one();
@@ -78,8 +78,8 @@ impl<T> Queue<T> {
         self.line().closed
     }
 
-    /// Does `work`, and gives it up once the line has been closed for a moment: whoever closes it
-    /// waits for what is under way.
+    /// Runs `work`, but abandons it shortly after the queue is closed, because the closing task
+    /// waits for deliveries in progress.
     pub(super) async fn in_time<Done>(&self, work: impl Future<Output = Done>) -> Option<Done> {
         let over = async {
             self.closed().await;

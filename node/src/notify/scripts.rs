@@ -41,15 +41,15 @@ pub(super) struct Scripts {
     within: Duration,
     /// From one start to the next: many at once would take the processors from everything else.
     apart: Duration,
-    /// Starts that hang hold up those that have the same.
+    /// Limits concurrent starts. A hung start delays only scripts that share this semaphore.
     starting: &'static Semaphore,
     start_at: Instant,
-    /// By their number: the first of all is the oldest.
+    /// Each subject's queued scripts, numbered in order of arrival.
     lines: BTreeMap<Key, VecDeque<(u64, Planned)>>,
-    /// Whose each is that waits.
+    /// The subject of each queued script, by its number.
     waiting: BTreeMap<u64, Key>,
     number: u64,
-    /// Those with something to run and nothing running: quorums, and then first come, first served.
+    /// Subjects with a script queued and none running: quorums first, then in order of arrival.
     ready: VecDeque<Key>,
     running: JoinSet<(Planned, Ended)>,
     whose: BTreeMap<Id, Key>,
@@ -126,7 +126,7 @@ impl Scripts {
         self.dropped += 1;
         if self.lines.get(key).is_some_and(VecDeque::is_empty) {
             self.lines.remove(key);
-            // It is among the first: those wait for the longest.
+            // The search is short: the oldest subjects are at the front.
             if !self.whose.values().any(|one| one == key)
                 && let Some(at) = self.ready.iter().position(|one| one == key)
             {
@@ -167,8 +167,8 @@ impl Scripts {
         }
     }
 
-    /// Waits for one to end or to have its turn, and begins what can begin. Never returns while
-    /// there is none.
+    /// Waits until a script ends or a start is due, and starts those that may run. Never returns
+    /// while there are no scripts.
     pub(super) async fn turn(&mut self) {
         let may_start = self.running.len() < PARALLEL && !self.ready.is_empty();
         tokio::select! {

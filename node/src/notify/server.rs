@@ -32,11 +32,10 @@ pub(crate) struct ServerChange {
     unix_ms: u64,
 }
 
-/// The end of the thread that checks: what it puts in waits for nobody. Dropped, it tells the
-/// other end that nothing more comes.
+/// The health thread's end of the queue, which never blocks. Dropping it closes the queue.
 pub(crate) struct ServerChangeSender(Arc<Queue<ServerChange>>);
 
-/// The end of the thread that tells.
+/// The notify thread's end of the queue.
 pub(crate) type ServerChanges = Arc<Queue<ServerChange>>;
 
 pub(crate) fn server_changes() -> (ServerChangeSender, ServerChanges) {
@@ -159,8 +158,8 @@ impl ServerChange {
         Some(Call { word, script, arguments: Vec::new() })
     }
 
-    /// Where nobody says anything, real servers have mail and virtual servers have none, as with
-    /// keepalived (`validate_check_config` of `check_data.c`).
+    /// By default, real servers send mail and virtual servers don't, as with keepalived
+    /// (`validate_check_config` of `check_data.c`).
     fn mail(&self, cluster: &str, node: &str, alerts: &Alerts) -> Option<Letter> {
         let event = &self.event;
         let unsaid = match event.subject {

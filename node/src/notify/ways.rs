@@ -1,4 +1,4 @@
-//! Every way of telling, as the configuration has them, and who is told by which.
+//! Routes each event to the configured scripts, pipes, mail and webhooks.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,12 +23,12 @@ const SCRIPT_WITHIN: Duration = Duration::from_secs(30);
 /// From the start of one script to that of the next. Real servers go by the thousand.
 const LVS_APART: Duration = Duration::from_millis(5);
 
-/// Scripts that are being started at once, apart for each field: where all those of real servers
-/// hang in a file server, those of instances start.
+/// Limits concurrent script starts for each field separately, so that instances' scripts still
+/// start when all those of real servers hang on a file server.
 static VRRP_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 static LVS_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 
-/// Mails and posts of one field that may wait; what is older goes.
+/// The most queued mails or posts per field; the oldest is dropped.
 const WAITING: usize = 256;
 
 pub(super) struct Ways {
@@ -41,7 +41,7 @@ pub(super) struct Ways {
     tasks: JoinSet<()>,
 }
 
-/// What each field has for itself.
+/// The queues and state of one field.
 struct Apart {
     scripts: Scripts,
     mails: Arc<Queue<Mail>>,
@@ -109,7 +109,7 @@ impl Ways {
         }
     }
 
-    /// Begins and ends ways of telling as the configuration says, and forgets what left it.
+    /// Reconciles the notification targets with the configuration, and forgets removed subjects.
     pub(super) async fn follow(&mut self, config: &Arc<Config>, before: &Config) {
         let (alerts, keys) = (&config.global.alerts, Arc::new(Keys::new(config, before)));
         self.states.retain(&keys);
@@ -122,8 +122,8 @@ impl Ways {
     }
 
     async fn follow_pipes(&mut self, alerts: &Alerts) {
-        // There must not be two readers of one path, which another setting may name from now on:
-        // who comes waits for who goes.
+        // A path must not have two readers, and another setting may name it from now on: so a new
+        // pipe waits until the old one is gone.
         self.leaving.retain(|_, gone| gone.try_recv() == Err(TryRecvError::Empty));
         for (which, mut pipe) in std::mem::take(&mut self.pipes) {
             let settings = fifo::Settings::new(which, alerts);
@@ -155,7 +155,7 @@ impl Ways {
         }
     }
 
-    /// Waits until everyone was told everything.
+    /// Waits until all notifications are delivered.
     pub(super) async fn finish(&mut self) {
         self.pipes.clear();
         self.vrrp.close();

@@ -15,12 +15,12 @@ pub struct Handle {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) reports: watch::Receiver<Arc<Reports>>,
     pub(super) news: broadcast::Sender<News>,
-    /// An explanation looks at every group, so at most one may stand before a renewal.
+    /// An explanation scans every group, so at most one may be queued ahead of a renewal.
     pub(super) explaining: Arc<Mutex<()>>,
 }
 
 impl Handle {
-    /// What members last said of themselves. Empty on a node that does not lead.
+    /// The members' latest reports. Empty on a node that does not lead.
     #[must_use]
     pub fn reports(&self) -> Arc<Reports> {
         self.reports.borrow().clone()
