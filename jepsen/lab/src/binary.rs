@@ -45,7 +45,7 @@ fn build() -> std::result::Result<PathBuf, String> {
         .ok_or_else(|| format!("`{command}` named no executable; set LEASEHOLD_BIN"))
 }
 
-/// Writes a program to `path` that runs these lines of bash, and then becomes the product.
+/// Writes a script to `path` that runs these lines of bash and then executes the product.
 pub fn wrap_binary(path: &Path, lines: &str) -> Result<PathBuf> {
     let script = format!("#!/bin/bash\n{lines}\nexec '{}' \"$@\"\n", find_binary()?.display());
     fs::write(path, script)

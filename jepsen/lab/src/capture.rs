@@ -35,7 +35,7 @@ impl Capture {
             let mut line = Vec::new();
             while reader.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
                 if let Some(file) = &mut file {
-                    // The ring is the record; the file is a convenience for whoever looks later.
+                    // Write errors are ignored: the ring is the record, and the file only a copy.
                     let _ = file.write_all(&line);
                 }
                 capture.push(String::from_utf8_lossy(&line).trim_end().to_owned());

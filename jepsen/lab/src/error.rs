@@ -6,12 +6,12 @@ use std::time::Duration;
 /// A failure of the testbed itself, never of what is tested.
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
-    /// A program that the lab ran refused.
+    /// A program that the lab ran failed.
     #[error("`{command}` failed: {stderr}")]
     Command {
         /// The command line.
         command: String,
-        /// What it said.
+        /// Its standard error.
         stderr: String,
     },
     /// A program that the lab needs is not installed.

@@ -1,8 +1,8 @@
-//! The testbed: hosts as network namespaces, faults between them, and a witness on the wire.
+//! The testbed: hosts as network namespaces, faults between them, and an observer on the wire.
 //!
-//! A leaf crate. It shares no code with the product, not even an ARP codec, because a witness that
-//! shares code with the accused shares its bugs. It ends only processes, namespaces and pins that
-//! it made itself.
+//! A leaf crate. It shares no code with the product, not even an ARP codec, because an observer
+//! that shared code would share the product's bugs. It ends only processes, namespaces and pins
+//! that it made itself.
 //!
 //! ```no_run
 //! use std::time::Duration;

@@ -15,7 +15,7 @@ use crate::relay::{Manners, Relay, Route};
 use crate::subnet::{Subnet4, Subnet6};
 use crate::{Host, LabError, Mac, Result, until};
 
-/// How many addresses an observer asks from: with probes every 2 ms, 128 ms of unique questions.
+/// The observer's sender addresses. With a probe every 2 ms, each is reused after 128 ms.
 const ASKERS: usize = 64;
 
 /// A switched network.
@@ -33,7 +33,7 @@ struct Wiring {
     ports: BTreeMap<String, Plug>,
     cuts: BTreeSet<Cut>,
     losses: Vec<Loss>,
-    /// What passes by a relay, and so not by the bridge: once for each relay.
+    /// Paths that a relay carries and the bridge therefore blocks: one entry per relay and path.
     relayed: Vec<Cut>,
     down: BTreeSet<(String, End)>,
 }
@@ -157,8 +157,8 @@ impl Lan {
         self.observe_delayed(host, vips, Duration::ZERO)
     }
 
-    /// The same where answers may take as long as `delay`. It asks so slowly that no asker's turn
-    /// comes again in that time, or two answers would seem to belong to one question.
+    /// Like `observe`, for replies that take up to `delay`. Probes slowly enough that no sender
+    /// address is reused in that time, or two replies would seem to belong to one probe.
     pub fn observe_delayed(
         &self,
         host: &Host,
@@ -221,8 +221,8 @@ impl Lan {
         })
     }
 
-    /// Stops everything on some ways, from the first to the second host, and lets it pass again on
-    /// others, at one instant.
+    /// Atomically blocks the paths in `stop` and unblocks those in `pass`. A path is one direction,
+    /// from the first host to the second.
     pub fn change_ways(&self, stop: &[(&Host, &Host)], pass: &[(&Host, &Host)]) -> Result<()> {
         let mut wiring = self.wiring();
         for (from, to) in pass {
@@ -262,7 +262,7 @@ impl Lan {
         self.partition(&[host], &others.iter().collect::<Vec<_>>())
     }
 
-    /// Loses so many of a hundred frames from `from` to `to`, at random.
+    /// Drops `percent` of the frames from `from` to `to`, at random.
     pub fn lose(&self, from: &[&Host], to: &[&Host], percent: u8) -> Result<()> {
         let mut wiring = self.wiring();
         for Cut { from, to, .. } in wiring.pairs(from, to, Traffic::All)? {
@@ -274,8 +274,8 @@ impl Lan {
         self.program(&wiring)
     }
 
-    /// Takes what passes from one host to others through a relay with these manners, until it is
-    /// handed to [`bypass`](Self::bypass).
+    /// Sends traffic from one host to others through a relay that impairs it, until the relay is
+    /// passed to [`bypass`](Self::bypass).
     pub fn relay(&self, from: &Host, to: &[&Host], manners: Manners, seed: u64) -> Result<Relay> {
         let mut wiring = self.wiring();
         let cuts = wiring.pairs(&[from], to, Traffic::All)?;
@@ -291,7 +291,7 @@ impl Lan {
         Ok(relay)
     }
 
-    /// Lets the bridge pass again what a relay did.
+    /// Stops a relay, and lets the bridge forward its traffic again.
     pub fn bypass(&self, relay: Relay) -> Result<()> {
         let mut wiring = self.wiring();
         for cut in relay.cuts() {

@@ -1,4 +1,4 @@
-//! A hardware address: what tells one answerer from another.
+//! A MAC address, which identifies the host that replied.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! A host: a network namespace that lives as long as somebody holds it.
+//! A host: a network namespace that lives until its last handle is dropped.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -17,7 +17,7 @@ use crate::{LabError, Result, sweep};
 /// Where `ip netns` keeps its names.
 pub(crate) const NAMES: &str = "/run/netns";
 
-/// What every namespace of a lab is called by.
+/// The prefix of the lab's namespace names.
 pub(crate) const PREFIX: &str = "lh-";
 
 /// A host of the testbed. Clones share it; the namespace goes with the last of them.
@@ -142,12 +142,12 @@ impl Drop for Namespace {
 pub(crate) fn remove_namespace(name: &str) {
     let path = PathBuf::from(NAMES).join(name);
     end_leftovers(&path);
-    // Both fail only if somebody else was faster.
+    // Both fail only if another process removed the namespace first.
     let _ = umount2(&path, MntFlags::MNT_DETACH);
     let _ = std::fs::remove_file(&path);
 }
 
-/// Ends whoever is in it still: what a daemon had started that was killed itself.
+/// Kills the processes left in the namespace, such as the children of a killed daemon.
 fn end_leftovers(path: &Path) {
     let identity = |path: &Path| std::fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
     let Some(namespace) = identity(path) else { return };
@@ -182,7 +182,7 @@ pub(crate) fn feed(program: &str, arguments: &[&str], input: &str) -> Result<Str
         let written = std::io::Write::write_all(&mut stdin, input.as_bytes());
         drop(stdin);
         let output = child.wait_with_output()?;
-        // A program that refuses early breaks the pipe; its own words say why.
+        // A program that fails early breaks the pipe; its stderr is the more useful error.
         if output.status.success() { written.map(|()| output) } else { Ok(output) }
     });
     finish(program, arguments, output)
@@ -218,7 +218,7 @@ mod tests {
         let host = Host::new("left")?;
         let path = host.path();
         let mut left = host.enter(|| {
-            // Of a session of its own, as what a daemon starts is.
+            // In its own process group, like a daemon's children.
             Command::new("/usr/bin/sleep").arg("60").process_group(0).spawn()
         })?;
         let left = left.as_mut().expect("it starts");

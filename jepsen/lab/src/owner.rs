@@ -1,4 +1,4 @@
-//! Who made a thing: the test process, named so that a later run can tell whether it still lives.
+//! Identifies the test process that owns a resource, so that a later run can tell if it is alive.
 //!
 //! A pid alone is reused; with the start time beside it, it names one process for good. The tag is
 //! part of every namespace's name, and of an environment variable that every program started by
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The variable that marks a process as the lab's.
 pub(crate) const COOKIE: &str = "LEASEHOLD_LAB";
 
-/// Where an owner notes what is neither a process nor a namespace.
+/// The directory where each test process records its BPF pins.
 pub(crate) const NOTES: &str = "/run/leasehold-lab";
 
 /// A test process.
@@ -54,7 +54,7 @@ impl Owner {
     }
 }
 
-/// A number that no other thing of this process has.
+/// A number that is unique within this process.
 pub(crate) fn next_number() -> u32 {
     static NEXT: AtomicU32 = AtomicU32::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)

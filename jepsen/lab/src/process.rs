@@ -166,7 +166,7 @@ impl Process {
         self.children().into_iter().filter(runs).collect()
     }
 
-    /// Sends a signal to those of these processes that are its own and live; which those were.
+    /// Signals those of `pids` that are alive and in this program's tree, and returns them.
     pub fn signal_some(&self, pids: &[i32], signal: Signal) -> Vec<i32> {
         let mut own = self.tree();
         own.retain(|pid| pids.contains(pid));
@@ -199,7 +199,7 @@ impl Process {
 
     /// Kills the program and its descendants, and returns when none is left.
     pub fn kill_tree(&self) -> Result<()> {
-        // One amid an exec has no environment for a moment, and so is not seen by its cookie.
+        // A process in exec briefly has no environment, hence no cookie: require two empty scans.
         let mut unseen = 0;
         until(&format!("all processes of {} to be gone", self.label), END_LIMIT, || {
             let gone = self.signal_tree(Signal::SIGKILL).is_empty();
@@ -218,7 +218,7 @@ impl Process {
         })
     }
 
-    /// Stops these of its processes, and returns when none of them can run; which those are.
+    /// Stops those of `pids` that are in its tree, and returns them once none can run.
     pub fn freeze_some(&self, pids: &[i32]) -> Result<Vec<i32>> {
         let own = self.signal_some(pids, Signal::SIGSTOP);
         until(&format!("processes of {} to stop", self.label), END_LIMIT, || {
@@ -227,7 +227,7 @@ impl Process {
         Ok(own)
     }
 
-    /// Lets them go on.
+    /// Resumes the program and its descendants.
     pub fn thaw_tree(&self) {
         self.signal_tree(Signal::SIGCONT);
     }
@@ -283,8 +283,8 @@ impl Process {
     }
 }
 
-/// A stop reaches a process in an uninterruptible wait (`D`) only at its end, but before any code
-/// of its own; and the wait of a vfork for a child stopped short has no end.
+/// Whether the process can't run. Uninterruptible sleep (`D`) counts: the stop takes effect before
+/// the process runs its own code again, and a vfork parent of a stopped child never leaves `D`.
 fn rests(now: Alive) -> bool {
     matches!(now.state, 'T' | 't' | 'D' | 'Z' | 'X')
 }

@@ -1,9 +1,9 @@
-//! A wire with manners: delays, repeats, reorders and loses frames between two ports of a bridge.
+//! A relay that delays, duplicates, reorders and drops frames between two ports of a bridge.
 //!
 //! netem does the same in the kernel, where the kernel has it. Here a thread reads what enters at
 //! one port, which the bridge itself then refuses to pass, and sends it out at another, each frame
-//! at its own time. Frames keep the sender's notes on checksums and segments, so that the receiver
-//! sees them as it would have.
+//! at its own time. Frames keep the sender's checksum and segmentation offload header, so that the
+//! receiver sees them as it would without the relay.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -22,21 +22,21 @@ use crate::observer::{link_address, packet_socket};
 use crate::sys::{PacketOption, turn_on};
 use crate::{Host, LabError, Mac, Result, now_ns};
 
-/// How a relay treats what passes.
+/// The impairments that a relay applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Manners {
-    /// At least so long.
+    /// The minimum delay.
     pub delay: Duration,
-    /// And up to so much longer, each frame by itself: more than the time between two frames
+    /// The maximum extra delay, random per frame. More than the time between two frames
     /// reorders them.
     pub jitter: Duration,
-    /// So many of a hundred frames are sent twice.
+    /// The percentage of frames that are sent twice.
     pub repeated_percent: u8,
-    /// No more than this passes; what would have to wait for too long is lost. 0: no limit.
+    /// The rate limit; frames that would queue for too long are dropped. 0: no limit.
     pub bytes_per_s: u64,
     /// So many of a thousand frames begin a burst of losses.
     pub burst_permille: u16,
-    /// How many frames a burst takes away, itself included, on an average.
+    /// The mean number of frames lost in a burst, including the first.
     pub burst_frames: u16,
 }
 
@@ -61,12 +61,12 @@ impl fmt::Display for Manners {
     }
 }
 
-/// One direction of a line: when what enters it comes out.
+/// One direction of a simulated link, which computes each frame's arrival time.
 #[derive(Debug)]
 struct Line {
     manners: Manners,
     random: u64,
-    /// When the last byte that entered has passed its narrowest place.
+    /// When the last queued byte will have passed the rate limit.
     free_ns: u64,
     losing: bool,
 }
@@ -88,7 +88,7 @@ impl Line {
             return None;
         }
         let mut through_ns = now_ns;
-        // By no rate: whatever enters has passed.
+        // Without a rate limit the division gives `None`, and the frame is not queued.
         let takes_ns = (bytes as u64 * 1_000_000_000).checked_div(self.manners.bytes_per_s);
         if let Some(takes_ns) = takes_ns {
             let queued_ns = self.free_ns.saturating_sub(now_ns);
@@ -102,7 +102,7 @@ impl Line {
         Some(through_ns + self.manners.delay.as_nanos() as u64 + self.roll(jitter_ns + 1))
     }
 
-    /// By Gilbert's model: a line that is well or not, and changes at random.
+    /// Gilbert's loss model: the link switches at random between a good and a lossy state.
     fn loses(&mut self) -> bool {
         let ends = self.losing && self.roll(self.manners.burst_frames.max(1).into()) == 0;
         if ends {
@@ -122,7 +122,7 @@ impl Line {
     }
 }
 
-/// A port to send out at, and who is behind it.
+/// An output port, and the MAC address of the host behind it.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
     pub(crate) port: String,
@@ -147,19 +147,19 @@ struct Shared {
 /// Every frame.
 const ETHERTYPE_ALL: u16 = 0x0003;
 
-/// Length of the notes before each frame.
+/// The length of the offload header (`virtio_net_hdr`) before each frame.
 const NOTES: usize = 10;
 
-/// A frame that segments are yet to be made of, and its notes.
+/// Room for an unsegmented (GSO) frame and its offload header.
 const FRAME_MAX: usize = 66 << 10;
 
 /// Frames that wait; one more is lost, as in a queue of a switch.
 const WAITING_MAX: usize = 4096;
 
-/// What waits for a narrow line, in time: as much as a switch that is not made for voice.
+/// The longest queueing delay at the rate limit, like a switch that is not tuned for voice.
 const QUEUE_NS: u64 = 200_000_000;
 
-/// How soon an end is noticed.
+/// How often the thread checks whether to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl Relay {
@@ -189,7 +189,7 @@ impl Relay {
         Ok(Relay { cuts, shared, thread: Some(thread) })
     }
 
-    /// Loses what is under way and all that comes, until it is bypassed.
+    /// Drops all queued and future frames, until the relay is bypassed.
     pub fn halt(&self) {
         self.shared.stopping.store(true, Ordering::Relaxed);
     }
@@ -203,7 +203,7 @@ impl Relay {
         self.shared.passed.load(Ordering::Relaxed)
     }
 
-    /// Frames that were lost: on the line, for want of room, or as a port did not take them.
+    /// Frames lost to simulated loss, a full queue or a failed send.
     pub fn refused(&self) -> u64 {
         self.shared.refused.load(Ordering::Relaxed)
     }
@@ -213,7 +213,7 @@ impl Drop for Relay {
     fn drop(&mut self) {
         self.shared.stopping.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // It held nothing that anybody could still want.
+            // The thread has no result to report.
             let _ = thread.join();
         }
     }
@@ -261,7 +261,7 @@ impl Passing {
         }
     }
 
-    /// Gives a frame its time, and for each port that it goes to.
+    /// Queues a frame, with its send time, for each port that it goes to.
     fn take(&mut self, frame: &[u8], shared: &Shared) {
         let Some(destination) = frame.get(NOTES..NOTES + 6) else { return };
         let to_many = destination[0] & 1 == 1;

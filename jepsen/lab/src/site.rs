@@ -15,7 +15,7 @@ pub const LATER: Duration = Duration::from_secs(120);
 pub enum Mode {
     Direct,
     Tunnel,
-    /// As its own, by way of the director that has this address.
+    /// By NAT, with this address as its gateway.
     Nat(&'static str),
 }
 
@@ -46,7 +46,7 @@ impl RealServer {
     }
 }
 
-/// By the product itself.
+/// Configures the host for `mode` with `leasehold realserver up`.
 fn prepare(host: &Host, vip: &str, mode: Mode) -> Result<()> {
     let name = format!("leasehold-lab-{}", host.namespace());
     let state = std::env::temp_dir().join(name).display().to_string();
@@ -57,7 +57,7 @@ fn prepare(host: &Host, vip: &str, mode: Mode) -> Result<()> {
         Mode::Nat(gateway) => words.extend(["nat", "--gateway", gateway]),
     }
     let made = host.run(&find_binary()?.display().to_string(), &words);
-    // The host is thrown away as it is.
+    // The state is not needed: the host is discarded without undoing the setup.
     let _ = std::fs::remove_dir_all(&state);
     made.map(drop)
 }
@@ -76,7 +76,7 @@ pub fn ask(client: &Host, vip: &str) -> Option<String> {
     client.run("curl", &["-s", "--max-time", "5", &url]).ok().filter(|name| !name.is_empty())
 }
 
-/// So many questions in a row, each of which must be answered.
+/// Sends `times` requests in a row, each of which must be answered.
 pub fn ask_often(client: &Host, vip: &str, times: usize) -> Result<Vec<String>> {
     let one = |nth| {
         ask(client, vip).ok_or_else(|| LabError::Argument(format!("no answer to question {nth}")))
@@ -112,8 +112,8 @@ pub fn rows(lines: &[(&str, &str, &str)]) -> Vec<Row> {
     rows
 }
 
-/// Waits until whoever holds the instance has this table and no other director has any service, and
-/// tells who. The first that is given it may be slow, and another takes its place.
+/// Waits until the instance's holder has this table and no other director has any service, and
+/// returns the holder. The holder may change meanwhile if the first one is slow.
 pub fn wait_for_holders_table(cluster: &Cluster, instance: &str, wanted: &[Row]) -> Result<usize> {
     let up: Vec<usize> = (0..cluster.nodes().len()).filter(|one| cluster.is_up(*one)).collect();
     let mut last = Vec::new();

@@ -121,7 +121,7 @@ impl Drop for PinDir {
         let line = self.0.display().to_string();
         let noted = fs::read_to_string(&note).unwrap_or_default();
         let kept: Vec<&str> = noted.lines().filter(|noted| *noted != line).collect();
-        // What can't be struck out is swept later, and is gone by then.
+        // If this fails, a later sweep finds the stale entry, whose pins are already gone.
         let _ = if kept.is_empty() {
             fs::remove_file(note)
         } else {

@@ -9,9 +9,9 @@ use nix::libc;
 /// What a packet socket can be asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PacketOption {
-    /// Frames carry the kernel's notes on checksums and segments before them.
+    /// Each frame is preceded by the kernel's checksum and segmentation offload header.
     VirtualHeader,
-    /// What others send out at this interface is not shown.
+    /// The socket does not receive the interface's outgoing frames.
     IgnoreOutgoing,
 }
 

@@ -27,15 +27,15 @@ pub(crate) fn clock_ns(clock: ClockId) -> u64 {
 /// The environment variable that is set inside the virtual machine.
 pub(crate) const INSIDE: &str = "LEASEHOLD_VM";
 
-/// The machine with another kernel takes up to so many times as long.
+/// The factor by which the virtual machine may be slower.
 const SLOWER_INSIDE: u32 = 5;
 
-/// How long to wait here for what takes at most `limit` elsewhere.
+/// The timeout `limit`, scaled up inside the virtual machine.
 pub(crate) fn patience(limit: Duration) -> Duration {
     if std::env::var_os(INSIDE).is_some() { limit * SLOWER_INSIDE } else { limit }
 }
 
-/// Looks until `condition` yields something; fails after `limit`, naming `what` was awaited.
+/// Polls until `condition` returns a value; fails after `limit`, naming `what` was awaited.
 pub fn until<T>(
     what: &str,
     limit: Duration,

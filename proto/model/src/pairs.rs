@@ -21,7 +21,7 @@ where
 /// For `#[serde(with = "pairs")]`.
 ///
 /// # Errors
-/// Where it is no list of pairs.
+/// If the input is not a list of pairs.
 pub fn deserialize<'de, K, V, D>(deserializer: D) -> Result<Arc<BTreeMap<K, V>>, D::Error>
 where
     K: Deserialize<'de> + Ord,

@@ -1,4 +1,4 @@
-//! A command that runs beside everything else, and whose answer is looked at later.
+//! A command that runs in the background, and whose result is collected later.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Cluster;
 use crate::{Host, Result};
 
-/// What was asked of a member. Nobody waits for it when it is dropped.
+/// A command running in the background on a member. Dropping it does not wait for it.
 #[derive(Debug)]
 pub struct Errand {
     what: String,
@@ -20,13 +20,13 @@ impl Errand {
         &self.what
     }
 
-    /// The command's output, or the line with which it failed; `None` where it takes longer.
+    /// The command's output or error; `None` if it does not finish within `limit`.
     pub fn answer(&self, limit: Duration) -> Option<Result<String>> {
         self.answer.recv_timeout(limit).ok()
     }
 }
 
-/// A member's command line, for whoever has no hold of the cluster.
+/// A handle that runs a member's CLI commands without borrowing the cluster.
 #[derive(Clone, Debug)]
 pub struct Desk {
     pub host: Host,
@@ -51,7 +51,7 @@ impl Desk {
         self.host.feed(&self.program, &arguments, input)
     }
 
-    /// Does something with it on a thread of its own.
+    /// Runs `work` with this handle on a new thread.
     pub fn errand(
         &self,
         what: &str,
@@ -60,13 +60,13 @@ impl Desk {
         let (told, answer) = sync_channel(1);
         let desk = self.clone();
         std::thread::spawn(move || {
-            // Whoever asked may have stopped listening.
+            // The caller may have dropped the `Errand`.
             let _ = told.send(work(&desk));
         });
         Errand { what: what.to_owned(), answer }
     }
 
-    /// A command as an errand.
+    /// Runs a command in the background.
     pub fn send(&self, words: &[&str]) -> Errand {
         let all: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         self.errand(&words.join(" "), move |desk| {

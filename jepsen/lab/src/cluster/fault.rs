@@ -1,4 +1,4 @@
-//! What is done to a holder, and what undoes it.
+//! Faults to inject into a lease holder, and how to heal them.
 
 use std::time::Duration;
 
@@ -64,12 +64,12 @@ impl Fault {
         }
     }
 
-    /// Whether the VIP is to be elsewhere afterwards.
+    /// Whether the VIP is expected to move to another director.
     pub fn moves(self) -> bool {
         self != Fault::KillLeader
     }
 
-    /// Does it. What lasts is ended by [`heal`](Self::heal).
+    /// Injects the fault. A lasting fault is ended by [`heal`](Self::heal).
     pub fn inject(self, cluster: &Cluster, instance: &str, holder: usize) -> Result<()> {
         let host = &cluster.nodes()[holder].host;
         let others = cluster.nodes().iter().map(|node| &node.host).filter(|one| *one != host);

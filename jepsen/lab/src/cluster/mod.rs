@@ -25,7 +25,7 @@ pub use fault::Fault;
 pub use pair::{Pair, Router};
 pub use trial::{Trial, try_fault};
 
-/// What is said by default, and every grant.
+/// The daemons' log filter: the default level, plus every grant.
 const LOGGED: &str = "info,openraft=off,leasehold::grants=debug";
 
 /// Elections, a join and a first lease all fit in this many times over.
@@ -39,14 +39,14 @@ pub struct Plan {
     pub witness: bool,
     /// default, fast, wan or lifetime.
     pub profile: &'static str,
-    /// Of the service, and of all traffic.
+    /// The subnet of the VIPs, which also carries all other traffic.
     pub subnet: &'static str,
     pub subnet6: Option<&'static str>,
     /// What every director calls its interface to the service.
     pub interface: &'static str,
-    /// For `run`, beyond the data directory.
+    /// Arguments for `run`, besides the data directory.
     pub run: Vec<&'static str>,
-    /// Where each start of a daemon leaves what it printed.
+    /// The directory for the daemons' logs, one file per start.
     pub logs: Option<PathBuf>,
     /// A file system of its own for each data directory, of so many MiB.
     pub disk: Option<(Make, u64)>,
@@ -90,18 +90,18 @@ pub struct Node {
 }
 
 impl Node {
-    /// What its daemon takes for the time of day, where the plan gave it one of its own.
+    /// The daemon's wall clock, if the plan gives each member its own.
     pub fn wall_clock(&self) -> Option<&WallClock> {
         self.wall_clock.as_ref()
     }
 
-    /// What its data directory lies on, where the plan gave it a disk of its own.
+    /// The disk of the data directory, if the plan gives each member its own.
     pub fn disk(&self) -> Option<&Disk> {
         self.disk.as_ref()
     }
 }
 
-/// The members, and a client that is none, on one bridge. Dropping it ends and removes all of it.
+/// The members and a separate client on one bridge. Dropping it stops and removes them all.
 #[derive(Debug)]
 pub struct Cluster {
     binary: PathBuf,
@@ -112,7 +112,7 @@ pub struct Cluster {
     disk: Option<(Make, u64)>,
     wall_clocks: bool,
     nodes: Vec<Node>,
-    /// Whose daemons these are, where they are not the product's.
+    /// Set if the nodes run keepalived instead of the product.
     pair: Option<Pair>,
     pub client: Host,
     pub lan: Lan,
@@ -166,7 +166,7 @@ impl Cluster {
         let listen = format!("{address}:7400");
         let disk = self.disk.map(|(make, mib)| Disk::make(make, self.directory.join(name), mib));
         let disk = disk.transpose()?;
-        // A new file system has a directory of its own making in it already.
+        // A new file system is not empty (`lost+found`), so use a subdirectory.
         let data_dir = self.directory.join(name);
         let data_dir = if disk.is_some() { data_dir.join("data") } else { data_dir };
         let wall_clock = self.wall_clocks.then(|| WallClock::make(&self.directory, name));
@@ -199,7 +199,7 @@ impl Cluster {
         self.run_with(index, &words)
     }
 
-    /// As [`run`](Self::run), with other words than the plan's.
+    /// Like [`run`](Self::run), with other arguments than the plan's.
     pub fn run_with(&mut self, index: usize, words: &[&str]) -> Result<()> {
         self.launch(index, words)?;
         self.wait_for(&format!("the daemon of {} to answer", self.nodes[index].name), |this| {
@@ -207,7 +207,7 @@ impl Cluster {
         })
     }
 
-    /// The same, and does not wait for anything.
+    /// Starts a member's daemon with these arguments, without waiting for it.
     pub fn launch(&mut self, index: usize, words: &[&str]) -> Result<()> {
         let node = &mut self.nodes[index];
         node.starts += 1;
@@ -232,7 +232,7 @@ impl Cluster {
         self.nodes[index].binary = Some(binary.to_owned());
     }
 
-    /// As the plan has it, without waiting.
+    /// Starts a member's daemon with the plan's arguments, without waiting for it.
     pub fn launch_again(&mut self, index: usize) -> Result<()> {
         let words = self.run.clone();
         self.launch(index, &words)
@@ -248,7 +248,7 @@ impl Cluster {
         self.apply_with(ending, text, &[])
     }
 
-    /// The same with other words after the file.
+    /// Like `apply`, with further arguments after the file name.
     pub fn apply_with(&self, ending: &str, text: &str, words: &[&str]) -> Result<String> {
         let file = self.directory.join(format!("applied.{ending}"));
         fs::write(&file, text).map_err(LabError::system(file.display().to_string()))?;
@@ -299,13 +299,13 @@ impl Cluster {
             .ok_or_else(|| LabError::Argument("every daemon is down".to_owned()))
     }
 
-    /// What one member that is up says of an instance: its epoch, why it was granted, ...
+    /// An instance's status (epoch, cause of the grant, ...) from the first running member.
     pub fn instance(&self, instance: &str) -> Option<Value> {
         let status = self.status(self.any_up().ok()?)?;
         status["instances"].as_array()?.iter().find(|one| one["name"] == instance).cloned()
     }
 
-    /// Who holds the instance, as most members' logs have it.
+    /// The instance's holder, if all running members agree on it.
     pub fn holder(&self, instance: &str) -> Option<usize> {
         let name = self.agreed(|status| {
             let all = status["instances"].as_array()?;
@@ -320,7 +320,7 @@ impl Cluster {
         self.nodes.iter().position(|node| node.name == name)
     }
 
-    /// What every member whose daemon is up says alike.
+    /// The value that `look` extracts from the status, if all running members agree on it.
     fn agreed(&self, look: impl Fn(&Value) -> Option<String>) -> Option<String> {
         let up = (0..self.nodes.len()).filter(|index| self.is_up(*index));
         let mut said = up.map(|index| look(&self.status(index)?));
@@ -359,7 +359,7 @@ impl Cluster {
         until(what, limit, look).map_err(|error| self.told("waiting", error))
     }
 
-    /// What went wrong, with what the daemons had to say.
+    /// Adds the end of each daemon's log to `error`.
     fn told(&self, during: &str, error: LabError) -> LabError {
         LabError::Argument(format!("{during}: {error}{}", self.last_words()))
     }
@@ -410,12 +410,12 @@ impl Drop for Cluster {
         }
         for node in &self.nodes {
             if let Some(daemon) = &node.daemon {
-                // What can't be ended here is swept up by the next run.
+                // The next run's sweep removes processes that can't be killed here.
                 daemon.thaw_tree();
                 let _ = daemon.kill_tree();
             }
         }
-        // Mounts go before what they are mounted on.
+        // Unmount the nodes' disks before the directory with their mount points is removed.
         self.nodes.clear();
     }
 }

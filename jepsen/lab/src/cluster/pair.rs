@@ -2,7 +2,7 @@
 //!
 //! Set up as its manual has it: two instances, each preferred on the other router, adverts by
 //! multicast, and the pid files in one place over all starts. Its service has no restart of its
-//! own, so whoever kills it starts it again.
+//! own, so a test that kills it must start it again.
 
 use std::fs;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::{Host, LabError, Lan, Program, Result, Scratch};
 
 const KEEPALIVED: &str = "/usr/sbin/keepalived";
 
-/// What both routers are told.
+/// The settings of both routers.
 #[derive(Clone, Debug)]
 pub struct Pair {
     /// 2 or 3.
@@ -23,7 +23,7 @@ pub struct Pair {
     /// The advert interval in seconds; version 2 takes whole ones.
     pub advert_int: f64,
     pub routers: Vec<Router>,
-    /// Where each start leaves what it printed.
+    /// The directory for the logs, one file per start.
     pub logs: Option<PathBuf>,
 }
 
@@ -36,7 +36,7 @@ pub struct Router {
 }
 
 impl Pair {
-    /// The text of keepalived.conf for the host with this place.
+    /// The text of keepalived.conf for the host with index `place`.
     fn config(&self, place: usize) -> String {
         let mut text = format!("global_defs {{\n    vrrp_version {}\n}}\n", self.version);
         for (nth, Router { name, vrid, vip }) in self.routers.iter().enumerate() {
@@ -52,7 +52,7 @@ impl Pair {
     }
 }
 
-/// As its service starts it, with files of its own.
+/// Adds the arguments that keepalived's service uses, with config and pid files in `directory`.
 pub(super) fn words(program: Program, directory: &Path) -> Program {
     let mut program = program.args(["--dont-fork", "--log-console", "--log-detail", "--vrrp"]);
     for (word, name) in [
@@ -67,8 +67,8 @@ pub(super) fn words(program: Program, directory: &Path) -> Program {
 }
 
 impl Cluster {
-    /// Two routers that run keepalived, and a client. What asks the product for anything does not
-    /// work with it.
+    /// Two routers that run keepalived, and a client. Methods that call the product's CLI do not
+    /// work on this cluster.
     pub fn pair(pair: Pair) -> Result<Cluster> {
         if !Path::new(KEEPALIVED).exists() {
             return Err(LabError::Missing {
@@ -121,8 +121,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// What can be seen of a pair from outside, in the words of the product's status: a router
-    /// that runs and has a VIP bound holds it, and one has come up when it has what it prefers.
+    /// The pair's state in the format of the product's status. The holder has the VIP bound
+    /// (running routers first); a router is up if it runs and has bound its preferred VIP.
     pub fn pair_status(&self) -> Option<Value> {
         let pair = self.pair.as_ref()?;
         let shown = |node: &Node| node.host.ip("-o -4 addr show").unwrap_or_default();
@@ -143,7 +143,7 @@ impl Cluster {
             let state = if self.is_up(place) && home { "up" } else { "down" };
             json!({ "name": name(place), "state": state })
         });
-        // Nobody leads: who holds the first address is whom it would hurt most.
+        // keepalived has no leader. Report the first VIP's holder, whose failure hurts most.
         let leader = pair.routers.first().and_then(|one| holder(one.vip)).map(name);
         Some(json!({
             "cluster": { "leader": leader },

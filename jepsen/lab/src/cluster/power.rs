@@ -1,4 +1,4 @@
-//! The power of one member's machine: what its kernel and its disk have forgotten when it is back.
+//! Simulates a power failure of one member: its kernel state and unsynced writes are lost.
 
 use std::fs;
 
@@ -7,14 +7,14 @@ use crate::disk::Unsynced;
 use crate::{End, LabError, Result, Signal};
 
 impl Cluster {
-    /// Ends all processes of a member at one instant, in the midst of a sync if there is one
-    /// soon, and takes from its disk what was not synced. Says how many written bytes that put
-    /// at stake. Its addresses and its fence outlive this: a kernel that went on.
+    /// Kills all of a member's processes at once, during a sync if one comes soon, and drops or
+    /// tears its unsynced writes. Returns the number of unsynced bytes. Its addresses and its
+    /// fence remain, as if the kernel kept running.
     pub fn crash_disk(&self, index: usize, unsynced: Unsynced) -> Result<usize> {
         let node = &self.nodes[index];
         let none = || LabError::Argument("data directories have no disk of their own".to_owned());
         let disk = node.disk().ok_or_else(none)?;
-        // Without one it is a cut at any other instant.
+        // If no sync comes in time, cut anyway.
         let caught = disk.catch_a_sync();
         let daemon = self.daemon(index)?;
         daemon.signal_tree(Signal::SIGKILL);
@@ -24,14 +24,14 @@ impl Cluster {
         Ok(at_stake)
     }
 
-    /// The same, and the kernel ends too: nobody hears of the member any more.
+    /// Like `crash_disk`, and also takes the link down and removes the VIPs and the fence.
     pub fn power_off(&self, index: usize, unsynced: Unsynced) -> Result<usize> {
         let at_stake = self.crash_disk(index, unsynced)?;
         let host = &self.nodes[index].host;
         self.lan.link_down(host, End::Host)?;
         // Addresses with a lifetime are the product's; the lab's have none.
         host.ip("addr flush dynamic")?;
-        // While nothing is bound that they guard, and the link is down.
+        // Removing the fence is safe now: no VIP is bound, and the link is down.
         let pins = self.pin_dir(index)?;
         if pins.exists() {
             fs::remove_dir_all(&pins).map_err(LabError::system(pins.display().to_string()))?;
@@ -39,7 +39,7 @@ impl Cluster {
         Ok(at_stake)
     }
 
-    /// Its kernel is up again; no daemon runs yet.
+    /// Brings the member's link up again; does not start its daemon.
     pub fn power_on(&self, index: usize) -> Result<()> {
         self.lan.link_up(&self.nodes[index].host, End::Host)
     }

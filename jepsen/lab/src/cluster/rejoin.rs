@@ -6,7 +6,7 @@ use super::{Cluster, SOON};
 use crate::{LabError, PinDir, Result, until};
 
 impl Cluster {
-    /// Ends the daemon and its data, and lets the member join by way of another.
+    /// Kills the daemon, deletes its data, and joins it again via the member `through`.
     pub fn rejoin(&mut self, index: usize, through: usize, role: &str) -> Result<()> {
         if let Some(daemon) = &self.nodes[index].daemon {
             daemon.thaw_tree();
@@ -27,13 +27,13 @@ impl Cluster {
         let token = token.trim();
         let words = ["join", "--name", &name, "--listen", &listen, "--token", token, &peer];
         self.cli(index, &words)?;
-        // Those of the old one go, and its fence with them, as nothing is bound behind it.
+        // This drops the old member's pins and fence, which is safe as no VIP is bound any more.
         self.nodes[index]._pins = Some(PinDir::new(self.pin_dir(index)?)?);
         self.launch_again(index)
     }
 
-    /// An address that a killed daemon and guard left ends by itself; before that, the fence alone
-    /// keeps it silent.
+    /// Waits until the addresses left by a killed daemon and guard expire. Until then, only the
+    /// fence keeps them silent.
     fn wait_for_lifetimes(&self, index: usize) -> Result<()> {
         let host = &self.nodes[index].host;
         until("addresses that were left to end", SOON, || {

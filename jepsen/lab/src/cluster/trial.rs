@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Cluster, Fault, SOON};
 use crate::{Outage, Result, Returns, nanos, now_ns, until};
 
-/// How long is watched after a fault was healed: whoever wakes must not answer.
+/// How long to observe after a fault is healed: a former holder that resumes must not reply.
 const AFTERMATH: Duration = Duration::from_millis(1500);
 
 /// What the client saw of one fault.
@@ -16,7 +16,7 @@ pub struct Trial {
     pub before: String,
     pub after: String,
     pub outage: Outage,
-    /// Answers by two at a time, or by one after another's took over.
+    /// Replies from two directors at once, or from a former holder after a takeover.
     pub duplicates: usize,
 }
 
@@ -76,7 +76,7 @@ pub fn try_fault(
     })
 }
 
-/// Watches on until `span` after `from`.
+/// Waits until `span` after `from`, while the observer keeps probing.
 fn linger(from: u64, span: Duration) -> Result<()> {
     let end = from + nanos(span);
     until("time to pass", span + SOON, || (now_ns() >= end).then_some(()))

@@ -28,7 +28,7 @@ impl Ext4 {
     /// Takes all the room that is left. Undone by [`free`](Self::free).
     pub(super) fn fill(&self) -> Result<()> {
         let at = self.ballast();
-        // Whole blocks first, then bytes: it is full when the last one is refused.
+        // Large blocks first, then small ones, each until the write fails with ENOSPC.
         for block in ["1M", "4k"] {
             let (from, to) = ("if=/dev/zero".to_owned(), format!("of={}", at.display()));
             let size = format!("bs={block}");
@@ -52,12 +52,12 @@ impl Ext4 {
         }
     }
 
-    /// Whatever writes or syncs waits until [`thaw`](Self::thaw).
+    /// Blocks all writes and syncs until [`thaw`](Self::thaw).
     pub(super) fn stall(&self) -> Result<()> {
         run("fsfreeze", &["-f", &self.directory.display().to_string()]).map(drop)
     }
 
-    /// Lets it go on.
+    /// Unblocks writes and syncs.
     pub(super) fn thaw(&self) -> Result<()> {
         run("fsfreeze", &["-u", &self.directory.display().to_string()]).map(drop)
     }

@@ -1,4 +1,4 @@
-//! What a power cut leaves of files: two of each, what programs see and what was synced.
+//! Models a power cut. Each file has two versions: the one programs see and the synced one.
 //!
 //! The strictest reading of POSIX, which file systems undercut and programs must not rely on: a
 //! file's bytes are kept once the file was synced, a name once its directory was. Of what was
@@ -20,7 +20,7 @@ const SECTOR: usize = 512;
 pub(super) struct Image {
     nodes: BTreeMap<Ino, Node>,
     next: Ino,
-    /// Bytes that all files together may have.
+    /// The capacity in bytes, for all files together.
     room: u64,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Node {
     pub(super) mode: u32,
     pub(super) owner: (u32, u32),
     pub(super) modified: SystemTime,
-    /// A file without a name lives as long as somebody has it open.
+    /// The number of open handles. An unlinked file lives until the last one is closed.
     opened: usize,
     body: Body,
 }
@@ -39,7 +39,7 @@ pub(super) struct Node {
 enum Body {
     File(Content),
     Directory(Names),
-    /// A socket or a pipe: the kernel has what is in it.
+    /// A socket or a pipe: the kernel holds its data.
     Special,
 }
 
@@ -47,7 +47,7 @@ enum Body {
 struct Content {
     now: Vec<u8>,
     kept: Vec<u8>,
-    /// What makes the one of the other, in order.
+    /// The unsynced changes that turn `kept` into `now`, in order.
     pending: Vec<Change>,
 }
 
@@ -67,7 +67,7 @@ struct Names {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsynced {
     Lost,
-    /// Each by itself is there, is not, or breaks off at a sector; by a seed.
+    /// Each change is kept, lost or cut off at a sector boundary, at random from this seed.
     Torn(u64),
 }
 
@@ -91,7 +91,7 @@ impl Image {
         self.names(parent)?.now.get(name).copied().ok_or(Errno::ENOENT)
     }
 
-    /// Names with their nodes, in the order of the latter, which no removal changes.
+    /// The directory's entries, sorted by inode number so that removals do not reorder them.
     pub(super) fn list(&self, parent: Ino) -> Result<Vec<(Ino, OsString)>> {
         let now = &self.names(parent)?.now;
         let mut all: Vec<(Ino, OsString)> = now.iter().map(|(n, ino)| (*ino, n.clone())).collect();
@@ -174,7 +174,7 @@ impl Image {
         self.change(ino, Change::Length(length))
     }
 
-    /// What programs see of this one outlives a cut from now on.
+    /// Makes the current state of this file or directory survive a power cut.
     pub(super) fn sync(&mut self, ino: Ino) -> Result<()> {
         match &mut self.node_mut(ino)?.body {
             Body::File(content) => {
@@ -189,8 +189,8 @@ impl Image {
         Ok(())
     }
 
-    /// A sync that failed, after which nobody tries to write these changes again: programs go on
-    /// seeing them, as Linux does with pages that it could not write.
+    /// Models a failed sync whose changes are never retried: programs still see them, as Linux
+    /// keeps showing pages that it could not write.
     pub(super) fn give_up(&mut self, ino: Ino) -> Result<()> {
         if let Body::File(content) = &mut self.node_mut(ino)?.body {
             content.pending.clear();
@@ -202,7 +202,7 @@ impl Image {
     pub(super) fn sync_all(&mut self) {
         for node in self.nodes.values_mut() {
             match &mut node.body {
-                // Also what was given up: an operator saw to the disk.
+                // Includes changes dropped by a failed sync, as if the disk had been repaired.
                 Body::File(content) => {
                     content.pending.clear();
                     content.kept.clone_from(&content.now);
@@ -214,7 +214,7 @@ impl Image {
         self.collect();
     }
 
-    /// The power goes. Whoever had something open must be gone.
+    /// Cuts the power. Every process with an open file must be dead.
     pub(super) fn cut(&mut self, unsynced: Unsynced) {
         let mut dice = Dice(unsynced);
         for node in self.nodes.values_mut() {
@@ -295,8 +295,8 @@ impl Image {
         Ok(())
     }
 
-    /// Forgets what no name leads to, neither one that programs see nor one that a cut brings
-    /// back, and that nobody has open.
+    /// Frees the inodes that are not open and that no directory entry leads to, neither a current
+    /// entry nor a synced one that a power cut would restore.
     fn collect(&mut self) {
         let (mut reached, mut ahead) = (BTreeSet::new(), vec![ROOT]);
         while let Some(ino) = ahead.pop() {
@@ -352,7 +352,7 @@ impl Change {
     }
 }
 
-/// What the disk's own order of writing came to.
+/// Decides at random which unsynced changes reached the disk.
 struct Dice(Unsynced);
 
 impl Dice {

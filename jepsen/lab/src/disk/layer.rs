@@ -1,8 +1,8 @@
-//! A file system of the lab's own, in memory, that does with writes and syncs what it is told.
+//! The layer: an in-memory file system that delays, fails or loses writes and syncs on command.
 //!
-//! It is mounted by FUSE, so what lies on it needs no change and notices nothing but the faults.
-//! Files are opened past the kernel's page cache: after a cut nothing is remembered that the disk
-//! has lost.
+//! It is mounted by FUSE, so programs use it unchanged and notice nothing but the faults.
+//! Files bypass the kernel's page cache, so that after a power cut the cache can't serve data
+//! that the disk has lost.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -18,21 +18,21 @@ use crate::{LabError, Result, until};
 
 pub use super::image::Unsynced;
 
-/// For a program to get to a sync, while it is asked for changes all the time.
+/// How long to wait for the next sync of a program that is constantly asked for changes.
 const NEXT_SYNC_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a sync comes to.
+/// The outcome of syncs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Syncs {
     #[default]
     Work,
     /// EIO, and the next one tries again.
     Fail,
-    /// EIO, and what was to be written never will be, though it is seen: as on Linux.
+    /// EIO, and the data stays readable but is never written, as on Linux.
     FailForGood,
 }
 
-/// What waits until it is let go on.
+/// The operations that are blocked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Held {
     #[default]
@@ -68,10 +68,10 @@ pub(super) struct State {
     syncs: Syncs,
     sync_takes: Duration,
     held: Held,
-    /// Syncs that are held.
+    /// The number of blocked syncs.
     waiting: usize,
     failed: u64,
-    /// Counts cuts: what was asked before one is not done after it.
+    /// Counts power cuts, so that an operation that was blocked across one fails.
     era: u64,
 }
 
@@ -105,7 +105,7 @@ impl Layer {
         self.shared.change(|state| state.held = Held::Nothing);
     }
 
-    /// Leaves no room beyond what is used, or gives it back.
+    /// Sets the capacity in bytes; `None` shrinks it to the space in use.
     pub(super) fn limit(&self, room: Option<u64>) {
         self.shared.change(|state| {
             let room = room.unwrap_or_else(|| state.image.used());
@@ -117,7 +117,7 @@ impl Layer {
         self.shared.change(|state| state.sync_takes = take);
     }
 
-    /// Says how many have failed so far.
+    /// Sets the outcome of syncs. Returns how many have failed so far.
     pub(super) fn fail_syncs(&self, syncs: Syncs) -> u64 {
         self.shared.change(|state| {
             state.syncs = syncs;
@@ -129,7 +129,7 @@ impl Layer {
         self.shared.change(|state| state.reads_fail = fail);
     }
 
-    /// Holds syncs until one waits and something would be lost by a cut.
+    /// Blocks syncs, and returns once one is waiting while there is unsynced data.
     pub(super) fn catch_a_sync(&self) -> Result<()> {
         self.shared.change(|state| state.held = Held::Syncs);
         until("a sync of something", NEXT_SYNC_WITHIN, || {
@@ -138,8 +138,8 @@ impl Layer {
         })
     }
 
-    /// What was not synced is lost; whoever waits is told of an error and does not live to see it.
-    /// Says how many bytes a cut could have lost.
+    /// Drops or tears unsynced changes. Blocked operations get EIO, which their killed callers
+    /// never see. Returns the number of unsynced bytes.
     pub(super) fn cut(&self, unsynced: Unsynced) -> usize {
         self.shared.change(|state| {
             let pending = state.image.pending();
@@ -158,7 +158,7 @@ impl Layer {
 impl Drop for Layer {
     fn drop(&mut self) {
         self.cut(Unsynced::Lost);
-        // First out of sight, then the end of the session by itself, once nobody has it open.
+        // Unmount lazily; the FUSE session ends by itself once no file is open.
         let _ = umount2(&self.at, MntFlags::MNT_DETACH);
         drop(self.session.take());
     }
@@ -195,7 +195,7 @@ impl Shared {
         self.pass(Work::Write)?.image.write(ino, at, bytes)
     }
 
-    /// Waits for as long as such work is held, and a slow disk takes.
+    /// Waits while this kind of operation is blocked, or for the delay of a slow sync.
     fn pass(&self, work: Work) -> std::result::Result<MutexGuard<'_, State>, Errno> {
         let begun = Instant::now();
         let mut state = self.lock();

@@ -1,5 +1,5 @@
-//! A disk of its own: one that can be filled and stalled alone, and, where it is a layer of the
-//! lab's, that is slow, fails, and loses what was not synced.
+//! A separate disk for one member, which can be filled and stalled. The FUSE kind (a layer) can
+//! also be slow, fail, and lose unsynced data.
 
 mod ext4;
 mod image;
@@ -81,7 +81,7 @@ impl Disk {
         }
     }
 
-    /// Whatever writes or syncs waits until [`thaw`](Self::thaw).
+    /// Blocks all writes and syncs until [`thaw`](Self::thaw).
     pub fn stall(&self) -> Result<()> {
         match &self.made {
             Made::Ext4(disk) => disk.stall()?,
@@ -95,7 +95,7 @@ impl Disk {
         self.stalled.load(Ordering::Relaxed)
     }
 
-    /// Lets it go on.
+    /// Unblocks writes and syncs.
     pub fn thaw(&self) -> Result<()> {
         match &self.made {
             Made::Ext4(disk) => disk.thaw()?,
@@ -110,36 +110,36 @@ impl Disk {
         self.layer().map(|layer| layer.slow_syncs(take))
     }
 
-    /// What syncs come to from now on. Says how many have failed so far.
+    /// Sets the outcome of syncs. Returns how many have failed so far.
     pub fn fail_syncs(&self, syncs: Syncs) -> Result<u64> {
         self.layer().map(|layer| layer.fail_syncs(syncs))
     }
 
-    /// EIO from reads, or no more.
+    /// Sets whether reads fail with EIO.
     pub fn fail_reads(&self, fail: bool) -> Result<()> {
         self.layer().map(|layer| layer.fail_reads(fail))
     }
 
-    /// Holds syncs until one waits that has something to write; [`cut`](Self::cut) and
-    /// [`thaw`](Self::thaw) end that.
+    /// Blocks syncs and returns once one waits with data to write; [`cut`](Self::cut) and
+    /// [`thaw`](Self::thaw) unblock them.
     pub fn catch_a_sync(&self) -> Result<()> {
         self.layer()?.catch_a_sync()
     }
 
-    /// The power goes: what was not synced is lost, or torn. Whoever uses the disk must have been
-    /// sent SIGKILL. Says how many written bytes were at stake.
+    /// Cuts the power: unsynced data is lost or torn. Every process that uses the disk must have
+    /// been sent SIGKILL. Returns the number of unsynced bytes.
     pub fn cut(&self, unsynced: Unsynced) -> Result<usize> {
         self.layer().map(|layer| layer.cut(unsynced))
     }
 
-    /// What is on it is kept, as if some time had passed.
+    /// Makes all of a layer's data durable, as background writeback would.
     pub fn settle(&self) {
         if let Made::Layer(layer) = &self.made {
             layer.sync_all();
         }
     }
 
-    /// Whether it does more than be full and stand still.
+    /// Whether this is a layer, which supports more faults than filling and stalling.
     pub fn is_layer(&self) -> bool {
         matches!(self.made, Made::Layer(_))
     }
@@ -154,14 +154,14 @@ impl Disk {
     }
 }
 
-/// Out of sight at once, also where somebody has files of it open still.
+/// Unmounts lazily, which works even while files are open.
 fn remove(directory: &Path) {
-    // A stalled file system can't be unmounted; one that is not refuses to be thawed.
+    // A frozen file system can't be unmounted. Thawing fails harmlessly if it is not frozen.
     let _ = run("fsfreeze", &["-u", &directory.display().to_string()]);
     let _ = umount2(directory, MntFlags::MNT_DETACH);
 }
 
-/// Unmounts and removes what owners that no longer live had mounted below `temporary`.
+/// Unmounts and removes the disks that dead test processes had mounted below `temporary`.
 pub(crate) fn sweep(temporary: &Path) -> Vec<PathBuf> {
     let Ok(mounts) = fs::read_to_string("/proc/self/mounts") else { return Vec::new() };
     let mut swept = Vec::new();

@@ -1,6 +1,6 @@
-//! The layer's answers to the kernel.
+//! The layer's FUSE request handlers.
 //!
-//! One thread answers; what has to wait goes to a thread of its own, so that a read is answered
+//! One thread replies; a request that must wait gets its own thread, so that a read is answered
 //! while a sync waits.
 
 use std::ffi::OsStr;
@@ -17,7 +17,7 @@ use nix::libc;
 use super::image::{Image, Ino, Node, ROOT};
 use super::layer::{Shared, Work};
 
-/// The kernel is to ask every time: after a cut nothing is as it was.
+/// The kernel must not cache entries or attributes, because a power cut changes them.
 const TTL: Duration = Duration::ZERO;
 
 const BLOCK: u32 = 4096;
@@ -248,7 +248,7 @@ impl Filesystem for Served {
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        // Of a close, which promises nothing.
+        // Called on close, which guarantees no durability.
         reply.ok();
     }
 
@@ -273,7 +273,7 @@ impl Filesystem for Served {
             Ok(names) => names,
             Err(error) => return reply.error(told(error)),
         };
-        // Places by number of the node, so that none is passed over when one before it goes.
+        // Offsets derive from inode numbers, so removing an entry does not skip a later one.
         let dots = [(1, ROOT, ".".into()), (2, ROOT, "..".into())];
         let all = dots.into_iter().chain(names.into_iter().map(|(ino, it)| (ino + 2, ino, it)));
         for (place, ino, name) in all.filter(|(place, ..)| *place > offset) {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::owner::next_number;
 
-/// Many times what any of it takes.
+/// A timeout far above the duration of any operation here.
 const SOON: Duration = Duration::from_secs(20);
 
 fn disk() -> (PathBuf, Disk) {

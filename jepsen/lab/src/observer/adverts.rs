@@ -1,4 +1,4 @@
-//! A listener that asks nothing: every VRRP advert on the wire, dated by the kernel on arrival.
+//! A passive listener that records every VRRP advert, timestamped by the kernel on arrival.
 
 use std::net::Ipv4Addr;
 
@@ -13,10 +13,10 @@ const VRRP: u8 = 112;
 /// Some hours of 255 routers' adverts; more are counted as lost.
 const ADVERTS_MAX: usize = 4_000_000;
 
-/// An advert over IPv4, as far as anybody needs to know it who speaks no VRRP.
+/// The fields of an IPv4 VRRP advert that tests need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Advert {
-    /// On which of the interfaces that were named.
+    /// The index of the receiving interface in the list given to `start`.
     pub interface: usize,
     /// The frame's source.
     pub mac: Mac,
@@ -42,13 +42,13 @@ pub struct Heard {
 pub struct AdvertWatch(Listener<Advert>);
 
 impl AdvertWatch {
-    /// Listens on these interfaces of `host`; returns when it hears.
+    /// Listens on these interfaces of `host`; returns once the sockets are open.
     pub fn start(host: &Host, interfaces: &[String]) -> Result<AdvertWatch> {
         let interfaces = interfaces.to_vec();
         Listener::start(host, move || open(&interfaces), parse, ADVERTS_MAX).map(AdvertWatch)
     }
 
-    /// What was heard from an instant on, so far.
+    /// The adverts received since `from_ns`.
     pub fn since(&self, from_ns: u64) -> Vec<Advert> {
         let heard = self.0.collected();
         // Nearly in the order of arrival: interfaces are collected one after the other.
@@ -75,7 +75,7 @@ fn open(interfaces: &[String]) -> Result<Vec<Dated>> {
     interfaces.iter().map(one).collect()
 }
 
-/// The advert that a frame is, if it is one (RFC 3768, section 5.1; RFC 9568, section 5.1).
+/// Parses a frame as an advert (RFC 3768, section 5.1; RFC 9568, section 5.1).
 fn parse(interface: usize, frame: &[u8], received_ns: u64) -> Option<Advert> {
     let mac = Mac(frame.get(6..12)?.try_into().ok()?);
     let packet = frame.get(14..)?;
@@ -115,7 +115,7 @@ mod tests {
         header[9] = VRRP;
         header[12..16].copy_from_slice(&[10, 0, 0, 7]);
         header[16..20].copy_from_slice(&[224, 0, 0, 18]);
-        // A machine that filters what its bridges pass lets no broken header through.
+        // Bridge netfilter, if enabled, drops packets with a bad header checksum.
         let sum: u32 = header.chunks(2).map(|two| u32::from(two[0]) << 8 | u32::from(two[1])).sum();
         let sum = !((sum & 0xffff) + (sum >> 16)) as u16;
         header[10..12].copy_from_slice(&sum.to_be_bytes());

@@ -1,4 +1,4 @@
-//! The witness's thread: even ticks, each with its questions and whatever was heard since.
+//! The observer's thread: on each tick it sends probes and collects the replies so far.
 
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
@@ -10,9 +10,9 @@ use super::observation::{Answer, Claim, Observation};
 use super::{Settings, Shared};
 use crate::{Result, now_ns};
 
-/// What is asked with: neighbour questions or echoes.
+/// A way to probe: ARP and neighbour discovery, or ICMP echo.
 pub(super) trait Medium: 'static {
-    /// Asks for `vip` and says when; `None` if the link refused, being down.
+    /// Probes `vip` and returns the send time; `None` if sending failed, as on a downed link.
     fn ask(&mut self, vip: IpAddr) -> Result<Option<u64>>;
 
     /// Adds what has arrived since the last call.
@@ -22,7 +22,7 @@ pub(super) trait Medium: 'static {
     fn frames_lost(&self) -> u64;
 }
 
-/// Something about an address.
+/// A probe, reply or announcement for an address.
 #[derive(Debug)]
 pub(super) enum Event {
     Asked { sent_ns: u64 },
@@ -34,9 +34,9 @@ pub(super) enum Event {
 pub(super) struct Asking<M> {
     settings: Settings,
     medium: M,
-    /// Whose turn it is.
+    /// The index of the next VIP to probe.
     next: usize,
-    /// What is not in the record yet.
+    /// Events not yet written to the observation.
     unwritten: Vec<(IpAddr, Event)>,
 }
 
@@ -51,16 +51,16 @@ impl<M: Medium> Asking<M> {
         while !shared.stopping.load(Ordering::Relaxed) {
             self.ask()?;
             self.medium.listen(&mut self.unwritten)?;
-            // Whoever reads the record may be slow; the next tick must not wait for him.
+            // A slow reader may hold the lock; the next tick must not wait for it.
             if let Ok(mut seen) = shared.seen.try_lock() {
                 self.write(&mut seen);
                 shared.answered.notify_all();
             }
-            // A tick that was missed is not made up for: a burst of questions proves nothing.
+            // Missed ticks are skipped: a burst of probes proves nothing.
             tick_ns = (tick_ns + interval_ns).max(now_ns());
             sleep_until(tick_ns);
         }
-        // The last questions may still be under way.
+        // Replies to the last probes may still be in flight.
         sleep_until(now_ns() + interval_ns);
         self.medium.listen(&mut self.unwritten)?;
         let mut seen = shared.seen();
@@ -70,7 +70,7 @@ impl<M: Medium> Asking<M> {
         Ok(())
     }
 
-    /// Sends this tick's questions.
+    /// Sends this tick's probes.
     fn ask(&mut self) -> Result<()> {
         for _ in 0..self.settings.questions_per_tick.min(self.settings.vips.len()) {
             let vip = self.settings.vips[self.next];
@@ -84,7 +84,7 @@ impl<M: Medium> Asking<M> {
 
     fn write(&mut self, seen: &mut Observation) {
         for (address, event) in self.unwritten.drain(..) {
-            // Others' addresses are none of its business.
+            // Ignore addresses that are not observed.
             let Some(record) = seen.records.get_mut(&address) else { continue };
             match event {
                 Event::Asked { sent_ns } => record.sent_ns.push(sent_ns),
@@ -95,8 +95,8 @@ impl<M: Medium> Asking<M> {
     }
 }
 
-/// Real-time priority keeps the ticks even on a busy machine; without it the figures are as
-/// honest, since lateness is recorded, only coarser.
+/// Real-time priority keeps the ticks even on a busy machine. Without it the figures are coarser
+/// but still correct, since lateness is recorded.
 pub(super) fn ask_for_priority() {
     let thread = nix::unistd::gettid().to_string();
     let _ = crate::netns::run("chrt", &["-f", "-p", "1", &thread]);

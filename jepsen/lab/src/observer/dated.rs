@@ -1,4 +1,4 @@
-//! A socket whose packets the kernel dates on arrival, so that they may be collected late.
+//! A socket whose packets the kernel timestamps on arrival, so that they may be read late.
 
 use std::io::IoSliceMut;
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ pub(super) struct Dated {
     pub(super) frames_lost: u64,
 }
 
-/// A packet, whence and when it came.
+/// A packet with its source address and arrival time.
 #[derive(Debug)]
 pub(super) struct Arrival<'a> {
     pub(super) packet: &'a [u8],
@@ -59,7 +59,7 @@ impl Dated {
             let message = match received {
                 Ok(message) => message,
                 Err(Errno::EAGAIN) => return Ok(()),
-                // What an earlier question met with; its silence is on record already.
+                // An error caused by an earlier probe, which is already recorded as unanswered.
                 Err(
                     Errno::EINTR
                     | Errno::ENETDOWN

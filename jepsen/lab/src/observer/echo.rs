@@ -1,6 +1,6 @@
 //! ICMP echoes through a host's own kernel: what a client of the address feels.
 //!
-//! An echo carries the instant of its sending, so a reply tells which one it answers.
+//! Each request carries its send time, which matches the reply to it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
@@ -78,7 +78,7 @@ impl Medium for Echoes {
     }
 }
 
-/// An echo whose payload is its own date. For IPv6 the kernel fills in the checksum.
+/// An echo request with its send time as payload. For IPv6 the kernel fills in the checksum.
 fn echo_request(kind: u8, identifier: u16, sent_ns: u64) -> [u8; 16] {
     let mut message = [0; 16];
     message[0] = kind;
@@ -91,7 +91,7 @@ fn echo_request(kind: u8, identifier: u16, sent_ns: u64) -> [u8; 16] {
     message
 }
 
-/// When the echo was sent that this message answers.
+/// The send time of the request that this message replies to.
 fn echoed(message: &[u8], reply: u8, identifier: u16) -> Option<u64> {
     let ours = *message.first()? == reply && message.get(4..6)? == identifier.to_be_bytes();
     let date = message.get(8..16)?.try_into().ok()?;

@@ -1,4 +1,4 @@
-//! The witness's own codec: ARP (RFC 826) and IPv6 neighbour discovery (RFC 4861) frames.
+//! The observer's own codec: ARP (RFC 826) and IPv6 neighbour discovery (RFC 4861) frames.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -10,14 +10,14 @@ const ICMPV6: u8 = 58;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
-/// A frame in which somebody says that an address is his.
+/// A frame in which a host claims an IP address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Saying {
-    /// The address he claims.
+    /// The claimed address.
     pub(crate) address: IpAddr,
-    /// Where he says it lives.
+    /// The MAC address given for it.
     pub(crate) mac: Mac,
-    /// Whom he tells, if it is an answer; nobody in particular, if it is an announcement.
+    /// The requester's address in a reply; `None` in an announcement.
     pub(crate) asker: Option<IpAddr>,
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn arp_request(from: Mac, asker: Ipv4Addr, target: Ipv4Addr) -> Vec<u
     frame
 }
 
-/// The same question for IPv6, to the target's solicited-node group.
+/// A neighbour solicitation, sent to the target's solicited-node group.
 pub(crate) fn solicitation(from: Mac, asker: Ipv6Addr, target: Ipv6Addr) -> Vec<u8> {
     let [.., a, b, c] = target.octets();
     let group = Ipv6Addr::from([0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c]);

@@ -1,4 +1,4 @@
-//! A thread that collects what arrives in a host, dated by the kernel, until it is told to stop.
+//! A thread that collects a host's incoming frames, with kernel timestamps, until it is stopped.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -9,20 +9,20 @@ use super::asking::{ask_for_priority, sleep_until};
 use super::dated::Dated;
 use crate::{Host, LabError, Result, now_ns};
 
-/// How often what has arrived is collected; it bears its own date.
+/// How often the sockets are read; this does not affect the frames' timestamps.
 pub(super) const COLLECT_EVERY: Duration = Duration::from_millis(10);
 
-/// What a frame is: by the number of the socket that it came by, its bytes and its date.
+/// Parses a frame, given its socket's index, its bytes and its arrival time.
 pub(super) type Parse<T> = fn(usize, &[u8], u64) -> Option<T>;
 
 #[derive(Debug)]
 pub(super) struct Collected<T> {
     pub(super) all: Vec<T>,
-    /// Frames that the kernel dropped because nobody collected them in time, and what was too much.
+    /// Frames that the kernel dropped as they were read too late, plus those over the limit.
     pub(super) frames_lost: u64,
 }
 
-/// Dropping it ends it.
+/// A running listener thread, stopped on drop.
 #[derive(Debug)]
 pub(super) struct Listener<T> {
     shared: Arc<Shared<T>>,
@@ -37,8 +37,8 @@ struct Shared<T> {
 }
 
 impl<T: Send + 'static> Listener<T> {
-    /// Listens on the sockets that `open` opens in `host`; returns when it hears. Of more than
-    /// `most` the rest is counted as lost.
+    /// Listens on the sockets that `open` opens in `host`; returns once they are open. Frames
+    /// beyond the first `most` are counted as lost.
     pub(super) fn start(
         host: &Host,
         open: impl FnOnce() -> Result<Vec<Dated>> + Send + 'static,
@@ -94,7 +94,7 @@ impl<T> Listener<T> {
 
 impl<T> Drop for Listener<T> {
     fn drop(&mut self) {
-        // Whoever wanted to know what was heard has called `stop`.
+        // A caller that wants the result calls `stop` instead.
         let _ = self.end();
     }
 }
@@ -113,7 +113,7 @@ fn listen<T>(
 ) -> Result<()> {
     let mut tick_ns = now_ns();
     loop {
-        // Asked before the last collection, so that nothing heard before the end is missed.
+        // Read the flag before collecting, so that no frame received before the stop is missed.
         let last = shared.stopping.load(Ordering::Relaxed);
         let mut fresh = Vec::new();
         for (number, socket) in sockets.iter_mut().enumerate() {

@@ -1,9 +1,9 @@
-//! The witness: asks for each address every few milliseconds and notes who answers.
+//! The observer: probes each address every few milliseconds and records which host replies.
 //!
-//! Each question names another unused address as its asker, and the answer is addressed to that
-//! asker, so an answer tells which question it belongs to. Answers are dated by the kernel on
-//! arrival, so the thread may collect them once per tick and still be exact; questions are dated
-//! as they are really sent, so a late tick widens no figure unnoticed.
+//! Each probe has a different unused sender address, and the reply is sent to that address, which
+//! matches the reply to its probe. The kernel timestamps replies on arrival, so the thread may
+//! collect them once per tick and still be exact. Probes are timestamped when they are actually
+//! sent, so a late tick can't inflate a measurement unnoticed.
 
 pub mod adverts;
 mod asking;
@@ -33,24 +33,24 @@ use self::observation::{Answer, Observation, Record};
 use crate::wait::patience;
 use crate::{Host, LabError, Mac, Result, now_ns};
 
-/// How an observer asks.
+/// How an observer probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The host's interface to ask from.
+    /// The host's interface to probe from.
     pub interface: String,
-    /// The addresses to ask for.
+    /// The addresses to probe.
     pub vips: Vec<IpAddr>,
     /// Time between two ticks.
     pub interval: Duration,
-    /// Questions per tick: with more addresses than this, they take turns, so a thousand addresses
-    /// at 8 per 2 ms are asked for every 250 ms each. Raise it where that is too coarse.
+    /// Probes per tick: with more addresses than this, they take turns, so a thousand addresses
+    /// at 8 per 2 ms are probed every 250 ms each. Raise it where that is too coarse.
     pub questions_per_tick: usize,
-    /// Unused IPv4 addresses of the subnet to ask from, used in turn.
+    /// Unused IPv4 addresses of the subnet, used in turn as the probes' sender address.
     pub askers: Vec<Ipv4Addr>,
 }
 
 impl Settings {
-    /// Every 2 ms, at most 8 questions a tick. `askers` must still be given.
+    /// Every 2 ms, at most 8 probes a tick. `askers` must still be given.
     pub fn new(interface: &str, vips: &[IpAddr]) -> Settings {
         Settings {
             interface: interface.to_owned(),
@@ -62,7 +62,7 @@ impl Settings {
     }
 }
 
-/// A witness at work. Dropping it ends it.
+/// A running observer, stopped on drop.
 #[derive(Debug)]
 pub struct Observer {
     shared: Arc<Shared>,
@@ -78,8 +78,8 @@ struct Shared {
 }
 
 impl Observer {
-    /// Starts asking for hardware addresses from `host`; returns when the first question can be
-    /// sent.
+    /// Starts probing by ARP and neighbour discovery from `host`; returns when the first probe can
+    /// be sent.
     pub fn start(host: &Host, settings: Settings) -> Result<Observer> {
         if settings.askers.is_empty() {
             return Err(LabError::Argument(
@@ -128,7 +128,7 @@ impl Observer {
         Ok(Observer { shared, thread: Some(thread), _host: host.clone() })
     }
 
-    /// Waits for an answer for `vip` to a question sent from now on; from `mac` if one is named.
+    /// Waits for a reply to a probe of `vip` sent from now on; from `mac` if one is given.
     pub fn wait_for(&self, vip: IpAddr, mac: Option<Mac>, limit: Duration) -> Result<Answer> {
         let what =
             mac.map_or(format!("an answer for {vip}"), |m| format!("{m} to answer for {vip}"));
@@ -143,7 +143,7 @@ impl Observer {
         self.wait(vip, &what, now_ns(), patience(limit), |answer| answer.mac != mac)
     }
 
-    /// Waits until every address was answered for, by anybody, to a question sent from now on.
+    /// Waits until every address has a reply, from any host, to a probe sent from now on.
     pub fn wait_for_all(&self, limit: Duration) -> Result<()> {
         let (began, deadline) = (now_ns(), Instant::now() + patience(limit));
         let vips: Vec<IpAddr> = self.shared.seen().records.keys().copied().collect();
@@ -170,7 +170,7 @@ impl Observer {
         seen
     }
 
-    /// Stops asking and returns what was seen.
+    /// Stops probing and returns the observation.
     pub fn stop(mut self) -> Result<Observation> {
         self.end()?;
         Ok(std::mem::take(&mut *self.shared.seen()))
@@ -213,7 +213,7 @@ impl Observer {
 
 impl Drop for Observer {
     fn drop(&mut self) {
-        // Whoever wanted its verdict has called `stop`.
+        // A caller that wants the result calls `stop` instead.
         let _ = self.end();
     }
 }

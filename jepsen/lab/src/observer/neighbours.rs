@@ -1,5 +1,5 @@
-//! Questions of ARP and neighbour discovery, each from another asker, so that an answer tells
-//! which question it belongs to.
+//! ARP and neighbour discovery probes. They rotate through sender addresses, so that a reply can
+//! be matched to its probe.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,9 +15,9 @@ use crate::{Result, now_ns};
 pub(super) struct Neighbours {
     wire: Wire,
     askers: Vec<Ipv4Addr>,
-    /// How many questions each address has had.
+    /// The number of probes of each address.
     asked: BTreeMap<IpAddr, usize>,
-    /// When each address was last asked for by each asker.
+    /// The time of the last probe, by probed address and sender address.
     sent_ns: BTreeMap<(IpAddr, IpAddr), u64>,
 }
 

@@ -1,10 +1,10 @@
 //! What was seen on the wire, and the verdict: who answered when, how long nobody did, and whether
 //! two did at once.
 //!
-//! Two answerers show in three ways. One question answered by two is plain. Two that answer
-//! different questions by turns show as a director that comes back after another took over: a
-//! return is innocent only if the caller moved the address back, which [`Returns`] states. Two
-//! that hide behind one hardware address show as one question answered twice.
+//! Two directors that answer for one VIP show in three ways. Both reply to one probe. Or they reply
+//! in turns, so that one returns after the other took over: that is legitimate only if the caller
+//! moved the address back, which [`Returns`] states. Or they share a MAC address, and one probe
+//! gets two replies from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,10 +12,10 @@ use std::net::IpAddr;
 
 use crate::Mac;
 
-/// An answer to a question of the observer.
+/// A reply to a probe of the observer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// When the question was sent.
+    /// When the probe was sent.
     pub sent_ns: u64,
     /// When the kernel received the answer.
     pub received_ns: u64,
@@ -23,19 +23,19 @@ pub struct Answer {
     pub mac: Mac,
 }
 
-/// An announcement that nobody had asked for.
+/// An unsolicited announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// When the kernel received it.
     pub received_ns: u64,
-    /// Whom it names.
+    /// The announced MAC address.
     pub mac: Mac,
 }
 
 /// All that was seen of one address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// When each question was sent.
+    /// When each probe was sent.
     pub sent_ns: Vec<u64>,
     /// The answers, in the order of arrival.
     pub answers: Vec<Answer>,
@@ -59,20 +59,20 @@ pub struct Observation {
 /// A time in which one director alone answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reign {
-    /// Who.
+    /// The director's MAC address.
     pub mac: Mac,
     /// Its first answer.
     pub first_ns: u64,
     /// Its last answer.
     pub last_ns: u64,
-    /// How many.
+    /// The number of its answers.
     pub answers: usize,
 }
 
 /// A time in which nobody answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
-    /// Of which address.
+    /// The unanswered address.
     pub vip: IpAddr,
     /// The last answer before it, or the observation's start.
     pub from_ns: u64,
@@ -84,17 +84,17 @@ pub struct Outage {
     pub before: Option<Mac>,
     /// Who answered after.
     pub after: Option<Mac>,
-    /// The longest time in it in which the observer did not ask: what the length may owe to it.
+    /// The longest gap between probes during the outage, which may have inflated its length.
     pub unasked_ns: u64,
 }
 
-/// Which returns of a director that another had followed are innocent.
+/// When a former holder may legitimately reply again after another director took over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Returns {
     /// The caller moved the address back at most so many times.
     AtMost(usize),
-    /// Any return, if whoever it ended stays silent for so long after it: for runs in which faults
-    /// move an address to and fro. Must be shorter than the quickest legitimate round trip.
+    /// Any return, if the displaced director then stays silent for so many ns: for runs where
+    /// faults move an address to and fro. Must be shorter than the quickest legitimate round trip.
     Settled(u64),
 }
 
@@ -104,27 +104,27 @@ impl Returns {
     pub const ANY: Returns = Returns::Settled(50_000_000);
 }
 
-/// How two answerers showed.
+/// The evidence that two directors answered for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DuplicateKind {
-    /// One question was answered by two.
+    /// Two MAC addresses replied to one probe.
     TwoAnswerers,
     /// A director answered after another had taken over.
     AfterTakeover,
-    /// One question was answered twice from one hardware address.
+    /// One MAC address replied twice to one probe.
     Twice,
 }
 
-/// An answer that should not have been.
+/// A reply that proves that two directors answered for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Duplicate {
-    /// How it showed.
+    /// The kind of evidence.
     pub kind: DuplicateKind,
     /// Whose answer it was.
     pub mac: Mac,
     /// Who held the address.
     pub holder: Mac,
-    /// When the question was sent.
+    /// When the probe was sent.
     pub sent_ns: u64,
     /// When the answer came.
     pub received_ns: u64,
@@ -197,8 +197,8 @@ impl Observation {
         self.records.keys().map(|vip| self.duplicates(*vip, returns).len()).sum()
     }
 
-    /// Announcements by a director while another reigned: sent after the other's first answer, and
-    /// followed by another answer of the same.
+    /// Announcements by one director while another was answering: received between the first and
+    /// the last reply of the other's `Reign`.
     pub fn stray_claims(&self, vip: IpAddr) -> Vec<Claim> {
         let reigns = self.reigns(vip);
         let strays = |claim: &&Claim| {
@@ -257,8 +257,8 @@ impl Observation {
         self.records.keys().filter_map(of).max_by_key(|outage| outage.length_ns)
     }
 
-    /// The longest time between two questions about `vip` in an interval: the observer's own
-    /// lateness, below which no figure of it means anything.
+    /// The longest gap between two probes of `vip` in an interval: the observer's resolution,
+    /// below which its measurements mean nothing.
     pub fn unasked_ns(&self, vip: IpAddr, from_ns: u64, until_ns: u64) -> u64 {
         let Some(record) = self.record(vip) else { return until_ns.saturating_sub(from_ns) };
         let inside = record.sent_ns.iter().copied().filter(|at| (from_ns..=until_ns).contains(at));

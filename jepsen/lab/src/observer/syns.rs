@@ -1,7 +1,7 @@
-//! A listener on the side of real servers: every connection that is asked for, dated by the kernel.
+//! A listener on the real servers' side that records every TCP SYN, timestamped by the kernel.
 //!
 //! Only the first packet of a handshake passes the filter, so ten thousand checks a second cost
-//! ten thousand packets here, and none is dated by when a busy server came to accept it.
+//! ten thousand packets here, and the timestamps do not depend on when a busy server accepts.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -20,9 +20,9 @@ const SYNS_MAX: usize = 8_000_000;
 /// The first packet of a TCP handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Syn {
-    /// Whom.
+    /// The destination.
     pub to: SocketAddrV4,
-    /// The asker's port: the same again is the same packet again.
+    /// The source port; a repeated one indicates a retransmission.
     pub from_port: u16,
     /// Nanoseconds of CLOCK_BOOTTIME.
     pub received_ns: u64,
@@ -41,7 +41,7 @@ pub struct Syns {
 pub struct SynWatch(Listener<Syn>);
 
 impl SynWatch {
-    /// Listens on an interface of `host`; returns when it hears.
+    /// Listens on an interface of `host`; returns once the socket is open.
     pub fn start(host: &Host, interface: &str) -> Result<SynWatch> {
         let interface = interface.to_owned();
         let open = move || Ok(vec![open(&interface)?]);
@@ -53,7 +53,7 @@ impl SynWatch {
         self.0.collected().all.len()
     }
 
-    /// What was heard from an instant on, so far.
+    /// The SYNs received since `from_ns`.
     pub fn since(&self, from_ns: u64) -> Vec<Syn> {
         let heard = self.0.collected();
         let first = heard.all.partition_point(|one| one.received_ns < from_ns);

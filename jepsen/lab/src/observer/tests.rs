@@ -1,4 +1,4 @@
-//! The judge on made-up evidence: each way of being two must be caught, and innocence recognised.
+//! Made-up observations: each kind of duplicate must be detected, and clean takeovers accepted.
 
 use super::observation::{Answer, Claim, Record};
 use super::*;
@@ -12,7 +12,7 @@ fn vip() -> IpAddr {
     IpAddr::from([10, 0, 0, 100])
 }
 
-/// One letter per question, 2 ms apart; `-` is silence, `2` an answer by both, `=` two by A.
+/// One letter per probe, 2 ms apart; `-` is silence, `2` a reply by both, `=` two by A.
 fn seen(script: &str) -> Observation {
     let mut record = Record::default();
     for (n, letter) in script.chars().enumerate() {

@@ -1,4 +1,4 @@
-//! Packet sockets of the witness: frames out, sayings in.
+//! The observer's packet sockets, which send probes and receive replies and announcements.
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -12,7 +12,7 @@ use super::dated::Dated;
 use super::frame::{ETHERTYPE_ARP, ETHERTYPE_IPV6, Saying, parse};
 use crate::{LabError, Mac, Result};
 
-/// One packet socket per family that is asked for.
+/// One packet socket per probed address family.
 #[derive(Debug)]
 pub(super) struct Wire {
     mac: Mac,

@@ -7,7 +7,7 @@ use crate::{Host, LabError, Lan, Process, Program, Result, Scratch};
 
 const MEMBERS: u16 = 3;
 
-/// The first member's place in the network.
+/// The first member's host number in the subnet.
 const FIRST: u16 = 11;
 
 const CLIENTS: u16 = 2379;
@@ -22,7 +22,7 @@ pub struct Etcd {
     directory: Scratch,
 }
 
-/// How members speak with each other. Clients speak without TLS to either.
+/// The transport between members. Clients never use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Between {
     Plain,

@@ -1,4 +1,4 @@
-//! Debian's exim as a real mail server. It greets in two lines, and turns away who says HELO as
+//! Debian's exim as a real mail server. It greets in two lines, and rejects clients that send HELO
 //! `bad.example.com`.
 
 use std::fs;
@@ -11,7 +11,7 @@ use nix::unistd::{User, chown};
 use crate::{Host, LabError, Process, Program, Result, Scratch, until};
 
 const PORT: u16 = 25;
-/// Whom it runs as once it listens: its directory must be this user's.
+/// The user that exim runs as once it listens, who must own its directory.
 const USER: &str = "Debian-exim";
 const START_LIMIT: Duration = Duration::from_secs(20);
 

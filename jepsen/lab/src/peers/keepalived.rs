@@ -62,8 +62,8 @@ impl Keepalived {
         Self::begin(host, config, "--vrrp")
     }
 
-    /// Starts its checker alone. Where this kernel has no IPVS, one is feigned: what it checks
-    /// and how is the same, and what it would change is only said in its log.
+    /// Starts only keepalived's checker. If this kernel has no IPVS, a stub replaces it: the checks
+    /// are the same, and changes to IPVS are only logged.
     pub fn check(host: &Host, config: &str) -> Result<Keepalived> {
         Self::begin(host, config, "--check")
     }
@@ -103,7 +103,7 @@ impl Keepalived {
     }
 }
 
-/// The library that answers for IPVS, made by this machine's compiler.
+/// Compiles the library that stubs IPVS.
 fn feigned_ipvs(directory: &Path) -> Result<PathBuf> {
     let (source, library) = (directory.join("ipvs_stub.c"), directory.join("ipvs_stub.so"));
     fs::write(&source, include_str!("ipvs_stub.c"))

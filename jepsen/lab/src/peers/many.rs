@@ -1,7 +1,7 @@
-//! Thousands of real servers that are one thread: each address of a network is one of them.
+//! One thread that acts as thousands of real servers, one for each address of a network.
 //!
 //! The host takes every packet to the network as its own, and one socket listens on all of it, so
-//! what is measured is whoever asks, not a crowd of servers.
+//! a benchmark measures the checker, not a crowd of servers.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -15,10 +15,10 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::{Host, LabError, Result};
 
-/// Connections that wait to be accepted: a second's worth of the most that are asked for.
+/// The accept queue's length: one second of connections at the highest rate tested.
 const BACKLOG: i32 = 16_384;
 
-/// How often it looks whether it is to end.
+/// How often the thread checks whether to stop.
 const LOOK_EVERY_MS: u16 = 100;
 
 const LISTENER: u64 = 0;
@@ -29,9 +29,9 @@ const PAGE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Len
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// Nothing is said; the asker closes.
+    /// Sends nothing; the client closes.
     Tcp,
-    /// A short page for every request, and then the end.
+    /// Replies with a short page, then closes.
     Http,
 }
 
@@ -51,7 +51,7 @@ impl Many {
         host.ip(&format!("route replace local {network} dev lo"))?;
         host.sysctl("net.core.somaxconn", &BACKLOG.to_string())?;
         host.sysctl("net.ipv4.tcp_max_syn_backlog", &BACKLOG.to_string())?;
-        // Every check is a socket here too, if for a moment.
+        // Every check briefly uses a file descriptor here too.
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(LabError::errno("rlimit"))?;
         setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(LabError::errno("rlimit"))?;
         let listener = host.enter(|| listen(port))??;
@@ -115,7 +115,7 @@ impl Server {
     fn run(mut self, stop: &AtomicBool) {
         let mut events = [EpollEvent::empty(); 256];
         while !stop.load(Ordering::Relaxed) {
-            // An interruption finds nothing, and the next look is soon.
+            // Treat an interrupted wait as no events; the loop retries.
             let ready = self.epoll.wait(&mut events, LOOK_EVERY_MS).unwrap_or(0);
             for event in &events[..ready] {
                 match event.data() {
@@ -131,7 +131,7 @@ impl Server {
             let token = self.next;
             self.next += 1;
             let event = EpollEvent::new(EpollFlags::EPOLLIN, token);
-            // A client that has gone already is its own affair.
+            // Drop a connection that can't be registered.
             let watched =
                 stream.set_nonblocking(true).is_ok() && self.epoll.add(&stream, event).is_ok();
             if watched {
@@ -152,7 +152,7 @@ impl Server {
 }
 
 impl Connection {
-    /// Whether all was said: by the asker, or with the page by this side.
+    /// Serves the connection. True once the client has closed or failed, or the page is sent.
     fn is_over(&mut self, service: Service) -> bool {
         let mut buffer = [0; 2048];
         loop {
@@ -201,7 +201,7 @@ mod tests {
         let host = Host::new("many")?;
         let many = Many::start(&host, "10.200.0.0/16", 80, Service::Tcp)?;
         let stream = host.enter(|| TcpStream::connect("10.200.0.7:80"))?.expect("a connection");
-        // What would end it has had its chance once another has come and gone.
+        // Once a later connection was served, the server has had time to close the first.
         drop(host.enter(|| TcpStream::connect("10.200.0.8:80"))?.expect("a connection"));
         until("the other's end", Duration::from_secs(5), || (many.served() > 0).then_some(()))?;
         assert_eq!(many.served(), 1);

@@ -1,4 +1,4 @@
-//! What Leasehold is compared with and works for, run in the same hosts.
+//! Servers for the lab's hosts: real servers, and the programs that Leasehold is compared with.
 
 #[cfg(feature = "full")]
 pub mod etcd;

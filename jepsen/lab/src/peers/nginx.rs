@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use crate::{Host, LabError, Process, Program, Result, Scratch};
 
-/// What a download takes: a megabyte at 64 KiB a second.
+/// The size of the download: a megabyte, sent at 64 KiB a second.
 const BIG: usize = 1 << 20;
 const RATE: &str = "64k";
 
@@ -41,7 +41,7 @@ impl Nginx {
     }
 }
 
-/// TLS before what is plain, with a certificate of its own making. Dropping it ends it.
+/// A TLS proxy for plain HTTP servers, with a self-signed certificate. Stopped on drop.
 #[derive(Debug)]
 pub struct TlsFront {
     _process: Process,
@@ -49,7 +49,7 @@ pub struct TlsFront {
 }
 
 impl TlsFront {
-    /// Each address of `host` takes TLS on one port, and passes on what is said to its other.
+    /// On each address, accepts TLS on port `tls` and proxies to port `plain`.
     pub fn start(host: &Host, addresses: &[Ipv4Addr], tls: u16, plain: u16) -> Result<TlsFront> {
         let directory = Scratch::new()?;
         let root = directory.display().to_string();
@@ -87,7 +87,7 @@ fn config(directory: &str) -> String {
     around(directory, &server)
 }
 
-/// As root: the directory may be nobody else's to read.
+/// The whole nginx.conf around `servers`. Runs as root, as others may not read the directory.
 fn around(directory: &str, servers: &str) -> String {
     format!(
         "daemon off;\nmaster_process off;\nuser root;\npid {directory}/pid;\nerror_log stderr;\n\

@@ -11,7 +11,7 @@ use crate::{Host, LabError, Result};
 
 const PORT: u16 = 80;
 
-/// For one client to say what it wants, and for one answer.
+/// The timeout for reading a request, for connecting and for reading a response.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Answers every request on port 80 of a host with the host's label, until it is dropped.
@@ -39,7 +39,7 @@ fn serve(listener: &TcpListener, name: &str, stop: &AtomicBool) {
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        // A client that goes away is its own affair.
+        // Ignore errors, such as a client that disconnects.
         let _ = stream.and_then(|stream| answer(stream, name));
     }
 }
@@ -55,7 +55,7 @@ fn answer(mut stream: TcpStream, name: &str) -> std::io::Result<()> {
 impl Drop for Web {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        // A connection wakes it; where that fails, it ends with the process.
+        // Connect to wake the thread from `accept`; if that fails, it ends with the process.
         let address = SocketAddr::from(([127, 0, 0, 1], PORT));
         let woken = self.host.enter(|| TcpStream::connect(address)).is_ok_and(|it| it.is_ok());
         if let Some(thread) = self.thread.take().filter(|_| woken) {

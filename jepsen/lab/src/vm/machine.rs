@@ -1,4 +1,4 @@
-//! The machine's process: started, listened to, and ended when it takes too long.
+//! The virtual machine's process: starts it, follows its output, and kills it on timeout.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -34,12 +34,12 @@ pub(super) fn modules() -> Result<PathBuf> {
     releases.flatten().map(|entry| entry.path()).max().ok_or_else(missing)
 }
 
-/// Runs the machine to its end, and tells what its program said last.
+/// Runs the machine until it powers off, and returns the program's last output.
 pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
     let console = shared.join("console");
     let console = File::create(&console).map_err(LabError::system("the machine's console"))?;
-    // Its memory is a file in TMPDIR, which may be small or not in memory: so it has its own. And
-    // every process inside is one of this machine: they end with the first one of their namespace.
+    // The VM's memory is a file in TMPDIR, which may be small or on disk, so mount a tmpfs there.
+    // Guest processes are host processes too; the PID namespace ends them all with the first.
     let prepare = "mount -t tmpfs -o size=100% memory \"$TMPDIR\" && exec \"$@\"";
     let mut command = Command::new("unshare");
     command
@@ -50,7 +50,7 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
         .arg(format!("uml_dir={}", shared.display()))
         .args(["console=ttyS0", "con=null", "con0=null,fd:1", "ssl=null", "ssl0=null,fd:2"])
         .env("TMPDIR", shared.join("memory"))
-        // A sweep ends it where this process could not.
+        // Lets a sweep kill the VM if this process could not.
         .env(COOKIE, format!("{}-{}.", Owner::this().tag(), next_number()))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -66,7 +66,7 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
         }
         machine.wait("the machine to switch itself off", job.limit, || false)
     });
-    // Off, so that its output ends.
+    // Kill the VM first, so that its output ends.
     drop(machine);
     let said = output.join().unwrap_or_else(|_| "(its output was not followed)".to_owned());
     match ended {
@@ -80,11 +80,11 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
     }
 }
 
-/// Writes to this process's output what comes, and keeps the last lines of it.
+/// Copies `from` to this process's standard output, and returns the last lines.
 fn pass_on(mut from: impl Read) -> String {
     let (mut kept, mut buffer) = (Vec::new(), [0; 4096]);
     while let Ok(read @ 1..) = from.read(&mut buffer) {
-        // Nobody may be listening; the last lines are kept all the same.
+        // Standard output may be closed; the last lines are kept anyway.
         let mut out = std::io::stdout();
         let _ = out.write_all(&buffer[..read]).and_then(|()| out.flush());
         kept.extend_from_slice(&buffer[..read]);
@@ -97,7 +97,7 @@ fn pass_on(mut from: impl Read) -> String {
     String::from_utf8_lossy(&kept).into_owned()
 }
 
-/// The last that the kernel said.
+/// The last lines of the kernel's console.
 pub(super) fn tail(shared: &Path) -> String {
     let text = fs::read(shared.join("console")).unwrap_or_default();
     let text = String::from_utf8_lossy(&text).into_owned();
@@ -109,7 +109,7 @@ pub(super) fn tail(shared: &Path) -> String {
 struct Machine(Child);
 
 impl Machine {
-    /// Until it has ended (true), or `enough` (false).
+    /// Waits until the VM has exited (true) or `enough` holds (false).
     fn wait(&mut self, what: &str, limit: Duration, enough: impl Fn() -> bool) -> Result<bool> {
         let status = until(what, limit, || match self.0.try_wait() {
             Ok(Some(status)) => Some(Ok(Some(status))),

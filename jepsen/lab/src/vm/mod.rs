@@ -1,9 +1,9 @@
-//! A machine with another kernel: Debian's 6.1 as a process of this one (User Mode Linux).
+//! A virtual machine that runs Debian's 6.1 kernel as a process (User Mode Linux).
 //!
-//! For what this kernel lacks (IPVS, tunnels, netem) and for what must work on an older one. The
-//! root is this machine's, read only, below a layer that is forgotten; a program of this machine
-//! runs there as it would here. It has one processor; system calls and new processes take it some
-//! ten times longer: limits must allow for that.
+//! For features that the host's kernel lacks (IPVS, tunnels, netem) and tests on an older kernel.
+//! Its root is the host's, read-only below a temporary overlay, so the host's programs run there
+//! unchanged. It has one processor, and system calls and new processes take about ten times
+//! longer: timeouts must allow for that.
 
 mod machine;
 
@@ -20,7 +20,7 @@ use crate::{LabError, Result};
 #[derive(Clone, Debug)]
 pub struct Job {
     pub argv: Vec<String>,
-    /// Beside the environment of this process.
+    /// Added to the environment of this process.
     pub env: Vec<(String, String)>,
     pub memory_mib: u32,
     /// From the machine's first program to the end of the job.
@@ -86,8 +86,8 @@ impl Job {
     }
 }
 
-/// Runs `body` on a kernel that has `module`: this one, or, where it has not, a machine that runs
-/// this test again. `test` is the test's own name.
+/// Runs `body` if this kernel has `module`; otherwise runs this test again in the virtual
+/// machine. `test` is the test's own name.
 pub fn with_module(module: &str, test: &str, body: impl FnOnce() -> Result<()>) -> Result<()> {
     if has_module(module) {
         return body();
@@ -122,7 +122,7 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
-/// What the machine and this process both see. Removed at the end.
+/// A directory shared between the VM and this process, removed on drop.
 struct Shared(PathBuf);
 
 impl Shared {
@@ -149,8 +149,8 @@ impl Drop for Shared {
     }
 }
 
-/// The first program, on this machine's root: it puts a layer over that. Whatever goes wrong on the
-/// way, the machine goes off: nobody is there to look at it.
+/// The VM's first program, which mounts an overlay on the host's root. On any error the VM powers
+/// off, because it runs unattended.
 const FIRST: &str = r#"#!/bin/sh
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 shared=${0%/*}
@@ -166,7 +166,7 @@ layer && exec chroot . /bin/sh /run/vm/init
 /bin/busybox poweroff -f
 "#;
 
-/// The second one, with that layer.
+/// The VM's second program, which runs inside the overlay.
 const INIT: &str = r#"
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
 mount -t proc proc /proc

@@ -22,7 +22,7 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// One that goes right, with its files in `directory`. Needs a C compiler.
+    /// A clock without an offset, with its files in `directory`. Needs a C compiler.
     pub(crate) fn make(directory: &Path, name: &str) -> Result<WallClock> {
         let shim = directory.join("wall-clock.so");
         let error = |path: &Path| LabError::system(path.display().to_string());
@@ -38,14 +38,14 @@ impl WallClock {
         Ok(WallClock { shim, path, file, offset_ns: 0.into() })
     }
 
-    /// Puts it so many nanoseconds forward, beside what others did to it.
+    /// Moves the clock forward by `by_ns`, on top of earlier shifts.
     pub fn shift(&self, by_ns: i64) -> Result<()> {
         let offset = self.offset_ns.fetch_add(by_ns, Ordering::SeqCst).wrapping_add(by_ns);
         let written = self.file.write_all_at(&offset.to_ne_bytes(), 0);
         written.map_err(LabError::system(self.path.display().to_string()))
     }
 
-    /// Whether this process goes by it.
+    /// Whether the process `pid` has loaded the library that shifts the clock.
     pub fn is_of(&self, pid: i32) -> bool {
         let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
         maps.contains(&self.shim.display().to_string())

@@ -1,4 +1,4 @@
-//! One connection: what is said on it, well or as a fault wants it.
+//! Serves one connection, correctly or with the selected fault.
 
 use std::io::{BufRead, BufReader, Read, Result, Write};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use socket2::SockRef;
 
 use super::{Behaviour, PAGE, Protocol, Shared};
 
-/// No checker takes longer to say what it wants, or to go away.
+/// The read timeout: longer than any checker takes to send its request or to close.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const TRICKLE_EVERY: Duration = Duration::from_millis(500);
@@ -72,7 +72,7 @@ impl Speaker<'_> {
         Ok(())
     }
 
-    /// Says it, or what the fault makes of it.
+    /// Sends `text`, altered by the selected fault.
     fn say(&mut self, text: &str) -> Result<()> {
         let first = &text.as_bytes()[..text.len() / 2];
         match self.behaviour {
@@ -94,7 +94,7 @@ impl Speaker<'_> {
             }
             Behaviour::Resetting => {
                 self.stream.write_all(first)?;
-                // What was written is on its way before the reset is.
+                // Let the written data leave before the reset.
                 self.shared.linger(Duration::from_millis(20));
                 SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
             }

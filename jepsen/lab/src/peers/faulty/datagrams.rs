@@ -1,4 +1,4 @@
-//! Questions of one datagram, and their answers.
+//! The faulty server's UDP and DNS replies.
 
 use std::io::{ErrorKind, Result};
 use std::net::{SocketAddrV4, UdpSocket};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Behaviour, Protocol, Shared};
 
-/// How often it looks whether it is to end.
+/// How often the thread checks whether to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub(super) fn open(address: SocketAddrV4) -> Result<UdpSocket> {
@@ -26,12 +26,12 @@ pub(super) fn serve(socket: &UdpSocket, protocol: Protocol, shared: &Shared) {
         match received {
             Ok((length, from)) => {
                 if let Some(answer) = answer(&buffer[..length], protocol, state.behaviour) {
-                    // An asker that is gone is its own affair.
+                    // The client may be gone; ignore that.
                     let _ = socket.send_to(&answer, from);
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            // What an earlier answer met with.
+            // An error caused by an earlier reply.
             Err(_) => {}
         }
     }

@@ -1,7 +1,7 @@
 //! A real server that fails on command, in one of the ways in which real ones do.
 //!
-//! It speaks just enough of its protocol for a checker to be content with it, and until it is told
-//! otherwise a checker is.
+//! It speaks just enough of its protocol to pass a health check, and passes until a fault is
+//! selected.
 
 mod conversation;
 mod datagrams;
@@ -15,23 +15,23 @@ use socket2::SockRef;
 
 use crate::{Host, LabError, Result};
 
-/// Of a listener that accepts.
+/// The listen backlog in normal operation.
 const BACKLOG: i32 = 128;
 
-/// A connection that is not made by then meets a full queue.
+/// A connect that takes longer than this means that the accept queue is full.
 const FULL_AFTER: Duration = Duration::from_millis(100);
 
-/// Connections that fill the shortest queue there is, and more.
+/// More connections than it takes to fill the shortest accept queue.
 const FILLERS_MAX: usize = 8;
 
-/// What it speaks.
+/// The server's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// It accepts, and says nothing.
     Tcp,
     Http,
     Smtp,
-    /// It greets whoever comes, which no handshake of TLS does.
+    /// Sends a plain-text greeting, which fails a TLS handshake.
     Plain,
     Dns,
     /// It sends each datagram back.
@@ -52,21 +52,21 @@ impl Protocol {
 pub enum Behaviour {
     #[default]
     Well,
-    /// It accepts nothing, and the queue of those who wait is full.
+    /// Accepts no connections, and its accept queue is full.
     Deaf,
     /// It stops in the middle of an answer, and keeps the connection.
     Stalling,
     /// An answer comes, a byte every half second.
     Trickling,
-    /// The answer is that it can't: 500, 421, SERVFAIL.
+    /// Replies with an error: 500, 421, SERVFAIL.
     Refusing,
-    /// The answer is another one, and as well-formed.
+    /// Sends a well-formed reply with unexpected content.
     Other,
     /// The connection is reset in the middle of an answer.
     Resetting,
 }
 
-/// What a page says while all is well: its MD5 is what a checker knows.
+/// The body of a healthy HTTP response; checkers compare its MD5.
 pub const PAGE: &str = "All is well here.\n";
 
 /// The MD5 of [`PAGE`].
@@ -80,7 +80,7 @@ pub struct Faulty {
     protocol: Protocol,
     shared: Arc<Shared>,
     running: Option<Running>,
-    /// Connections that nobody accepts.
+    /// Unaccepted connections that fill the accept queue.
     fillers: Vec<TcpStream>,
 }
 
@@ -112,13 +112,13 @@ impl Shared {
         self.changed.notify_all();
     }
 
-    /// Waits for so long, or until its end is wanted; true to go on.
+    /// Waits for `span` or until the server is stopped; false if it is stopped.
     fn linger(&self, span: Duration) -> bool {
         let waited = self.changed.wait_timeout_while(self.state(), span, |state| !state.ending);
         !waited.unwrap_or_else(PoisonError::into_inner).0.ending
     }
 
-    /// Waits until it is to listen; true to go on.
+    /// Waits while the server is `Deaf`; false if it is stopped.
     fn wait_to_listen(&self) -> bool {
         let deaf = |state: &mut State| state.behaviour == Behaviour::Deaf && !state.ending;
         let waited = self.changed.wait_while(self.state(), deaf);
@@ -140,14 +140,14 @@ impl Faulty {
         self.address
     }
 
-    /// Ends it: its port is closed, and who waits to be accepted is cut off.
+    /// Stops the server: closes its port and resets the connections in the accept queue.
     pub fn stop(&mut self) -> Result<()> {
         let Some(running) = self.running.take() else { return Ok(()) };
         self.shared.change(|state| state.ending = true);
         let thread = match running {
             Running::Stream { listener, thread } => {
                 drop(listener);
-                // A connection wakes it.
+                // Connect to wake the thread from `accept`.
                 let address = self.address.into();
                 let woken = || TcpStream::connect_timeout(&address, FULL_AFTER).is_ok();
                 let _ = self.host.enter(woken)?;
@@ -159,7 +159,7 @@ impl Faulty {
         thread.join().map_err(|_| LabError::Argument(format!("{} died", self.address)))
     }
 
-    /// Serves again, well.
+    /// Starts serving again, without a fault.
     pub fn start_again(&mut self) -> Result<()> {
         self.shared.change(|state| *state = State::default());
         let (shared, protocol) = (self.shared.clone(), self.protocol);
@@ -178,7 +178,7 @@ impl Faulty {
         Ok(())
     }
 
-    /// From the next question on. What is under way stays as it is.
+    /// Sets the behaviour for new requests; those in progress are not affected.
     pub fn behave(&mut self, behaviour: Behaviour) -> Result<()> {
         self.shared.change(|state| state.behaviour = behaviour);
         let Some(Running::Stream { listener, .. }) = &self.running else { return Ok(()) };
@@ -207,7 +207,7 @@ impl Faulty {
 
 impl Drop for Faulty {
     fn drop(&mut self) {
-        // What does not end here ends with the process.
+        // If stopping fails, the thread ends with the process.
         let _ = self.stop();
     }
 }
@@ -228,7 +228,7 @@ fn accept(listener: &TcpListener, protocol: Protocol, shared: &Arc<Shared>) {
             return;
         }
         if let Ok((stream, _)) = accepted {
-            // A checker that goes away is its own affair, and so is what it makes of this.
+            // Connection errors, such as a checker that disconnects, are ignored.
             let (shared, behaviour) = (shared.clone(), state.behaviour);
             std::thread::spawn(move || {
                 let _ = conversation::hold(stream, protocol, behaviour, &shared);

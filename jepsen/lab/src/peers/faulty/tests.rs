@@ -1,4 +1,4 @@
-//! Each fault as a checker meets it, and its end.
+//! Each fault as a checker sees it, and the recovery from it.
 
 use std::io::{Read, Write};
 
@@ -8,7 +8,7 @@ fn site() -> Result<(Host, SocketAddrV4)> {
     Ok((Host::new("faulty")?, SocketAddrV4::new([127, 0, 0, 1].into(), 8080)))
 }
 
-/// What a checker of pages gets to see.
+/// The response that an HTTP checker receives.
 fn ask(host: &Host, address: SocketAddrV4) -> std::io::Result<String> {
     let asked = host.enter(|| {
         let mut stream = TcpStream::connect_timeout(&address.into(), Duration::from_millis(300))?;
