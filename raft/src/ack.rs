@@ -1,10 +1,9 @@
 //! When this node last acknowledged each leader.
 //!
-//! A leader's approval of a renewal rests on acknowledgements that a quorum gave it after the
-//! renewal arrived. So whoever knows when the voters last acknowledged an older leader knows how
-//! long that leader's approvals can still count. Soundness rests on one order of events: an
-//! acknowledgement is on record *before* consensus may accept the message, so no answer given
-//! after this node's vote moved on can miss one.
+//! A leader approves a renewal only after a quorum has acknowledged it since the renewal arrived.
+//! So the times when the voters last acknowledged an older leader bound how long its approvals stay
+//! valid. This is sound only because an acknowledgement is recorded *before* Raft may accept the
+//! message: a reply given after this node's vote has changed cannot miss one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,8 +21,8 @@ pub(crate) struct Acks {
 
 #[derive(Debug)]
 struct Inner {
-    /// The latest of whatever is not in `terms`. What was acknowledged before the process
-    /// started is unknown, so its start counts as an acknowledgement.
+    /// The latest acknowledgement that is not in `terms`. Those from before the process started are
+    /// unknown, so its start counts as an acknowledgement.
     floor: BootNanos,
     /// The latest acknowledgement of the leader of each term.
     terms: BTreeMap<u64, BootNanos>,
@@ -94,7 +93,7 @@ pub(crate) struct PendingAck {
 }
 
 impl PendingAck {
-    /// Consensus turned the message down: its sender learned nothing that it could rest on.
+    /// Raft rejected the message, so it does not count as an acknowledgement.
     pub(crate) fn refused(self) {
         self.acks.end(self.id, false);
     }

@@ -1,7 +1,7 @@
-//! Proof of leadership, shared by whoever waits for one.
+//! Confirms leadership, with one quorum round for many callers.
 //!
-//! A waiter may only rest on a round that began after it asked. Rounds run one at a time; those
-//! who ask during one wait for the next together, so a thousand renewals cost two rounds.
+//! A caller may rely only on a round that began after its request. Rounds run one at a time, and
+//! callers that arrive during one share the next, so a thousand renewals cost two rounds.
 
 use std::future::Future;
 use std::time::Duration;

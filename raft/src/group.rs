@@ -58,7 +58,7 @@ pub struct Stores<LS, SM> {
     pub compact: watch::Receiver<u64>,
 }
 
-/// An election without others takes as long as the disk, which may be slow on a busy machine.
+/// A single-node election waits only for the disk, which may be slow on a busy machine.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Why a group did not start, or was not founded.
@@ -79,7 +79,7 @@ pub enum GroupError {
 /// Why this node could not prove that it leads.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotLeader {
-    /// Another does, if this node knows which.
+    /// This node is a follower. `leader` is its leader, if known.
     #[error("this node does not lead")]
     Follows { leader: Option<NodeId> },
     #[error("this node cannot prove that it leads: {0}")]
@@ -148,7 +148,7 @@ impl<SM> Group<SM>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>,
 {
-    /// Starts consensus on what the data directory holds.
+    /// Starts Raft from the stores in the data directory.
     pub async fn start<LS: RaftLogStorage<TypeConfig>>(
         settings: GroupSettings,
         stores: impl Into<Stores<LS, SM>>,
@@ -216,8 +216,8 @@ where
         })
     }
 
-    /// The gRPC service for the peers' openraft. `caller` tells whom a connection belongs to;
-    /// absent, everyone is believed, which only a test may want.
+    /// The gRPC service for the peers' openraft. `caller` identifies the member behind a
+    /// connection. Without it senders are not verified, which is only for tests.
     #[must_use]
     pub fn raft_service(&self, caller: Option<Caller>) -> RaftService<SM> {
         let inner = &self.inner;
@@ -281,7 +281,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         self.inner.state.clone()
     }
 
-    /// Who leads, as far as this node knows. Proof is [`confirm`](Self::confirm)'s.
+    /// The leader, as far as this node knows. Only [`confirm`](Self::confirm) proves leadership.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()

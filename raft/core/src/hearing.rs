@@ -1,36 +1,35 @@
-//! Whether a leader hears those it leads.
+//! Detects a leader that its members cannot reach.
 //!
-//! A cut can have one side only: a firewall on the leader's machine that lets nobody in lets the
-//! leader's own connections out, and the answers on them back in. Its heartbeats are answered, so
-//! nobody stands for election, and no renewal ever arrives: every lease but its own runs out. The
-//! leader sees the sign itself, members that answer it and never call, and gives the office to
-//! one that the others reach.
+//! A partition can be one-way: a firewall on the leader's machine may block incoming connections
+//! but pass its outgoing ones and their replies. Its heartbeats are answered, so no election
+//! starts, yet no renewal arrives: every lease but its own expires. The leader detects members that
+//! reply but never send a request, and transfers the leadership to a voter that the others reach.
 //!
-//! Where only some members are not heard, as when one pair of machines is cut apart, they turn to the
-//! others. The leadership then goes to the voter that hears most of them. That voter may miss other
-//! members, so each further attempt of a node waits twice as long as the one before.
+//! If only some members cannot reach the leader, as when one pair of machines is partitioned, they
+//! ask their peers who leads. The leadership then goes to the voter that hears most of them. That
+//! voter may miss other members, so a node waits twice as long before each further transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
 
-/// A node that leads again within so many times its patience has gained nothing by letting go.
+/// A transfer did not help if the node leads again within this many times its current wait.
 const AGAIN_WITHIN: u32 = 8;
 const DOUBLINGS_MAX: u32 = 10;
 
 /// What a leader knows of another member, on its own clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contact {
-    /// When the last message was sent to it that it answered.
+    /// When the leader sent the latest message that the member answered.
     pub answered: Option<BootNanos>,
-    /// When a call of its own last arrived.
+    /// When the member's last request arrived.
     pub heard: Option<BootNanos>,
-    /// Members that lately turned to this one, as they do where they can't reach the leader.
+    /// Members that recently asked this member who leads, because they can't reach the leader.
     pub hears: BTreeSet<NodeId>,
 }
 
-/// Watches one node's time in office.
+/// Decides when this node should transfer its leadership.
 #[derive(Clone, Debug)]
 pub struct Hearing {
     ttl: Duration,
@@ -38,11 +37,11 @@ pub struct Hearing {
     looked: BootNanos,
     /// Since when each member has answered without a gap, as far as this leader was awake.
     answers: BTreeMap<NodeId, BootNanos>,
-    /// Since when another member hears each of those that this leader does not.
+    /// For each member that this leader does not hear: since when another member hears it.
     missed: BTreeMap<NodeId, BootNanos>,
-    /// When it last let go, and to whom.
+    /// When this node last transferred the leadership, and to which voter.
     let_go: Option<(BootNanos, NodeId)>,
-    /// How often in a row it did for members that only some hear.
+    /// Consecutive transfers for members that other voters hear and this leader does not.
     doublings: u32,
 }
 
@@ -60,8 +59,8 @@ impl Hearing {
         }
     }
 
-    /// Call it several times in a ttl while this node leads. `voter_sets` are those that a
-    /// decision needs a majority of, each. Says who should lead instead, if anybody should.
+    /// Call several times per ttl while this node leads. A quorum is a majority of each of
+    /// `voter_sets`. Returns the voter to transfer the leadership to, if a transfer is needed.
     pub fn look(
         &mut self,
         term: u64,
@@ -76,7 +75,7 @@ impl Hearing {
             self.missed.clear();
         }
         self.looked = now;
-        // Soon enough that a member that died is no longer counted when its silence is long enough.
+        // Shorter than the ttl, so a dead member drops out before it could count as silent.
         let recent = self.ttl * 3 / 4;
         let answers = |one: &Contact| one.answered.is_some_and(|at| now.since(at) < recent);
         self.answers = contacts
@@ -131,7 +130,7 @@ impl Hearing {
         self.ttl
     }
 
-    /// Members that answered all the while, and did not call for a ttl.
+    /// Members that kept answering the leader, but sent it no request for a ttl.
     fn silent(&self, contacts: &BTreeMap<NodeId, Contact>, now: BootNanos) -> BTreeSet<NodeId> {
         let heard = |node: &NodeId| contacts.get(node).and_then(|one| one.heard);
         let silent = self.answers.iter().filter(|(node, since)| {

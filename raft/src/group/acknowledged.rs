@@ -17,7 +17,7 @@ use crate::TypeConfig;
 use crate::clock::boot_now;
 use crate::network::Lane;
 
-/// Pause before a voter is asked again that could not answer yet.
+/// Pause before asking a voter again that could not answer yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// Why a voter does not say when it last acknowledged an older leader.
@@ -39,7 +39,7 @@ impl From<LastAcknowledgedError> for Status {
     }
 }
 
-/// One voter's answer, with the asker's own instants around it.
+/// One voter's answer, with the request and reply times on the leader's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     pub node: NodeId,

@@ -1,8 +1,8 @@
 //! Whether an entry could be committed promptly.
 //!
 //! Renewals need no disk, so VIPs survive stalled disks as long as the log is idle. One entry ends
-//! that: a member answers no heartbeat until it has stored it, and the leader steps down. So whoever
-//! has an entry that can wait tries the disks first.
+//! that: a member answers no heartbeat until it has stored it, and the leader steps down. So a
+//! member probes the disks before it proposes an entry that can wait.
 
 use std::collections::BTreeSet;
 

@@ -22,7 +22,7 @@ pub struct Leadership {
     /// This node leads, as far as it knows.
     pub is_leader: bool,
     pub leader_address: Option<String>,
-    /// When this node saw that leader and term come up; never before they did.
+    /// When this node first saw this leader and term; never earlier than the election.
     pub since: BootNanos,
 }
 
@@ -76,7 +76,7 @@ fn observe<SM: RaftStateMachine<TypeConfig>>(
         term: metrics.vote.leader_id.term,
         is_leader: metrics.state == ServerState::Leader && leader == Some(me.0),
         leader_address: address,
-        // Read after the metrics: later than what they show.
+        // Read after the metrics, so the time is later than the change that they show.
         since: boot_now(),
     }
 }
@@ -129,7 +129,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         self.elected(|one| one.term > term && one.leader.is_some()).await
     }
 
-    /// The voter to hand leadership to: one that is to keep its vote, and was heard of last.
+    /// The voter to hand leadership to: the one that replied last, of those that stay voters.
     #[must_use]
     pub fn successor(&self) -> Option<NodeId> {
         let me = self.node();
@@ -145,8 +145,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         others.max_by_key(heard)
     }
 
-    /// Hands leadership to `to` and waits until someone else leads. From its call on this node
-    /// proves no leadership and takes no proposal any more, whatever becomes of it.
+    /// Transfers leadership to `to` and waits for a new leader. From this call on, this node
+    /// confirms no leadership and accepts no proposal, even if the transfer fails.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ElectionError> {
         let raft = &self.inner.raft;
         let before = self.inner.leadership.borrow().clone();

@@ -1,4 +1,4 @@
-//! Who votes and who only listens. Only the leader changes it, by joint consensus.
+//! Raft's voters and learners. Only the leader changes them, by joint consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::types::Peer;
 /// How long a change of the membership may take.
 const CHANGE_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a member that is to vote may take for the end of the log. Other changes wait meanwhile.
+/// How long a learner may take to catch up before its promotion. Other changes wait meanwhile.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 
-/// Entries that a member writes in a moment.
+/// A member that lags by at most this many entries has nearly caught up.
 const NEARLY: u64 = 100;
 
 /// The membership that this node's log ends with.
@@ -28,7 +28,7 @@ const NEARLY: u64 = 100;
 pub struct Members {
     pub voters: BTreeMap<NodeId, Peer>,
     pub learners: BTreeMap<NodeId, Peer>,
-    /// The sets that a decision needs a majority of, each: two during a change, else one.
+    /// A quorum is a majority of each of these sets: two during a change, otherwise one.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
 }
 
@@ -81,7 +81,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), true).await
     }
 
-    /// Whether a member has so much of the log that the rest is a matter of moments.
+    /// Whether a member lags by at most `NEARLY` entries.
     #[must_use]
     pub fn has_nearly_all(&self, node: NodeId) -> bool {
         let metrics = self.inner.raft.metrics();

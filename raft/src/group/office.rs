@@ -1,8 +1,8 @@
-//! Who leads is reached by those it leads.
+//! Keeps the leadership on a node that the members can reach.
 //!
-//! A leader that is answered and not called gives the office away; a follower whose renewals reach
-//! no leader, though it hears one, asks the others for one. [`Hearing`] decides, and this file
-//! carries facts to it.
+//! A leader that gets replies but no requests transfers the leadership. A follower that hears its
+//! leader but gets no renewal through asks its peers who leads. [`Hearing`] decides on transfers,
+//! and this file supplies its inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -17,8 +17,9 @@ use super::Group;
 use crate::TypeConfig;
 use crate::clock::boot_now;
 
-/// For so long a leader that members did not reach is not offered the leadership to spread the load.
-/// A firewall that lets established connections pass shows no other sign once another member leads.
+/// How long a node that members could not reach is passed over when leadership moves to spread
+/// load. A firewall that passes established connections shows no other sign once another member
+/// leads.
 const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
 
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
@@ -52,7 +53,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         }
     }
 
-    /// The new leader's word does not get here by itself: this node asks for it meanwhile.
+    /// Transfers the leadership, and polls the peers for the result: the new leader's heartbeats
+    /// cannot reach this node.
     async fn hand_over(&self, to: NodeId, pause: Duration) {
         let mut moved = std::pin::pin!(self.transfer_leadership(to));
         loop {
@@ -84,7 +86,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         boot_now().0 < self.inner.reach.avoids_leading_until.load(Ordering::Relaxed)
     }
 
-    /// A renewal of `from` has arrived. `hears`: the members that lately asked it for a leader.
+    /// A renewal from `from` has arrived. `hears`: the members that recently asked it who leads.
     pub fn note_call(&self, from: NodeId, hears: BTreeSet<NodeId>) {
         self.inner.reach.calls().insert(from, (boot_now(), hears));
     }

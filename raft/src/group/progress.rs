@@ -28,15 +28,15 @@ pub(super) enum Stall {
     Applying,
 }
 
-/// The oldest entry that is known to wait for being written and applied.
+/// The oldest entry known not to be written and applied yet, and since when it waits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Oldest(Option<(u64, Instant)>);
 
 impl Oldest {
-    /// The log ends at `last` and is dealt with up to `done`.
+    /// The log ends at `last`, and is written and applied up to `done`.
     fn handle_progress(&mut self, last: Option<u64>, done: Option<u64>, now: Instant) {
         self.0 = match (self.0, last) {
-            // It can also be gone: a new leader has others cut off what it does not have.
+            // The entry may also be gone: a new leader truncates entries that it does not have.
             (Some((index, since)), Some(last)) if done < Some(index) && index <= last => {
                 Some((index, since))
             }
@@ -93,8 +93,8 @@ async fn follow<SM: RaftStateMachine<TypeConfig>>(
             on_disk = Some(id.index);
         }
         let now = Instant::now();
-        // A member that follows waits for its leader, and one that was just elected for its first
-        // entry: only what waits while this node leads tells of this node.
+        // A follower waits for its leader, and a new leader for its first entry. So only time spent
+        // waiting in this node's current leadership counts as a stall.
         let term = leads(&raft);
         if term != led {
             led = term;
@@ -136,8 +136,8 @@ async fn at(instant: Option<Instant>) {
     }
 }
 
-/// Offers leadership to the voter that has most of the log. Not where no quorum answers: then
-/// it is the network that fails, nobody could take over, and openraft's own check sees to it.
+/// Transfers leadership to the voter with the longest log, unless no quorum answers: then the
+/// network is at fault, no voter could take over, and openraft's own quorum check handles it.
 async fn step_down<SM: RaftStateMachine<TypeConfig>>(
     raft: &Raft<TypeConfig, SM>,
     recent: Duration,

@@ -129,8 +129,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         self.propose_until(command, Instant::now() + self.inner.settings.propose_limit()).await
     }
 
-    /// Commits `command` if this node still leads in `term`. What a leader judged in one term is
-    /// not its to say in another: a lease that was over then may have been renewed since.
+    /// Commits `command` if this node still leads in `term`. A decision is valid only in the term
+    /// in which it was made: a lease that had expired then may have been renewed since.
     pub async fn propose_in(&self, term: u64, command: Command) -> Result<Proposed, ProposeError> {
         let until = Instant::now() + self.inner.settings.propose_limit();
         self.propose_as(Some(term), command, until).await

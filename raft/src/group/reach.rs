@@ -1,15 +1,14 @@
 //! A member that its leader does not reach, or that does not reach its leader.
 //!
-//! Where a firewall on its machine lets nobody in, a member never hears who leads now, though it
-//! reaches the others: a leader that was replaced would take itself for one for ever, and whoever
-//! logs in there could ask nobody. And a member that was removed is told nothing at all. So whoever
+//! A member behind a firewall that blocks incoming connections never hears a new leader, though it
+//! reaches its peers. A replaced leader would believe for ever that it leads, and commands run on
+//! that machine would find no leader. A removed member is not notified at all. So a member that
 //! hears no leader asks its peers.
 //!
-//! What it learns, the vote of a leader that was elected, goes to its consensus as the heartbeat
-//! that this leader has sent it and that did not arrive. Any protocol that bears late messages bears
-//! that. No answer to it leaves this node, so no leader counts it as an acknowledgement, no lease
-//! rests on it, and [`Acks`] has nothing to note. It is done once for each leader, or two members
-//! that hear nobody could keep a dead one in office by telling each other of it.
+//! The reply carries an elected leader's vote. It is passed to the local Raft as if that leader's
+//! lost heartbeat had arrived late, which Raft tolerates. No reply to it leaves this node, so no
+//! leader counts an acknowledgement, no lease depends on it, and [`Acks`] records nothing. This
+//! happens once per leader, or two members could keep a dead leader alive by telling each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -38,15 +37,15 @@ pub(crate) struct Reach {
     /// Members that asked this one whom it follows, and when: they do not hear their leader, or do
     /// not reach it.
     askers: Mutex<BTreeMap<NodeId, BootNanos>>,
-    /// Members whose renewals got here, when the last one did, and who had asked them.
+    /// For each member: when its last renewal arrived, and which members had asked it who leads.
     calls: Mutex<BTreeMap<NodeId, Call>>,
     /// When a leader last answered this node, in nanoseconds since boot.
     answered: AtomicU64,
     /// In nanoseconds since boot.
     pub(super) avoids_leading_until: AtomicU64,
-    /// Peers that did not answer the last question. They are asked on until they do.
+    /// Peers that did not answer the last query. Queries repeat until they do.
     silent: watch::Sender<BTreeSet<NodeId>>,
-    /// Told where this node hears its leader and does not reach it.
+    /// Notified when this node hears its leader but cannot reach it.
     unreached: Notify,
 }
 
@@ -61,8 +60,8 @@ impl Reach {
         self.answered.store(boot_now().0, Ordering::Relaxed);
     }
 
-    /// Has this node ask the others whom they follow, as it does by itself where it hears no leader.
-    /// For when it hears one that it does not reach: they remember who asked.
+    /// Makes this node ask its peers who leads, as it does anyway when it hears no leader. Used
+    /// when it hears a leader that it cannot reach: the peers record who asked.
     pub(super) fn ask(&self) {
         self.unreached.notify_one();
     }
@@ -110,7 +109,7 @@ struct Asker<SM: RaftStateMachine<TypeConfig>> {
     peers: Arc<Peers>,
     acks: Arc<Acks>,
     reach: Arc<Reach>,
-    /// After so long without a leader's word a member asks, and twice as often from then on.
+    /// After this long without a leader's message, a member asks its peers every half of this time.
     patience: Duration,
 }
 
@@ -135,7 +134,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
         }
     }
 
-    /// This node leads with a quorum behind it, or hears from who does.
+    /// Whether this node leads with a quorum, or has recently heard from a leader.
     fn is_led(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -169,7 +168,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
         if !vote.committed || leader == self.me {
             return;
         }
-        // Others may remember one that is dead.
+        // Only the leader's own reply counts: other peers may still name a dead leader.
         if peer == leader {
             self.reach.note_answer();
         }
@@ -186,14 +185,14 @@ impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
             entries: Vec::new(),
             leader_commit: None,
         };
-        // A consensus that has stopped ends the process by itself.
+        // The error can be ignored: if Raft has stopped, the process exits anyway.
         let _ = self.raft.append_entries(heartbeat).await;
     }
 }
 
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
-    /// Becomes true where the other members say that this node is none any more. It is final: no
-    /// id is given twice.
+    /// Becomes true when a peer reports that this node was removed. That is final, because ids are
+    /// never reused.
     #[must_use]
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.inner.removed.clone()
@@ -237,7 +236,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         asked.keys().copied().collect()
     }
 
-    /// Where this node leads: when the last message was sent that each other member answered.
+    /// On the leader: for each other member, when the latest message that it answered was sent.
     pub(super) fn answered(&self) -> BTreeMap<NodeId, BootNanos> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();

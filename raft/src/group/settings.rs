@@ -1,4 +1,4 @@
-//! The group's timing, checked, and what becomes of it in openraft's terms.
+//! Validates the group's timing and converts it to openraft's configuration.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ impl GroupSettings {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
             max_in_snapshot_log_to_keep: ENTRIES_KEPT,
             replication_lag_threshold: SNAPSHOT_EVERY * 2,
-            // A peer that is back should hear of it soon: connecting again is cheap.
+            // Retry quickly, so that a returning peer catches up soon. Reconnecting is cheap.
             backoff: "20ms 50ms 100ms ...250ms".to_owned(),
             // Latency of one entry counts here, not the number of entries in a second.
             broadcast_submitted_on_append: Some(true),

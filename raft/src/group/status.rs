@@ -40,9 +40,9 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         }
     }
 
-    /// Whether this node leads with a quorum behind it, or has heard from the one that does: as
-    /// lately as a leader's loss takes to be noticed. [`leadership`](Self::leadership) keeps a
-    /// leader that fell silent until there is another.
+    /// Whether this node leads with a quorum, or has heard from the leader, within the time that it
+    /// takes to detect a lost leader. [`leadership`](Self::leadership), in contrast, keeps naming a
+    /// silent leader until another is elected.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.leader_heard_ago().is_some_and(|ago| ago < self.inner.settings.election_limit())
@@ -60,7 +60,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         if leadership.is_leader {
             return self.status().millis_since_quorum_ack.map(Duration::from_millis);
         }
-        // It may answer where it can't call.
+        // A leader that cannot connect to this node may still answer its requests.
         let heard = self.inner.acks.latest_before(u64::MAX).max(self.leader_answered());
         leadership.leader.map(|_| boot_now().since(heard))
     }

@@ -15,9 +15,10 @@ use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use super::{Error, Fingerprint, Rights, names, pem};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Of the CA and of nodes. Membership, not age, is what ends a node's certificate.
+/// Validity of CA and node certificates. Removal from the cluster, not expiry, ends a node's
+/// access.
 const NODE_VALIDITY: Duration = YEAR.saturating_mul(10);
-/// Of clients, which nothing but age takes away.
+/// Validity of client certificates, which cannot be revoked and only expire.
 const CLIENT_VALIDITY: Duration = YEAR;
 /// 2026-01-01. A machine whose clock says that it is earlier has lost the time, and a
 /// certificate counted from there would end before it is used.
@@ -56,7 +57,7 @@ impl Authority {
     ) -> Result<Self, String> {
         let certificates = pem::certificates(certificate_pem)
             .map_err(|error| format!("the CA's certificate cannot be read: {error}"))?;
-        // The parser's own words could quote the key.
+        // Discard the parser's error message, which could quote the key.
         let key = KeyPair::from_pem(key_pem).map_err(|_| "it is no private key in PEM")?;
         let is_its_key = |der: &CertificateDer<'_>| {
             super::tls::public_key(der).as_deref() == Some(key.der_bytes())
@@ -130,7 +131,7 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// A stranger's request for a certificate, proven to come from the owner of the key in it.
+/// A certificate signing request whose signature proves that the sender owns its key.
 #[derive(Debug)]
 pub struct SigningRequest(PublicKey);
 
@@ -212,7 +213,7 @@ fn params(common_name: &str, validity: Duration) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.use_authority_key_identifier_extension = true;
-    // The CA says otherwise of itself.
+    // The CA's own certificate overrides these two fields.
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     let epoch = rcgen::date_time_ymd(1970, 1, 1);

@@ -1,4 +1,4 @@
-//! Who calls: the gate before every service that is not for strangers.
+//! Authenticates callers of every service that is not open to unknown machines.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -124,7 +124,7 @@ impl<M: Fn(NodeId) -> bool> Interceptor for Gate<M> {
     }
 }
 
-/// Keeps a stranger who knocks all day from filling the log.
+/// Rate-limits the logging of refused callers.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<Recent>);
 
@@ -144,7 +144,7 @@ impl Refusals {
         }
     }
 
-    /// How many were passed over since the last line, if it is time for another.
+    /// If another line may be logged now: the number of refusals suppressed since the last one.
     pub fn due(&self, now: Instant) -> Option<u64> {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if recent.logged.is_some_and(|last| now.duration_since(last) < Self::QUIET) {

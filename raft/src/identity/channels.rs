@@ -1,4 +1,4 @@
-//! An identity is what a connection to a peer needs.
+//! Connects to peers with this node's TLS identity.
 
 use leasehold_raft_core::model::NodeId;
 use tonic::transport::Endpoint;

@@ -98,7 +98,7 @@ impl Directory {
         files::write(&self.path, name, content.as_bytes())
     }
 
-    /// Goes on with what the files say now.
+    /// Reloads the settings and the identity from disk.
     pub(super) fn reread(&mut self) -> Result<(), Error> {
         let (settings, identity) = read(&self.path)?;
         (self.settings, self.identity) = (settings, Arc::new(identity));
@@ -124,7 +124,7 @@ impl Directory {
     /// Removes the node from this machine: its log, then its keys. The directory stays, and another
     /// node may be made in it.
     ///
-    /// One that is interrupted leaves a directory that no daemon starts from.
+    /// After an interrupted wipe, no daemon starts from the directory.
     pub fn wipe(self) -> Result<(), Error> {
         let store = self.store();
         gone(fs::remove_dir_all(&store)).map_err(Error::io("remove", &store))?;
@@ -145,7 +145,7 @@ impl Directory {
     }
 }
 
-/// What is not there need not be removed.
+/// Treats a file that is already missing as removed.
 fn gone(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -157,9 +157,9 @@ fn gone(removed: io::Result<()>) -> io::Result<()> {
 pub struct Identity {
     pub(super) cluster: String,
     pub(super) node: NodeId,
-    /// All that it trusts.
+    /// The certificates of all trusted CAs.
     pub(super) ca_pem: String,
-    /// The one that signed this node's certificate.
+    /// The CA that signed this node's certificate.
     pub(super) ca: CertificateDer<'static>,
     pub(super) certificate_pem: String,
     pub(super) key_pem: String,
@@ -220,7 +220,7 @@ fn require_node(dir: &Path) -> Result<(), Error> {
     }
 }
 
-/// What only a node that has run leaves behind.
+/// The name of a file that shows that a node has run in `dir`, if there is one.
 fn first_remainder(dir: &Path) -> Option<&'static str> {
     ["store"].into_iter().find(|name| dir.join(name).exists())
 }
@@ -282,7 +282,7 @@ impl Claim {
         files::write(&self.path, name, content.as_bytes())
     }
 
-    /// From here on it is a node.
+    /// Writes the settings, which makes the directory a node's.
     pub(super) fn finish(self, settings: &Settings) -> Result<Directory, Error> {
         self.write(SETTINGS, &settings.to_text())?;
         Directory::with_lock(&self.path, self.lock)
@@ -310,7 +310,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), Error> {
         let name = name.to_string_lossy();
         let temporary = name.strip_prefix('.').and_then(|rest| rest.strip_suffix(".tmp"));
         let ours = unfinished.contains(&temporary.unwrap_or(&name)) || temporary == Some(SETTINGS);
-        // The root of a file system of its own has this.
+        // `lost+found` exists if the directory is the root of a file system.
         if !ours && name != "lost+found" {
             return Err(Error::Foreign { dir: dir.to_owned(), entry: name.into_owned() });
         }

@@ -9,7 +9,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 use super::Error;
 
-/// Held for as long as it lives; a dead process holds nothing.
+/// The lock is held until it is dropped or the process dies.
 pub(super) type Lock = Flock<File>;
 
 /// Make the directory, its parents too, for its owner alone.
@@ -27,13 +27,13 @@ pub(super) fn make_private_directory(dir: &Path) -> Result<(), Error> {
     }
 }
 
-/// Replace `dir/name`, for its owner's eyes only, and return once it would outlive a power loss.
+/// Atomically replaces `dir/name`, with mode 0600, and returns once it is durable.
 pub(super) fn write(dir: &Path, name: &str, content: &[u8]) -> Result<(), Error> {
     let temporary = dir.join(format!(".{name}.tmp"));
     let path = dir.join(name);
     let written = write_new(&temporary, content).and_then(|()| fs::rename(&temporary, &path));
     if let Err(source) = written {
-        // A remainder is overwritten by the next attempt; that it goes now is only tidy.
+        // Best effort: the next attempt overwrites a leftover file.
         let _tidied = fs::remove_file(&temporary);
         return Err(Error::Io { action: "write", path, source });
     }
@@ -74,7 +74,7 @@ pub(super) fn read(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// A key that others could have copied is no key.
+/// Reads a secret, and refuses it if other users have access to the file.
 pub(super) fn read_secret(path: &Path) -> Result<String, Error> {
     let text = read(path)?;
     let mode = fs::metadata(path).map_err(Error::io("read", path))?.permissions().mode() & 0o7777;
@@ -84,7 +84,7 @@ pub(super) fn read_secret(path: &Path) -> Result<String, Error> {
     Ok(text)
 }
 
-/// Take `dir/lock` and leave our process id in it for whoever comes second.
+/// Locks `dir/lock` and writes our process id to it, for a second process's error message.
 pub(super) fn lock(dir: &Path) -> Result<Lock, Error> {
     let path = dir.join("lock");
     let mut options = OpenOptions::new();

@@ -61,7 +61,7 @@ pub struct PendingJoin {
     request: Vec<u8>,
 }
 
-/// All that can fail here fails before the token is used up.
+/// Does the local steps of a join first, so that a failure does not use up the token.
 pub fn prepare_join(
     dir: &Path,
     name: &str,

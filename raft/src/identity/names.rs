@@ -34,7 +34,7 @@ impl fmt::Display for Who {
     }
 }
 
-/// A new cluster's name for itself: random, and fit for a DNS label.
+/// A new cluster's identifier: random, and valid as a DNS label.
 pub(super) fn new_cluster() -> String {
     format!("{:016x}", rand::random::<u64>())
 }

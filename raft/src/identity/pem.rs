@@ -3,7 +3,7 @@
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// The certificates and the keys, each as it stands there.
+/// Splits `text` into certificates and keys, each as its PEM section.
 pub(super) fn certificates_and_keys(text: &str) -> (Vec<String>, Vec<String>) {
     sections(text).into_iter().partition(|section| is_certificate(section))
 }

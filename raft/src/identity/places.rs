@@ -1,7 +1,7 @@
-//! Where this node looks for the others.
+//! The addresses at which this node dials its peers.
 //!
-//! The log says where each member is, and a daemon follows it. Where a whole site was given other
-//! addresses nobody hears the log, and the operator's notes say it until the log does.
+//! Normally the log gives each member's address. If a whole site is renumbered, the log cannot be
+//! replicated, so addresses noted by the operator apply until the log is updated.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -22,7 +22,7 @@ impl Places {
         Self { members: BTreeMap::new(), moved }
     }
 
-    /// Where to dial `node`, which Raft's membership has at `address`: that is where it joined.
+    /// Where to dial `node`. `address`, from Raft's membership, is the address it joined with.
     fn find<'a>(&'a self, node: NodeId, address: &'a str) -> &'a str {
         let address = self.members.get(&node).map_or(address, String::as_str);
         let moved = self.moved.iter().find(|one| one.id == node && one.from == address);
@@ -31,7 +31,7 @@ impl Places {
 }
 
 impl Identity {
-    /// Follows the log: looks for each member where it says. Gives the notes that still hold.
+    /// Takes the members' addresses from the log. Returns the operator's notes that still apply.
     pub fn locate(&self, members: &BTreeMap<NodeId, &str>) -> Vec<Moved> {
         let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
         places.members = members.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();

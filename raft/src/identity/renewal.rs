@@ -1,4 +1,4 @@
-//! A node's certificate ends, and is made anew long before.
+//! Renews a node's certificate long before it expires.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,10 +11,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::directory::CERTIFICATE;
 use super::{Directory, Error, Identity, authority, tls};
 
-/// Half of what a new one lasts: a node that is down for a year or two misses nothing.
+/// Half of a certificate's validity, so a node that is down for a year or two still renews in time.
 const RENEWED_BEFORE: Duration = Duration::from_secs(5 * 365 * 24 * 60 * 60);
 
-/// When certificates end.
+/// When the node's and the CA's certificates expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ends {
     pub node: SystemTime,
@@ -41,8 +41,8 @@ impl Identity {
 }
 
 impl Directory {
-    /// Makes the certificate anew if it is time, and this node has the CA's key. For the start,
-    /// before anybody uses the identity.
+    /// Renews the certificate if that is due and this node has the CA's key. Call at startup,
+    /// before the identity is in use.
     pub fn renew(&mut self, now: SystemTime) -> Result<bool, Error> {
         let identity = self.identity();
         let Some(authority) = identity.authority.as_ref().filter(|_| identity.is_due(now)) else {
@@ -54,14 +54,14 @@ impl Directory {
         Ok(true)
     }
 
-    /// Keeps another certificate for the same key. Who has the identity goes on with the old one
-    /// until the next start.
+    /// Stores a new certificate for the same key. Existing users of the identity keep the old
+    /// certificate until the next start.
     pub fn take_certificate(&mut self, pem: &str) -> Result<(), Error> {
         let identity = self.identity();
         let key = KeyPair::from_pem(&identity.key_pem)?;
         tls::check_certificate(pem, &key, &identity.ca_pem, &identity.cluster, identity.node)
             .map_err(Error::Renewal)?;
-        // By the clock of a machine that lost the time, it may.
+        // This can happen if the signer's clock is wrong.
         if end_of(pem) <= identity.ends().node {
             return Err(Error::Renewal("it ends no later than the one that there is".to_owned()));
         }
@@ -69,7 +69,7 @@ impl Directory {
     }
 }
 
-/// When a certificate ends that was checked before; the beginning of time if it can't be read.
+/// The expiry of an already checked certificate, or the Unix epoch if it can't be parsed.
 fn end_of(pem: &str) -> SystemTime {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_or(UNIX_EPOCH, |der| end(&der))
 }

@@ -21,7 +21,7 @@ pub struct Settings {
     /// host:port, where the node listens and its peers reach it.
     pub listen: String,
     pub role: Role,
-    /// The cluster's timing, in a form that only its user reads.
+    /// The cluster's timing, as JSON that this module does not interpret.
     #[serde(default)]
     pub timing: serde_json::Value,
     /// How often the daemon was started on this directory: a number for each start.
@@ -30,8 +30,8 @@ pub struct Settings {
     /// Where to look for the cluster after a start. May be out of date; the log is not.
     #[serde(default)]
     pub peers: Vec<KnownPeer>,
-    /// Members that left the address which the log has for them, as the operator says. Left out
-    /// where there are none, so that versions that do not know it can read the rest.
+    /// Members that, according to the operator, have left the address in the log. Omitted when
+    /// empty, so that versions without this field can read the file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moved: Vec<Moved>,
 }
@@ -67,7 +67,7 @@ impl Settings {
         serde_json::from_str(text).map_err(|error| Error::damaged(path, error))
     }
 
-    /// What the form alone does not tell.
+    /// Checks the values, beyond what parsing checks.
     pub(super) fn check(&self) -> Result<(), String> {
         if !names::is_cluster(&self.cluster) {
             return Err(format!("`{}` names no cluster", self.cluster));

@@ -6,8 +6,8 @@
 //! 2. It shows a certificate that the successor signed. A director also signs by the successor.
 //! 3. It forgets the old CA.
 //!
-//! Members that have taken a step and members that have not let each other in, as long as nobody
-//! begins a step before all have taken the one before it.
+//! Members one step apart accept each other, so every member must finish a step before any member
+//! begins the next.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ impl Authority {
         files::create_secret(file, &format!("{}{}", new.certificate_pem(), new.key_pem()))
     }
 
-    /// The CA in such a file.
+    /// Reads the CA from a file made by `write_successor`.
     fn read_successor(identity: &Identity, file: &Path) -> Result<Self, Error> {
         let text = files::read_secret(file)?;
         let new = match pem::certificates_and_keys(&text) {
@@ -86,8 +86,8 @@ impl Directory {
         self.reread()
     }
 
-    /// The last step: this node believes only the CA that signed its own certificate. Tells how
-    /// many others it forgot.
+    /// The last step: this node trusts only the CA that signed its own certificate. Returns how
+    /// many other CAs it dropped.
     pub fn forget_predecessor(&mut self) -> Result<usize, Error> {
         let identity = self.identity();
         let own = identity.ca_fingerprint();

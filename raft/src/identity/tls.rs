@@ -35,8 +35,8 @@ impl Identity {
             .timeout(HANDSHAKE_TIMEOUT)
     }
 
-    /// How to reach node `expected` of this cluster, and nobody else. It is at `address`, or where
-    /// it went from there.
+    /// An endpoint that accepts only node `expected` of this cluster. It dials `address`, or the
+    /// node's new address if it has moved.
     ///
     /// The certificate may name any address: it is the node that is checked.
     pub fn endpoint(&self, expected: NodeId, address: &str) -> Result<Endpoint, Error> {
@@ -149,8 +149,8 @@ impl ServerCertVerifier for AnyNode {
     }
 }
 
-/// Which of the CAs in `trusted` signed the certificate, if it is this key's and for this node; why
-/// it can't be used, otherwise.
+/// Checks that the certificate is for this key and node. Returns the CA in `trusted` that signed
+/// it, or the reason why it can't be used.
 pub(super) fn check_certificate(
     text: &str,
     key: &KeyPair,
@@ -187,7 +187,7 @@ pub(super) fn check_certificate(
     Ok(ca)
 }
 
-/// The public key in a certificate, as it stands there.
+/// The raw public key in a certificate.
 pub(super) fn public_key(der: &CertificateDer<'_>) -> Option<Vec<u8>> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     Some(certificate.public_key().subject_public_key.data.to_vec())

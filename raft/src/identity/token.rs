@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 const VERSION: &str = "lh1";
 
-/// Who holds this text may join once, in the role and for the time that the cluster remembers.
+/// Lets its bearer join once. The cluster stores the token's role and expiry.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     secret: [u8; 16],

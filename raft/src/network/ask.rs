@@ -21,9 +21,9 @@ pub(crate) enum Place {
     Removed,
 }
 
-/// The question is a pre-vote in term 0, which nobody stands in: a pre-vote changes nothing where
-/// it arrives, and its answer, in every version, names the vote that the peer follows. Absent: no
-/// answer.
+/// Asks `peer` which leader it follows; `None` if it does not reply. The query is a pre-vote in
+/// term 0, which no candidate uses. A pre-vote changes no Raft state, and in every version its
+/// reply carries the peer's vote.
 pub(crate) async fn whom_do_you_follow(
     peers: &Peers,
     me: NodeId,

@@ -15,29 +15,29 @@ use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
-/// Takes requests to one peer. Of any make, so that a whole cluster can run in one process without
-/// sockets.
+/// A transport for requests to one peer. It is boxed, so that a whole cluster can run in one
+/// process without sockets.
 pub type Way = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
-/// Gives the way to a peer: its address with whatever proves both sides to each other.
+/// Provides the endpoint of a peer: its address, and the credentials for mutual authentication.
 pub trait Channels: Send + Sync + 'static {
     /// How to reach `node` at `address` (host:port); the peer must prove that it is `node`.
     fn endpoint(&self, node: NodeId, address: &str) -> Result<Endpoint, ChannelError>;
 
-    /// Where `node` is reached now, which Raft's membership has at `address`.
+    /// The current address of `node`, which Raft's membership lists at `address`.
     fn place(&self, node: NodeId, address: &str) -> String {
         let _ = node;
         address.to_owned()
     }
 
-    /// Makes a way that connects when it is first used, and again after a failure.
+    /// Makes a transport that connects on first use, and again after a failure.
     fn connect(&self, node: NodeId, endpoint: Endpoint) -> Way {
         let _ = node;
         over(endpoint.connect_lazy())
     }
 }
 
-/// The way that a channel is.
+/// Wraps a tonic channel as a `Way`.
 #[must_use]
 pub fn over(channel: Channel) -> Way {
     Way::new(channel.map_err(|error| Status::from_error(Box::new(error))))
@@ -101,7 +101,7 @@ pub(crate) enum Lane {
 
 /// Raft's connections.
 pub(crate) struct Peers {
-    /// Raft's runtime carries the connections, whoever asks for one first.
+    /// The connections run on Raft's runtime, whichever thread opens them.
     runtime: Handle,
     /// By [`Lane`].
     lanes: [Connections; 4],

@@ -1,4 +1,4 @@
-//! What this node says to its peers on openraft's behalf.
+//! Sends openraft's requests to peers.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::{Entry, TypeConfig};
 
 type RpcError = RPCError<TypeConfig>;
 
-/// The pause between two knocks at a member that is down and needs a snapshot.
+/// The pause between probes of a member that is down and needs a snapshot.
 const KNOCK_EVERY: Duration = Duration::from_millis(100);
 
 /// Makes openraft's clients.
@@ -35,9 +35,8 @@ const KNOCK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) struct Network {
     pub(crate) me: NodeId,
     pub(crate) peers: Arc<Peers>,
-    /// The least time an append may take. openraft's own limit is one heartbeat, which a slow
-    /// disk at the other end exceeds: to give up there is to send the same entries again while
-    /// the peer is writing them.
+    /// The minimum timeout of an append. openraft's own is one heartbeat, which a slow disk on the
+    /// peer exceeds: a retry would resend the entries while the peer is still writing them.
     pub(crate) append_limit: Duration,
     pub(crate) pace: Pace,
 }
@@ -72,7 +71,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one peer, for one kind of traffic.
+/// A client for one peer and one kind of traffic.
 #[derive(Debug)]
 pub(crate) struct Client {
     me: NodeId,

@@ -1,4 +1,4 @@
-//! What this node answers to its peers' openraft.
+//! Serves the openraft requests of peers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,19 +25,19 @@ use crate::ack::Acks;
 use crate::clock::boot_now;
 use crate::group::Reach;
 
-/// Tells which member a connection belongs to, or why it may not speak.
+/// Returns the member that a connection belongs to, or the reason to refuse it.
 pub type Caller = Arc<dyn Fn(&Extensions) -> Result<NodeId, Status> + Send + Sync>;
 
 /// The gRPC service `Raft`, to be added to the node's server.
 pub type RaftService<SM> = RaftServer<Served<SM>>;
 
-/// After so long without a word a caller is asked whether it is still there.
+/// The idle time after which the server sends a keepalive ping.
 const QUIET: Duration = Duration::from_secs(10);
-/// How long it may take to answer: an operator may be far away, or be sending a large file.
+/// The timeout of that ping: an operator may be far away, or be sending a large file.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 
-/// A server builder for nodes and operators alike. Who calls judges the connection by its own
-/// patience, as members do by [`tuned`](super::tuned); the server only forgets callers that are gone.
+/// A server builder for nodes and operators alike. Clients set their own timeouts, as members do
+/// with [`tuned`](super::tuned); the server's keepalive only drops dead connections.
 pub fn server_builder() -> Server {
     Server::builder()
         .tcp_nodelay(true)
@@ -54,8 +54,8 @@ pub struct Served<SM: RaftStateMachine<TypeConfig>> {
     pub(crate) acks: Arc<Acks>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) reach: Arc<Reach>,
-    /// Before this no vote is given but in a transfer: openraft forgets at a restart that it
-    /// acknowledged a leader a moment ago, and would vote it out of office.
+    /// Until then this node votes only in a leadership transfer: after a restart openraft forgets
+    /// that it has just acknowledged a leader, and would help to depose it.
     pub(crate) votes_from: Instant,
     pub(crate) caller: Option<Caller>,
 }
@@ -96,7 +96,7 @@ where
         })
     }
 
-    /// A member speaks in its own name only.
+    /// Refuses a request whose vote names another node than the authenticated caller.
     fn check(&self, extensions: &Extensions, vote: &VoteOf<TypeConfig>) -> Result<(), Status> {
         let Some(caller) = &self.caller else { return Ok(()) };
         let node = caller(extensions)?;
@@ -151,7 +151,7 @@ where
         let answer = self.raft.append_entries(rpc).await.map_err(stopped)?;
         match &answer {
             AppendEntriesResponse::HigherVote(_) => ack.refused(),
-            // A conflict is about the log; the leader counts it as a sign of allegiance.
+            // A conflict concerns only the log: the leader still counts it as an acknowledgement.
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)
             | AppendEntriesResponse::Conflict => drop(ack),
@@ -174,7 +174,7 @@ where
     ) -> Result<Response<RaftMessage>, Status> {
         let rpc: VoteRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
-        // Nobody stands in this term: see `whom_do_you_follow`.
+        // No candidate uses term 0: this is a query from `whom_do_you_follow`.
         if rpc.vote.leader_id.term == 0 {
             self.reach.note_asker(NodeId(rpc.vote.leader_id.voted_for), boot_now());
         }

@@ -10,7 +10,7 @@ use crate::TypeConfig;
 pub(super) const MESSAGE_LIMIT: usize = 64 << 20;
 /// To a peer that takes no parcels, a snapshot travels in messages of this size.
 pub(super) const SNAPSHOT_CHUNK: usize = 1 << 20;
-/// A snapshot beyond this size is not one of ours.
+/// A larger snapshot is refused as implausible.
 pub(super) const SNAPSHOT_LIMIT: u64 = 4 << 30;
 
 /// The first message of a snapshot's stream; the snapshot's bytes follow.

@@ -1,4 +1,4 @@
-//! The narrow waist between the log and what keeps it on disk.
+//! The interface between the log and its storage engine.
 
 use super::error::EngineError;
 
@@ -39,8 +39,8 @@ impl Op {
         }
     }
 
-    /// Where a log ends after this that ended before `end`: also one that was purged whole goes
-    /// on from there.
+    /// The index after the log's last entry once `op` is applied, given that it was `end` before. A
+    /// log that was purged completely continues after the purged index.
     pub(super) fn end_after(end: u64, op: &Self) -> u64 {
         match op {
             Self::Append { index, .. } => index + 1,
@@ -54,7 +54,7 @@ impl Op {
 /// The named records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Meta {
-    /// Present in every store that was created to the end.
+    /// Present in every store whose creation was completed.
     Format,
     Vote,
     Committed,

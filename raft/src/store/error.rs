@@ -43,7 +43,7 @@ impl StoreError {
         Self::Damaged { path: path.to_owned(), what: what.into(), todo: REJOIN }
     }
 
-    /// That the disk may hold something better.
+    /// Advises a reboot first: the damage may be only in the page cache, not on the disk.
     pub(super) fn of_what_is_read(mut self) -> Self {
         if let Self::Damaged { todo, .. } = &mut self
             && *todo == REJOIN
@@ -76,14 +76,14 @@ impl StoreError {
     }
 }
 
-/// What an [`Engine`](super::Engine) call came to grief on.
+/// Why an [`Engine`](super::Engine) call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     #[error("{0}; {hint}", hint = hint(.0))]
     Io(#[from] io::Error),
     #[error("the store is damaged: {0}; {REJOIN}")]
     Corrupt(String),
-    /// What is read is damaged, and may not be what is on the disk.
+    /// The data read is damaged, but the page cache may differ from the disk.
     #[error("the store is damaged: {0}; {REBOOT}")]
     Doubtful(String),
     #[error("the store is in use by another process")]

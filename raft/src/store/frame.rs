@@ -9,21 +9,21 @@ use serde::de::DeserializeOwned;
 pub(super) const FIRST: u8 = state::FIRST;
 const HEADER: usize = 9;
 
-/// Why a frame does not open.
+/// Why a frame cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Broken {
-    /// Whole, but of another version.
+    /// Intact, but in a format that this version does not read.
     Version(u8),
     Damaged(String),
 }
 
-/// As the first release wrote it, and reads it.
+/// Encodes `value` in the first release's format.
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
     encode_as(FIRST, value)
 }
 
-/// `format`: the earliest that has all of `value`, so that an earlier version names it as the
-/// reason why it can't go on.
+/// `format` is the earliest that can hold `value`, so that an older version reports the format as
+/// its reason to stop.
 pub(super) fn encode_as<T: Serialize>(format: u8, value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut frame = vec![0; HEADER];
     serde_json::to_writer(&mut frame, value)?;

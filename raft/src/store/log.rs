@@ -27,7 +27,7 @@ use super::writer::{self, Committed, Done, Job, Writer};
 use crate::{Entry, LogId, TypeConfig, Vote};
 
 const TAIL_ENTRIES: usize = 1024;
-/// Of their records; each has its entry beside it.
+/// Limits the cached records' encoded size. The decoded entries take memory on top of that.
 const TAIL_BYTES: usize = 1 << 20;
 /// How much of the log one replication message may carry, beyond its first entry.
 const READ_BYTES: usize = 64 << 10;
@@ -47,7 +47,7 @@ struct Shared {
     path: PathBuf,
     known: Mutex<Known>,
     committed: Arc<Committed>,
-    /// Taken only when this is dropped, as the thread is.
+    /// `None` only during `drop`, like `thread`.
     jobs: Option<mpsc::Sender<Job>>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
@@ -86,7 +86,7 @@ impl LogStore {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Without a thread: nothing is written before the task that comes back is polled.
+    /// Starts no thread: nothing is written until the returned task is polled.
     pub(super) fn with_task(
         engine: Box<dyn Engine>,
         path: PathBuf,
@@ -108,7 +108,7 @@ impl LogStore {
     }
 }
 
-/// What the log's handles share, and who writes for them, once there is a way between the two.
+/// Builds the handles' shared state and the writer. The caller connects them with a job queue.
 fn wire(engine: Box<dyn Engine>, path: PathBuf, mark: Mark, known: Known) -> (Shared, Writer) {
     let committed = Arc::<Committed>::default();
     let writer = Writer::new(engine, path.clone(), mark, &known, Arc::clone(&committed));

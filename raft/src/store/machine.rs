@@ -22,7 +22,7 @@ use crate::{
 /// openraft's snapshot with our data: the snapshot file's bytes.
 pub type StoredSnapshot = Snapshot<CommittedLeaderId, u64, Peer, Vec<u8>>;
 
-/// What tells of every grant, by each member that applies it.
+/// The tracing target under which each member logs every grant that it applies.
 const GRANTS: &str = "leasehold::grants";
 
 /// So many bytes of entries are replaced by a snapshot, which bounds what a start must replay.
@@ -195,7 +195,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// The state after one more entry, and what it answers to whoever proposed it.
+/// Applies one entry to `state`, and returns the answer for its proposer.
 pub(super) fn follow(state: &mut State, entry: &Entry) -> Answer {
     let index = entry.log_id.index;
     match &entry.payload {
@@ -210,7 +210,7 @@ pub(super) fn follow(state: &mut State, entry: &Entry) -> Answer {
     Answer(None)
 }
 
-/// For whoever must know of every grant and its end: watchers see the last of a batch.
+/// Logs every grant and release, because watchers see only the state at the end of a batch.
 fn tell_grants(state: &State, index: u64) {
     if !tracing::enabled!(target: GRANTS, tracing::Level::DEBUG) {
         return;
@@ -220,7 +220,7 @@ fn tell_grants(state: &State, index: u64) {
             continue;
         };
         let holder = lease.holder.and_then(|holder| state.members.get(&holder));
-        // Granted to nobody where its holder gave it back: from here on nobody answers either.
+        // An empty holder means that the lease was released and no node serves the group.
         let (boot_ns, holder) = (boot_now().0, holder.map_or("", |member| &member.name));
         tracing::debug!(target: GRANTS, boot_ns, epoch = index, holder, group = name, "granted");
     }

@@ -1,10 +1,10 @@
-//! How far the store had come, kept beside it.
+//! The number of the last batch written, kept in a file beside the log.
 //!
-//! A log of an earlier day is whole in itself: an older copy put back in its place, or an older
-//! state that an engine fell back to, opens without a word. So every batch has a number, which is
-//! in the batch, and is written here once the batch is durable. The mark is not synced and may lag
-//! after a power cut, but it is never ahead: a log that is behind it has lost what was
-//! acknowledged. A whole data directory put back brings its own mark, and is not noticed.
+//! An outdated log is consistent in itself: a restored copy, or a state that the engine rolled back
+//! to, opens without error. So each batch contains its number, which is also written here once the
+//! batch is durable. The mark is not synced and may lag after a power cut, but is never ahead: a
+//! log behind it has lost acknowledged writes. Restoring a whole data directory restores the mark
+//! too, and is not detected.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -30,7 +30,7 @@ impl Mark {
     }
 
     pub(super) fn advance(&self, number: u64) -> io::Result<()> {
-        // Always as long, so that a shorter number leaves nothing of a longer one.
+        // Fixed width, so that each record overwrites the previous one completely.
         let record = frame::encode(&format!("{number:020}")).map_err(io::Error::from)?;
         self.file.write_all_at(&record, 0)
     }

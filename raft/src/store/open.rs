@@ -72,7 +72,7 @@ pub fn open_existing(dir: &Path) -> Result<Opened, StoreError> {
     })
 }
 
-/// The same for whoever only looks: the log is left as it lies.
+/// Opens the store for inspection, without changing the log.
 pub(super) fn look_into(dir: &Path) -> Result<Opened, StoreError> {
     open_by(dir, |path, _, _| {
         guarded(|| RedbEngine::look(path)).map_err(StoreError::engine(path, "read the Raft log"))
@@ -99,7 +99,7 @@ fn open_by(
     Ok(Opened { log, state_machine, state })
 }
 
-/// Reads everything once, and compares it with what else is known of it.
+/// Checks the whole log, also against the snapshot and the mark.
 fn trust(
     engine: &RedbEngine,
     path: &Path,
@@ -145,12 +145,12 @@ pub fn open_on(
     Ok((Opened { log, state_machine, state }, task))
 }
 
-/// Whether a store is in this data directory. What must not be taken for none is an error.
+/// Whether this data directory has a store. A sled log, or a snapshot without a log, is an error.
 pub fn exists(dir: &Path) -> Result<bool, StoreError> {
     let root = dir.join(SUBDIRECTORY);
     let is_there =
         |path: &Path| path.try_exists().map_err(StoreError::io(path, "look for the Raft log"));
-    // Also beside a log of redb: nobody can tell which of them is the newer one.
+    // Refused even if a redb log exists too: there is no telling which is newer.
     let sled = root.join(SLED);
     if is_there(&sled)? {
         return Err(StoreError::Sled { path: sled });
@@ -186,15 +186,15 @@ pub(super) fn create(dir: &Path) -> Result<PathBuf, StoreError> {
     Ok(root)
 }
 
-/// Up to the directory that the first of the store's may be new in: a power cut that took the
-/// whole store away would leave a node that has forgotten its vote. At every start, as the one
-/// that made it may have ended before.
+/// Syncs the store's directory, the data directory and its parent: a power cut that lost a new
+/// directory entry would make the node forget its vote. Runs at every start, because the process
+/// that created the store may have died before syncing.
 fn keep_names(dir: &Path) -> Result<(), StoreError> {
     let io = |path: &Path| StoreError::io(path, "make the store's name durable");
     let whole = dir.canonicalize().map_err(io(dir))?;
     let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).map_err(io(path));
     let parent = match whole.parent() {
-        // Where a file system is mounted there is no new name.
+        // A mount point is not a new entry in its parent.
         Some(parent) if device(parent)? == device(&whole)? => Some(parent),
         Some(_) | None => None,
     };
@@ -216,7 +216,7 @@ pub(super) fn open_engine(path: &Path) -> Result<RedbEngine, StoreError> {
     guarded(|| RedbEngine::open(path)).map_err(StoreError::engine(path, "open the Raft log"))
 }
 
-/// Reads everything once. What is found here is not found in the middle of an election.
+/// Reads and checks the whole log, so that damage is found at startup and not during an election.
 fn check(engine: &dyn Engine, path: &Path, content: Option<&Content>) -> Result<Known, StoreError> {
     let checked = Checked { engine, path };
     let Some(_) = checked.meta::<u8>(Meta::Format)? else {

@@ -16,7 +16,7 @@ use super::writer::guarded;
 use super::{frame, machine};
 use crate::{LogId, Peer, SnapshotMeta, StoredMembership, Vote};
 
-/// All that a member has.
+/// The contents of a stopped member's store.
 #[derive(Clone, Debug)]
 pub struct Survey {
     /// Every entry applied, also those that this member does not know to be committed: the
@@ -51,7 +51,7 @@ async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
     if let Some(entry) = entries.last() {
         last = Some(entry.log_id);
     }
-    // Not by the state machine, which tells of what it applies: some of it may never be committed.
+    // Bypass the state machine, which logs the grants it applies: these may never be committed.
     let mut state = State::clone(&opened.state.borrow());
     for entry in &entries {
         machine::follow(&mut state, entry);
@@ -93,6 +93,6 @@ pub fn transplant(
     let begun = [Op::Put(Meta::Vote, vote), Op::Put(Meta::Purged, purged)];
     guarded(|| log.write(&begun)).map_err(StoreError::engine(&path, "begin the Raft log"))?;
     drop(log);
-    // What can't be opened now would not be opened later.
+    // Verify now that the new store opens.
     open_existing(dir).map(drop)
 }

@@ -37,8 +37,8 @@ impl RedbEngine {
         Self::open_where(path, |_| Ok(()))
     }
 
-    /// The same. Where what is read may not be on the disk, `is_good` sees it before it is made
-    /// durable in the place of what is there.
+    /// Like `open`. If the page cache may differ from the disk, `is_good` checks the data read
+    /// before a durable copy of it replaces the file.
     pub(super) fn open_where(
         path: &Path,
         is_good: impl FnOnce(&Self) -> Result<(), EngineError>,
@@ -59,7 +59,7 @@ impl RedbEngine {
         Self::whole(held.open()?)
     }
 
-    /// What the file holds, for whoever only looks: nothing is changed on the disk.
+    /// Opens an in-memory copy for inspection: nothing is changed on the disk.
     pub(super) fn look(path: &Path) -> Result<Self, EngineError> {
         Self::of(&synced::look(path)?)
     }
@@ -142,11 +142,11 @@ impl From<redb::Error> for EngineError {
     fn from(error: redb::Error) -> Self {
         #[expect(clippy::wildcard_enum_match_arm, reason = "redb's list of errors is open")]
         match error {
-            // What ends early was longer when it was written.
+            // An early end of file means that the file was truncated.
             redb::Error::Io(source) if source.kind() == io::ErrorKind::UnexpectedEof => {
                 Self::Corrupt(format!("the file is cut short: {source}"))
             }
-            // The same of a copy in memory.
+            // The in-memory backend reports truncation this way.
             redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidInput => {
                 Self::Corrupt(format!("the file is cut short: {source}"))
             }

@@ -1,8 +1,7 @@
-//! Room on the disk for changes of holder, whatever else fills it.
+//! Reserves disk space for lease changes, in case something else fills the disk.
 //!
-//! A member whose log can't grow has to end. So blocks past the end of the log's file are reserved,
-//! which is enough for a long time of leases. Whoever wants to write more than those looks here
-//! first.
+//! A member whose log can't grow must exit. So blocks past the end of the log file are reserved,
+//! enough for lease changes over a long time. Larger writes check the free space here first.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,8 +15,8 @@ use nix::sys::statfs::fstatfs;
 use super::StoreError;
 use super::open::{SUBDIRECTORY, log_path};
 
-/// Reserved beside room for the log to double, which is how it grows; and as much is to be free for
-/// a configuration.
+/// Reserved in addition to the space for the log file to double, which is how it grows. The same
+/// amount must be free to accept a configuration.
 const SPARE: u64 = 16 << 20;
 
 /// Left on the disk for the rest of the data directory, and for others.
@@ -51,7 +50,7 @@ impl Room {
     }
 }
 
-/// Gives how much is free besides: nothing, where not all could be reserved.
+/// Reserves space for the log. Returns the bytes still free, or 0 if the reservation failed.
 pub(super) fn reserve(log: &File) -> io::Result<u64> {
     let file = log.metadata()?;
     let wanted = file.len() * 2 + SPARE;
@@ -66,14 +65,14 @@ pub(super) fn reserve(log: &File) -> io::Result<u64> {
     }
     let all = i64::try_from(wanted).map_err(io::Error::other)?;
     match fallocate(log, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, all) {
-        // A file system that reserves nothing has the room now, and that is all one can know.
+        // If the file system cannot reserve, the space is at least free for now.
         Ok(()) | Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(free - more),
         Err(Errno::ENOSPC | Errno::EDQUOT) => Ok(0),
         Err(error) => Err(error.into()),
     }
 }
 
-/// A start on a full disk needs some of it, before the log is written to.
+/// Frees the reserved blocks: a start on a full disk needs space before it writes to the log.
 pub(super) fn give_back(log: &File) -> io::Result<()> {
     log.set_len(log.metadata()?.len())
 }

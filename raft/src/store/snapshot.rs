@@ -1,7 +1,7 @@
 //! The snapshot: one file, replaced as a whole.
 //!
-//! It is a frame like a log entry's, and is sent to other members as it lies on disk, so that a
-//! bit flipped on either disk or on the way is found by whoever installs it.
+//! It is a frame like a log entry's, and is sent to other members as stored, so the receiver
+//! detects a bit flipped on either disk or in transit.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -95,15 +95,15 @@ impl SnapshotFile {
         Ok((file, Some(content)))
     }
 
-    /// Puts `frame` in the place of what is there, unless that is newer: a build that was
-    /// overtaken by an installation must not undo it.
+    /// Replaces the file with `frame`, unless the file is newer: a slow local build must not
+    /// overwrite a snapshot installed from the leader.
     pub(super) fn replace(&mut self, meta: &SnapshotMeta, frame: &[u8]) -> io::Result<()> {
         let newest = self.meta.as_ref().and_then(|meta| meta.last_log_id);
         if meta.last_log_id < newest {
             return Ok(());
         }
         self.write(frame).map_err(|error| {
-            // The room that it takes is needed by others; the error is what matters.
+            // Free the partial file's space if possible, and report the original error.
             let _ = remove(&self.dir.join(UNFINISHED));
             let path = Self::path_in(&self.dir);
             io::Error::new(error.kind(), format!("{}: cannot write: {error}", path.display()))

@@ -1,11 +1,10 @@
-//! Whether what is read of the log is also on the disk.
+//! Tracks whether the log in the page cache is also on the disk.
 //!
-//! After a failed sync Linux counts what it could not write as written: it is read as before,
-//! later syncs succeed, and the power takes it away. Whoever opens such a file can't tell. So a
-//! note beside it says that the log is in use, on the disk too before anything else is written,
-//! and says so until every sync has succeeded and the log is closed. Where it is found so, the
-//! whole file is written anew before anything is built on it. After a reboot that is not needed,
-//! and does no harm; a container's looks the same from within, and leaves what the kernel holds.
+//! After a failed sync Linux marks the unwritten pages clean: reads return them, later syncs
+//! succeed, and a power cut loses them. A process that opens the file can't tell. So a note beside
+//! the log durably marks it as in use before any write, until it is closed with every sync
+//! successful. A log found so marked is rewritten completely before use. After a reboot that is
+//! needless but harmless; a container restart looks the same from inside, yet keeps the page cache.
 //!
 //! The note is locked for as long as the log is open.
 
@@ -24,11 +23,11 @@ use super::open::remove;
 use super::room;
 
 const NAME: &str = "synced";
-/// As long as each other, so that one takes the other's place whole.
+/// Equal in length, so that either overwrites the other completely.
 const YES: &str = "yes\n";
 const NO: &str = "no!\n";
 
-/// A log that nobody else opens.
+/// A log that is locked against other processes.
 #[derive(Debug)]
 pub(super) struct Held {
     path: PathBuf,
@@ -44,18 +43,18 @@ impl Held {
         Ok(Held { path: path.to_owned(), note })
     }
 
-    /// Whether it was not closed in good order, as far as is known.
+    /// Whether the log is not known to have been closed cleanly.
     pub(super) fn is_in_doubt(&self) -> bool {
         !std::fs::read_to_string(self.path.with_file_name(NAME)).is_ok_and(|text| text == YES)
     }
 
-    /// What is read of it.
+    /// The log's contents, as the page cache has them.
     pub(super) fn bytes(&self) -> Result<Vec<u8>, EngineError> {
-        // By reading: `copy_file_range` may share what is on the disk.
+        // Read the bytes: `copy_file_range` may share the blocks on disk instead.
         std::fs::read(&self.path).map_err(EngineError::from)
     }
 
-    /// Puts a durable copy of what was read in the place of the log.
+    /// Replaces the log with a durable copy of `bytes`.
     pub(super) fn renew(&self, bytes: &[u8]) -> Result<(), EngineError> {
         let path = self.path.display();
         tracing::info!(
@@ -65,7 +64,7 @@ impl Held {
         let unfinished = self.path.with_added_extension("new");
         let renewed = self.replace(&unfinished, bytes);
         if renewed.is_err() {
-            // The room that it takes is needed by others; the error is what matters.
+            // Free the partial file's space if possible, and report the original error.
             let _ = remove(&unfinished);
         }
         renewed
@@ -73,7 +72,7 @@ impl Held {
 
     fn replace(&self, unfinished: &Path, bytes: &[u8]) -> Result<(), EngineError> {
         let from = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        // For a version that knows nothing of the note.
+        // Lock the log too, against versions that do not lock the note.
         lock(&from)?;
         room::give_back(&from)?;
         let mut to = File::create(unfinished)?;
@@ -86,7 +85,7 @@ impl Held {
         sync_directory(&self.path).map_err(EngineError::from)
     }
 
-    /// Opens it, to be written.
+    /// Opens the log for writing.
     pub(super) fn open(self) -> Result<Watched, EngineError> {
         remove(&self.path.with_added_extension("new"))?;
         self.say(NO)?;
@@ -95,7 +94,7 @@ impl Held {
         Watched::new(file, self)
     }
 
-    /// Makes it, to be written for the first time.
+    /// Creates the log and opens it for writing.
     pub(super) fn create(self) -> Result<Watched, EngineError> {
         self.say(NO)?;
         let mut options = OpenOptions::new();
@@ -107,12 +106,12 @@ impl Held {
         self.note.write_all_at(text.as_bytes(), 0)?;
         self.note.set_len(text.len() as u64)?;
         self.note.sync_all()?;
-        // Its name, too, where it is new.
+        // The note may be new, so sync its directory entry too.
         sync_directory(&self.path)
     }
 }
 
-/// What the log says now, for whoever only looks: nothing is made or changed on the disk.
+/// Reads the log for inspection: nothing is created or changed on the disk.
 pub(super) fn look(path: &Path) -> Result<Vec<u8>, EngineError> {
     let note = match File::open(path.with_file_name(NAME)) {
         Ok(note) => Some(note),
@@ -146,7 +145,7 @@ fn lock(file: &File) -> Result<(), EngineError> {
 #[derive(Debug)]
 pub(super) struct Watched {
     file: FileBackend,
-    /// The same, to reserve room for it.
+    /// A second handle on the file, for reserving space.
     reserved: File,
     held: Held,
     failed: AtomicBool,
@@ -165,7 +164,8 @@ impl Watched {
         result
     }
 
-    /// Nothing can be done about what fails here: the next start finds the note as it is.
+    /// Marks the log as closed cleanly if no write or sync failed. Otherwise the note stays as it
+    /// is.
     fn settle(&self) -> io::Result<()> {
         if self.failed.load(Ordering::SeqCst) {
             return Ok(());
@@ -191,7 +191,7 @@ impl StorageBackend for Watched {
         self.watch(self.file.sync_data())
     }
 
-    /// Called once, when nothing else will be.
+    /// Called once, as the last call.
     fn close(&self) -> io::Result<()> {
         let settled = self.settle();
         self.file.close().and(settled)

@@ -1,7 +1,7 @@
 //! The one thread that touches the engine.
 //!
-//! Jobs are done in the order in which they were sent, so vote and log are too. All writes that
-//! wait when the thread looks are made one batch with one barrier; each is told only after it.
+//! Jobs run in the order in which they were sent, which keeps vote and log writes in order. All
+//! queued writes form one batch with one sync, and are acknowledged only after it.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -24,8 +24,8 @@ use crate::{LogId, TypeConfig};
 pub(super) const QUEUE: usize = 256;
 const BATCH_JOBS: usize = 256;
 const BATCH_BYTES: usize = 4 << 20;
-/// How far the log is committed rides along with the next write. This is how long the thread waits
-/// for one, after its last.
+/// The commit index is stored with the next write. If none comes this long after the last, the
+/// thread writes the index alone.
 const COMMITTED_WAITS: Duration = Duration::from_millis(20);
 
 pub(super) type Records = Vec<(u64, Vec<u8>)>;
@@ -35,7 +35,7 @@ pub(super) enum Job {
         ops: Vec<Op>,
         done: Done,
     },
-    /// There is something in [`Committed`], and nobody who would look.
+    /// Wakes the writer: [`Committed`] has a new value, and no check of it is scheduled.
     Committed,
     Read {
         from: u64,
@@ -54,14 +54,14 @@ impl Done {
     fn tell(self, result: io::Result<()>) {
         match self {
             Self::Callback(callback) => callback.io_completed(result),
-            // Whoever no longer waits has given the log up.
+            // A caller that no longer waits has abandoned the log.
             Self::Waiter(waiter) => drop(waiter.send(result)),
         }
     }
 }
 
-/// How far the log is committed, for the writer to take along. Need not be durable at any instant:
-/// what it saves is time at the next start. So a thread that will look anyway is not woken.
+/// The commit index, for the writer to add to its next batch. It need not be durable, since it only
+/// speeds up the next start. So the writer is not woken if it will check anyway.
 #[derive(Debug, Default)]
 pub(super) struct Committed {
     latest: Mutex<Latest>,
@@ -70,12 +70,12 @@ pub(super) struct Committed {
 #[derive(Debug, Default)]
 struct Latest {
     id: Option<LogId>,
-    /// The writer looks again without being told. May be false where it does, never the reverse.
+    /// The writer will check again unprompted. May be wrongly false, but never wrongly true.
     will_look: bool,
 }
 
 impl Committed {
-    /// True where the writer is to be told.
+    /// Stores `id`. Returns whether the writer must be woken.
     #[must_use]
     pub(super) fn put(&self, id: LogId) -> bool {
         let mut latest = self.lock();
@@ -83,8 +83,8 @@ impl Committed {
         !std::mem::replace(&mut latest.will_look, true)
     }
 
-    /// Takes what there is, if the log reaches so far: entries may be committed by others before
-    /// they are written here. Tells those who put whether there will be another look.
+    /// Takes the commit index if the local log reaches it: a quorum may commit entries before they
+    /// are written here. `will_look` tells `put` whether the writer will check again.
     fn take(&self, end: u64, will_look: bool) -> Option<LogId> {
         let mut latest = self.lock();
         latest.will_look = will_look;
@@ -109,7 +109,7 @@ pub(super) fn start(
     Ok((sender, thread))
 }
 
-/// The same as a task, for whoever polls it when the disk is to have done what it was asked.
+/// The writer as a task, for a simulated disk: jobs run only when the task is polled.
 pub(super) fn task(mut writer: Writer) -> (mpsc::Sender<Job>, impl Future<Output = ()> + Send) {
     let (sender, jobs) = mpsc::channel(QUEUE);
     (sender, async move { writer.run(jobs).await })
@@ -126,7 +126,7 @@ pub(super) struct Writer {
     /// Where the log ends, as far as it is written: after its last entry.
     end: u64,
     committed: Arc<Committed>,
-    /// When it is to be looked at, if that is not left to the next write.
+    /// When to check `committed`, unless a write comes first.
     look: Option<Instant>,
 }
 
@@ -164,7 +164,7 @@ impl Writer {
         self.commit(Batch::default(), false);
     }
 
-    /// Says whether there is, or will be in a moment, something newly committed to look for.
+    /// Runs the queued jobs. Returns whether a new commit index is pending or expected soon.
     fn serve(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) -> bool {
         let mut look = false;
         let mut batch = Batch::default();
@@ -185,7 +185,7 @@ impl Writer {
             next = if batch.is_full() { None } else { jobs.try_recv().ok() };
         }
         if !batch.waiting.is_empty() {
-            // What is written now is committed in a moment.
+            // These entries will be committed soon, so check the commit index again.
             self.commit(batch, true);
             look = true;
         }
@@ -257,8 +257,8 @@ impl Batch {
     }
 }
 
-/// An engine that panics has failed. Were the panic let through, writes would be left untold
-/// where panics do not end the process.
+/// Turns an engine's panic into an error. Otherwise, where a panic does not end the process,
+/// pending writes would never get a result.
 pub(super) fn guarded<T>(call: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     std::panic::catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);

@@ -1,8 +1,8 @@
 //! The grantor's half of the lease protocol: the leader's memory of what it approved.
 //!
-//! Every member has one; it approves nothing, and calls nothing over, unless told that its node
-//! leads. Call the `handle_*` methods as events come, then carry out every [`GrantorCommand`],
-//! then arm one timer with [`poll_timeout`](Grantor::poll_timeout).
+//! Every member has a grantor, but only the leader's approves renewals or declares leases over.
+//! Call the `handle_*` methods as events come, then carry out every [`GrantorCommand`], then arm
+//! one timer with [`poll_timeout`](Grantor::poll_timeout).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use super::Timing;
 use crate::state::{Retiring, State};
 
-/// Renewals of one node that wait for an answer. A later one says all that an earlier one did.
+/// The most renewals queued per node. A later renewal supersedes an earlier one.
 const WAITING_PER_NODE_MAX: usize = 8;
 
 /// What the shell is to do.
@@ -30,7 +30,7 @@ pub enum GrantorCommand {
 /// Why to wake up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum GrantorWake {
-    /// A round was not reported on.
+    /// A confirmation round has timed out.
     RoundLost,
     /// A lease is over unless it was renewed.
     Over,
@@ -41,7 +41,7 @@ pub struct Grantor {
     timing: Timing,
     leading: Option<Leading>,
     next_round: u64,
-    /// Groups with an entry on its way that ends their lease, and how many such entries.
+    /// For each group, the number of pending log entries that end its lease.
     blocked: BTreeMap<GroupId, u32>,
     /// The last approval this node made in any term.
     last_approval: Option<BootNanos>,
@@ -56,12 +56,12 @@ struct Leading {
     /// This node's own last approval in earlier terms: as a voter it acknowledged itself then.
     own_before: BootNanos,
     last_ok: BTreeMap<(GroupId, Epoch), BootNanos>,
-    /// The epochs that were in force when last told.
+    /// The epochs in force at the last `handle_applied`.
     known: Option<BTreeMap<GroupId, Epoch>>,
-    /// Since the round under way began.
+    /// Renewals that arrived after the current round began.
     waiting: Vec<Request>,
     round: Option<Round>,
-    /// The latest instant that `poll_timeout` was answered for.
+    /// The latest time passed to `handle_timeout`.
     woken: BootNanos,
 }
 
@@ -202,7 +202,7 @@ impl Grantor {
         }
     }
 
-    /// That entry was applied here, or can't ever be: "it timed out" is neither.
+    /// Call once that entry is applied here, or can never be. A timeout proves neither.
     pub fn unblock(&mut self, group: GroupId) {
         if let Some(count) = self.blocked.get_mut(&group) {
             *count -= 1;
@@ -256,8 +256,8 @@ impl Grantor {
         state.retiring.iter().filter(done).cloned().collect()
     }
 
-    /// This node's own tick came late. Renewals may have waited all that time in its queues, so
-    /// nobody is held to have been silent (etcd#15247).
+    /// This node's own tick came late. Renewals may have been queued meanwhile, so the delay does
+    /// not count against any holder (etcd#15247).
     pub fn handle_stall(&mut self, now: BootNanos) {
         let Some(leading) = &mut self.leading else { return };
         leading.earlier = now;
@@ -290,7 +290,7 @@ impl Grantor {
         self.next_round += 1;
         leading.round = Some(Round {
             id,
-            // An answer that comes later buys its holder nothing.
+            // A later answer would give the holder a deadline that has already passed.
             lost_at: latest.after(self.timing.ttl),
             requests: std::mem::take(&mut leading.waiting),
             blocked: self.blocked.keys().copied().collect(),
@@ -316,8 +316,8 @@ impl Grantor {
     }
 
     fn stop_leading(&mut self) {
-        // Entries under way may yet be applied, by another's hand; whoever approves renewals
-        // then has applied them first.
+        // A later leader may still commit the pending entries, but it applies them before it
+        // approves any renewal.
         self.blocked.clear();
         let Some(leading) = self.leading.take() else { return };
         let rounds = leading.round.into_iter().flat_map(|round| round.requests);

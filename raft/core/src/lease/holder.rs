@@ -11,7 +11,7 @@ use leasehold_model::{BootNanos, Epoch, GroupId};
 
 use super::Timing;
 
-/// Answers awaited at a time. Where more are missing, the oldest would buy the least.
+/// The most unanswered renewals tracked. The oldest is dropped: it would extend a lease least.
 const IN_FLIGHT_MAX: usize = 8;
 
 /// What the shell is to do.
@@ -33,11 +33,11 @@ pub enum HolderCommand {
 pub enum Closed {
     /// No renewal was confirmed in time.
     Expired,
-    /// The log says that the lease is another's, or that the group is gone.
+    /// The log gives the lease to another node, or has removed the group.
     Revoked,
     /// This node gives it up.
     Surrendered,
-    /// Time passed that this machine did not live through.
+    /// The machine was suspended, or its clocks were stopped.
     ClockJump,
 }
 
@@ -69,12 +69,12 @@ pub struct Holder {
     in_flight: BTreeMap<BootNanos, BTreeSet<(GroupId, Epoch)>>,
     last_sent: Option<BootNanos>,
     renew_at: BootNanos,
-    /// The index up to which what this node answers for follows the log.
+    /// The log index that this node's addresses and fence reflect.
     programmed: u64,
-    /// A lease was confirmed that this index does not reach yet.
+    /// A confirmed lease stays closed because `programmed` has not reached its epoch.
     withheld: bool,
     commands: VecDeque<HolderCommand>,
-    /// How many of them are [`HolderCommand::OpenUntil`].
+    /// How many of `commands` are [`HolderCommand::OpenUntil`].
     openings: usize,
 }
 
@@ -138,9 +138,9 @@ impl Holder {
         self.renew_if_due(now);
     }
 
-    /// Which addresses are behind each group's deadline follows the log up to `index`. A lease
-    /// opens only where that is its epoch at least: for an address that left the group before, while
-    /// another held it, nobody waits for this node.
+    /// The fence's map from addresses to groups reflects the log up to `index`. A lease opens only
+    /// once `index` reaches its epoch: the fence may still list an address that left the group
+    /// under another holder, and that address's new holder does not wait for this node.
     pub fn handle_programmed(&mut self, index: u64) {
         if index > self.programmed {
             self.programmed = index;
@@ -162,7 +162,7 @@ impl Holder {
             if good.contains(&(group, epoch)) {
                 self.confirm(group, epoch, deadline, now);
             } else if self.is_closed(group, epoch) {
-                // As a rule the leader is about to apply the grant itself.
+                // Usually the leader has not applied the grant yet, so retry soon.
                 self.renew_at = self.renew_at.min(now.after(self.timing.heartbeat));
             }
         }
@@ -203,8 +203,8 @@ impl Holder {
         self.renew_if_due(now);
     }
 
-    /// The machine was suspended or its clocks were stopped. What was sent before is worth
-    /// nothing: on this clock it may look younger than it is.
+    /// The machine was suspended or its clocks were stopped. Renewals in flight are discarded: by
+    /// this clock they may look more recent than they are.
     pub fn handle_clock_jump(&mut self, now: BootNanos) {
         self.commands.retain(|command| !matches!(command, HolderCommand::Renew { .. }));
         self.in_flight.clear();
@@ -327,9 +327,9 @@ impl Holder {
         *last = epoch.max(*last);
     }
 
-    /// What the shell has not yet been given must not open what is closed here.
+    /// Queues a `Close`, and drops the group's queued `OpenUntil` commands.
     fn close(&mut self, group: GroupId, epoch: Epoch, why: Closed) {
-        // As a rule there are none, however many leases end at once.
+        // Usually none is queued, so closing many leases at once needs no scan.
         if self.openings > 0 {
             self.commands.retain(
                 |command| !matches!(command, HolderCommand::OpenUntil { group: one, .. } if *one == group),

@@ -69,11 +69,11 @@
 //! state, be confirmed, and open the address ([`Grantor::retired`]). And a report is about one
 //! departure: the address may come back and leave again.
 //!
-//! That list names who held the group when the address left. A node that held it before, and is
-//! granted it again later, may have a kernel that still follows the log of its first time. So it
-//! opens an epoch only once its kernel follows the log to that grant
-//! ([`Holder::handle_programmed`]): every departure before it is behind this node then, and for
-//! each one after it the list names this node.
+//! That list names the group's holder at the time the address left. An earlier holder that is
+//! granted the group again may have a kernel that still reflects its earlier lease. So a node opens
+//! an epoch only once its kernel reflects the log up to that grant ([`Holder::handle_programmed`]):
+//! it has then removed every address that left earlier, and the list names it for every address
+//! that leaves later.
 //!
 //! # What it rests on
 //!

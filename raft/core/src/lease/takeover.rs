@@ -10,9 +10,9 @@ use super::Timing;
 /// A voter's answer to "when did you last acknowledge a leader before me?"
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastAcknowledged {
-    /// By the voter's clock, when it answered; since its start, where it never did.
+    /// Measured by the voter when it answered. If it never acknowledged: the time since its start.
     pub ago: Duration,
-    /// By this node's clock. For this node itself: when it looked.
+    /// By this node's clock. For this node's own answer: when it read its record.
     pub received_at: BootNanos,
 }
 
@@ -54,7 +54,7 @@ pub fn takeover(
 pub struct Acknowledgements<V> {
     /// The greatest leader acknowledged since the start, and when last.
     latest: Option<(V, BootNanos)>,
-    /// When any leader before that was last acknowledged: the start counts as one.
+    /// When an older leader was last acknowledged. The process's start counts as such a time.
     before: BootNanos,
 }
 

@@ -12,8 +12,8 @@ const MILLION: u128 = 1_000_000;
 /// The largest `max_clock_drift_ppm` that makes sense: a clock a tenth off is broken.
 const DRIFT_PPM_MAX: u32 = 100_000;
 
-/// Every member of a cluster runs with the same: a holder that counts a longer ttl than its
-/// leader does would still answer when the leader gives its lease away.
+/// All members must use the same timing: a holder with a longer ttl than its leader's would still
+/// answer when the leader reassigns its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timing {
     /// How long a confirmed renewal is good for, from the instant it was sent.
@@ -24,8 +24,8 @@ pub struct Timing {
     /// Raft's: a follower stands for election after a random time between these two.
     pub election_min: Duration,
     pub election_max: Duration,
-    /// What the holder stops early by and the grantor waits longer by: the time between reading
-    /// a clock and acting on it.
+    /// The holder stops this much earlier and the grantor waits this much longer, to cover the time
+    /// between reading a clock and acting on it.
     pub margin: Duration,
     /// What a renewal may take beyond an election, before a healthy holder loses its lease.
     pub slack: Duration,
@@ -113,7 +113,7 @@ impl Timing {
         }
     }
 
-    /// The profile that these are, if they are one's.
+    /// The profile that has exactly these timings, if any.
     #[must_use]
     pub fn name(&self) -> Option<Profile> {
         Profile::ALL.into_iter().find(|profile| Self::profile(*profile) == *self)

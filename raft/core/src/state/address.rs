@@ -5,7 +5,7 @@ use leasehold_model::NodeId;
 use super::{Outcome, State};
 
 impl State {
-    /// Why `node` can't be reached at `address`: another member is.
+    /// The reason to refuse `address` for `node`, if another member already has it.
     #[must_use]
     pub fn address_taken(&self, node: NodeId, address: &str) -> Option<String> {
         let mut others = self.members.iter().filter(|(id, _)| **id != node);

@@ -86,7 +86,7 @@ impl State {
         self.applied = index;
     }
 
-    /// Records the blank entry with which a leader begins. Nobody completes its predecessor's draft.
+    /// Records a new leader's blank entry, and drops the previous leader's unfinished draft.
     pub fn begin_term(&mut self, index: u64) {
         self.skip(index);
         self.draft = None;
@@ -137,14 +137,14 @@ impl State {
         Outcome::Applied { revision: self.revision, changed: true }
     }
 
-    /// Gives each director that joined its shares, and takes them from one that was removed.
+    /// Creates the shares of directors that joined, and drops those of removed directors.
     fn follow_members(&mut self, index: u64, at: u64) {
         if !self.shares.is_empty() {
             self.regroup(index, at, &self.config.clone());
         }
     }
 
-    /// Makes the groups and their leases those of `next`.
+    /// Reconciles the groups and their leases with `next`.
     fn regroup(&mut self, index: u64, at: u64, next: &Config) {
         let (groups, shares) = (self.groups_of(next), self.shares_of(next));
         self.retire_departing(index, next, &groups, &shares);
@@ -175,8 +175,8 @@ impl State {
         groups
     }
 
-    /// Every address that `next` takes out of a group with a holder: that holder may answer for
-    /// it until it is heard of again.
+    /// Marks as retiring every address that `next` takes out of a held group: the holder may answer
+    /// for it until it has applied the change.
     fn retire_departing(
         &mut self,
         index: u64,
@@ -203,7 +203,7 @@ impl State {
         }
     }
 
-    /// A real server that comes back later is another one: nobody has said anything of it.
+    /// Drops the overrides of removed real servers, so one that is added again starts without any.
     fn forget_overrides_of_removed(&mut self, next: &Config) {
         let stays = |name: &RealName| next.real_server(name).is_some();
         if !self.overrides.keys().all(stays) {
@@ -260,7 +260,7 @@ impl State {
         next: Option<NodeId>,
         cause: Cause,
     ) -> Outcome {
-        // Also where the group itself is gone: its addresses may be waiting for this.
+        // Even if the group was removed: its retiring addresses may be waiting for this release.
         self.end_of(group, epoch);
         let next = next.filter(|node| self.may_hold(group, *node));
         let Some(lease) = self.leases.get_mut(&group) else { return Outcome::Stale };
@@ -316,7 +316,8 @@ impl State {
     }
 
     fn retired(&mut self, items: &[Retiring]) -> Outcome {
-        // The first release does not say the zone. What left a group with one entry goes together.
+        // Ignore the zone, which the first release omits. An address that left a group in one entry
+        // is retired in all zones together.
         let named = |one: &Retiring| (one.vip.address, one.group, one.epoch, one.holder, one.index);
         let items: BTreeSet<_> = items.iter().map(named).collect();
         self.retiring.retain(|one| !items.contains(&named(one)));
@@ -341,7 +342,7 @@ impl State {
         }
         member.format = format;
         if incarnation == member.incarnation {
-            // Said again, for those who could not take it in before.
+            // The same start, repeated to announce a format that older members did not record.
             return Outcome::Done;
         }
         member.incarnation = incarnation;

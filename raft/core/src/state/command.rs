@@ -27,11 +27,11 @@ pub enum Command {
     },
     /// Replace the configuration; refused where `if_revision` is not the one in force.
     Apply {
-        /// Shared: the log's cache, whoever replicates it and the state have one copy.
+        /// The log's cache, the replication tasks and the state share one copy.
         config: Arc<Config>,
         #[serde(default)]
         if_revision: Option<Revision>,
-        /// Absent in what versions before it proposed.
+        /// Absent in entries from versions without notes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         note: Option<Note>,
     },
@@ -55,8 +55,8 @@ pub enum Command {
         next: Option<NodeId>,
         cause: Cause,
     },
-    /// Several of the three kinds around this, each of another group, as one entry: what befalls
-    /// a thousand leases at once costs one write and one look at the state. Since format 2.
+    /// Several `Grant`, `Release` or `Handover` commands, each for a different group, in one entry:
+    /// changing a thousand leases costs one write and one state update. Since format 2.
     Leases {
         changes: Vec<Command>,
     },
@@ -116,14 +116,14 @@ pub enum Command {
         node: NodeId,
         address: String,
     },
-    /// The operator's word on a real server, or its end where there is none. Refused where the
+    /// Set an operator's override of a real server, or clear it if `word` is absent. Refused if the
     /// configuration has no such real server.
     Override {
         real_server: RealName,
         #[serde(default)]
         word: Option<Override>,
     },
-    /// The node's certificate stops counting; what it held is reassigned when it must be over.
+    /// Remove a member. Its certificate is refused, and its leases are reassigned once expired.
     Remove {
         node: NodeId,
     },
@@ -157,11 +157,11 @@ pub enum Outcome {
     Conflict {
         expected: Revision,
         in_force: Revision,
-        /// Of the one in force.
+        /// The origin of the revision in force.
         #[serde(default)]
         origin: Option<Origin>,
     },
-    /// Of each change of a [`Command::Leases`], in their order.
+    /// The outcome of each change of a [`Command::Leases`], in order.
     Each(Vec<Outcome>),
     /// It was about an epoch that had passed, or a draft that was dropped. Nothing changed.
     Stale,

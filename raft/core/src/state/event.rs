@@ -43,7 +43,7 @@ pub enum What {
         node: String,
         lost_ms: u64,
     },
-    /// As the checks of the director that serves it find.
+    /// A real server went up or down, according to the serving director's health checks.
     RealServer {
         node: String,
         virtual_server: String,
@@ -62,7 +62,7 @@ pub enum What {
         node: String,
         repair: String,
     },
-    /// So many changes of real servers and repairs came too fast to be recorded.
+    /// `count` real server changes and repairs came too fast to be recorded.
     Omitted {
         node: String,
         count: u64,
@@ -159,7 +159,7 @@ pub enum Act {
 #[serde(rename_all = "snake_case")]
 pub enum News {
     Event(Event),
-    /// Of the move of `instance` in `epoch`.
+    /// The leader's details for the move of `instance` in `epoch`.
     Account {
         epoch: Epoch,
         instance: String,

@@ -30,7 +30,7 @@ const SHARED: u8 = 4;
 /// The first format in which a revision is stored as its changes.
 pub const CHANGES: u8 = 3;
 
-/// What members read that never said so.
+/// The format assumed for a member that never announced one.
 pub const FIRST: u8 = 1;
 
 /// For `serde`, which leaves out what the first release did not have.
@@ -83,7 +83,7 @@ fn format_of(config: &Config) -> u8 {
         return 3;
     }
     let mut seen = BTreeSet::new();
-    // The first release would take an address that is there twice for one, and open it for either
+    // The first release would treat an address on two links as one address, and open it for either
     // lease.
     let is_first = |one: &Instance| {
         one.track_gateway.is_empty() && one.vips().all(|vip| seen.insert(vip.address))
@@ -138,7 +138,7 @@ fn uses_routing(config: &Config) -> bool {
 }
 
 impl State {
-    /// The latest format that every member reads. One that joined and never ran is not waited for.
+    /// The latest format that every member reads, ignoring members that never started.
     #[must_use]
     pub fn format_read(&self) -> u8 {
         self.ran().map(|member| member.format).min().unwrap_or(FIRST)

@@ -24,19 +24,19 @@ pub const BYTES_KEPT: u64 = 16 << 20;
 /// The longest message of a change, in bytes.
 pub const MESSAGE_MAX: usize = 1024;
 
-/// What its proposer says of a change.
+/// The proposer's description of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     /// `client NAME`, or `uid N (NAME)`.
     pub author: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Length of the document as JSON. The proposer counts, or members of two versions, which
-    /// write the same document in two ways, would not drop the same revisions.
+    /// Length of the document as JSON. The proposer counts it: different versions may serialize a
+    /// document differently, and would then drop different revisions.
     pub bytes: u64,
 }
 
-/// How a revision came to be.
+/// When and by whom a revision was made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// By the leader's wall clock; for people to read.
@@ -49,7 +49,7 @@ pub struct Origin {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Past {
     revision: Revision,
-    /// Absent for a change made by a version that noted none.
+    /// Absent if the change was made by a version without notes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
     config: Arc<Config>,
@@ -58,17 +58,17 @@ struct Past {
     unshared_bytes: Option<u64>,
 }
 
-/// The past, as far as it is kept. Where nothing was ever noted it is empty, and is left out of a
-/// snapshot, so that versions before it can read that.
+/// The revisions that are kept. Until a change has a note this is empty and omitted from snapshots,
+/// so that versions without a history can read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// Of the document in force.
+    /// The origin of the document in force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     latest: Option<Origin>,
     /// The oldest first.
     #[serde(default)]
     past: VecDeque<Arc<Past>>,
-    /// Whatever revisions there were up to this one are not kept.
+    /// Revisions up to and including this one are not kept.
     #[serde(default)]
     dropped: Revision,
 }
@@ -81,16 +81,16 @@ pub struct Revised<'a> {
     pub config: &'a Arc<Config>,
 }
 
-/// Why a revision can't be had; says what its neighbours are.
+/// Why a revision is not available, with the nearest ones that are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotKept {
     /// No document was ever applied.
     Empty(Revision),
     /// It was dropped, or there never was one of this number.
     Dropped { asked: Revision, oldest: Revision },
-    /// There was none: the log had something else there.
+    /// The log entry at this index was not a revision.
     Between { asked: Revision, below: Revision, above: Revision },
-    /// It is yet to come.
+    /// The number is above the revision in force.
     Later { asked: Revision, latest: Revision },
 }
 
@@ -119,7 +119,7 @@ impl fmt::Display for NotKept {
 }
 
 impl History {
-    /// Those that are kept beside the one in force.
+    /// The past documents, without the one in force.
     pub(super) fn documents(&self) -> impl Iterator<Item = &Config> {
         self.past.iter().map(|past| &*past.config)
     }
@@ -128,7 +128,7 @@ impl History {
         self.past.iter_mut().map(|past| &mut Arc::make_mut(past).config)
     }
 
-    /// Whether a document is kept on the strength of what it shares with the next.
+    /// Whether any past document is counted only by the bytes it does not share with the next.
     pub(super) fn is_shared(&self) -> bool {
         self.past.iter().any(|past| past.unshared_bytes.is_some())
     }
@@ -137,15 +137,15 @@ impl History {
         *self == Self::default()
     }
 
-    /// `replaced`, the document in force until now, gives way to one that `origin` tells of.
+    /// Records the replaced document. `origin` describes the new one.
     fn push(
         &mut self,
         (revision, config): (Revision, Arc<Config>),
         origin: Option<Origin>,
         unshared_bytes: Option<u64>,
     ) {
-        // Of times when nothing was noted, members know as much as their snapshots happen to
-        // say: nothing is kept of them but the last document, whoever's snapshot it comes from.
+        // Members' snapshots differ in what they know of revisions without notes. Keep only the
+        // last such document, so that the history is the same on every member.
         let noted = self.latest.is_some() || !self.past.is_empty();
         if !noted && origin.is_none() {
             return;
@@ -165,8 +165,8 @@ impl History {
         self.trim();
     }
 
-    /// Nobody counted the bytes of a document without a note. One may be kept all the same: where
-    /// another one comes, it goes, and what is older with it.
+    /// A document without a note has no known size, so at most one is kept. Drops that document and
+    /// all older ones, to make room for another.
     fn drop_to_uncounted(&mut self) {
         let Some(at) = self.past.iter().rposition(|one| one.origin.is_none()) else { return };
         self.dropped = self.past[at].revision;
@@ -186,7 +186,7 @@ impl History {
 }
 
 impl State {
-    /// Puts `config` in force, which is another one.
+    /// Puts `config` in force. It must differ from the current configuration.
     pub(super) fn revise(
         &mut self,
         index: u64,
@@ -219,7 +219,7 @@ impl State {
         past.chain((self.revision > Revision(0)).then(|| self.in_force()))
     }
 
-    /// Whatever revisions there were up to this one are not kept. 0: none was dropped.
+    /// Revisions up to and including this one are not kept. 0: none was dropped.
     #[must_use]
     pub fn dropped(&self) -> Revision {
         if self.history.is_empty() {

@@ -60,9 +60,9 @@ pub struct Silence {
     pub message: String,
 }
 
-/// What an entry's events need of the state before it.
+/// The parts of the state before an entry that are needed to build its events.
 pub(super) struct Before {
-    /// Of each group that the entry may move.
+    /// The previous holder of each group that the entry may move.
     holders: BTreeMap<GroupId, Option<NodeId>>,
     asked: Option<What>,
 }

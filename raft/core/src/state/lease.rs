@@ -3,7 +3,7 @@
 use leasehold_model::{Cause, Epoch, GroupId, NodeId, Zoned};
 use serde::{Deserialize, Serialize};
 
-/// Who may hold a group. Whether the holder does hold it right now, its own deadline tells.
+/// Which node may hold a group. Only the holder's own deadline tells whether it does right now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// Absent: free for anyone.
@@ -13,7 +13,7 @@ pub struct Lease {
     /// When, by the proposer's wall clock; for people to read.
     pub since_unix_ms: u64,
     pub cause: Cause,
-    /// The holder is to release in favour of this node. Of a share: this node serves its own.
+    /// The holder must release in favour of this node. For a share, that node serves its own share.
     #[serde(default)]
     pub handover: Option<NodeId>,
 }
@@ -24,7 +24,7 @@ pub struct Lease {
 /// old holder has reported an applied index of at least `index`, or its epoch is over.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Retiring {
-    /// By the configuration's names for interfaces.
+    /// The zone follows the configuration's interface names.
     #[serde(flatten)]
     pub vip: Zoned,
     pub group: GroupId,

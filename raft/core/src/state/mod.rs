@@ -45,14 +45,13 @@ pub use view::{Elsewhere, Held};
 pub struct State {
     /// The index of the last entry applied.
     pub applied: u64,
-    /// The cluster's name for itself, for good.
+    /// The cluster's permanent identifier.
     pub cluster: String,
     pub members: BTreeMap<NodeId, Member>,
     pub revision: Revision,
     /// Shared: a state is copied with every batch of entries, and this is the bulk of it.
     pub config: Arc<Config>,
-    /// Absent in what versions before it wrote; where it says nothing it is left out, so that
-    /// those can read this.
+    /// Absent in snapshots of older versions. Omitted while empty, so that they can read ours.
     #[serde(default, skip_serializing_if = "nothing_noted")]
     pub history: Arc<History>,
     /// The revision that is being sent, if it needs several entries.
@@ -71,8 +70,8 @@ pub struct State {
     pub retiring: Vec<Retiring>,
     /// Where the operator moved a group to. Outranks priority until the group leaves that node.
     pub pins: BTreeMap<GroupId, NodeId>,
-    /// What operators say of real servers, each of which is in `config`. Absent in what versions
-    /// before it wrote; where there are none it is left out, so that those can read this.
+    /// Operators' overrides of real servers in `config`. Absent in snapshots of older versions.
+    /// Omitted while empty, so that they can read ours.
     #[serde(default, with = "pairs", skip_serializing_if = "none_said")]
     pub overrides: Arc<Overrides>,
     /// Unused join tokens by the hex SHA-256 of their secret.
@@ -80,7 +79,7 @@ pub struct State {
     /// Earlier versions skip this and `silence` when they read a snapshot.
     #[serde(default)]
     pub journal: Arc<Journal>,
-    /// The latest one, which may be over.
+    /// The latest silence, which may have ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
 }
@@ -95,7 +94,7 @@ pub struct Member {
     /// Holds nothing until undrained.
     #[serde(default)]
     pub drained: bool,
-    /// The operator wants its vote. It has one as soon as it has caught up.
+    /// The operator wants this member to vote. It becomes a voter once it has caught up.
     #[serde(default)]
     pub votes: bool,
     /// The number of the daemon's latest start. A daemon uses no lease before the log says that
@@ -111,7 +110,7 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     pub role: Role,
-    /// Milliseconds of the Unix epoch, by the clock of whoever proposes the admission.
+    /// Milliseconds of the Unix epoch, by the clock of the node that proposes the admission.
     pub expires_unix_ms: u64,
 }
 

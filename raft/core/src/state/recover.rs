@@ -12,18 +12,18 @@ use super::{Lease, State};
 /// thousand entries a second, which no cluster writes; 2^64 bears four thousand million recoveries.
 pub const RECOVERY_GAP: u64 = 1 << 32;
 
-/// A holder that was lost. No node ever has this number.
+/// Stands for a holder in the lost cluster. No node ever has this number.
 pub(super) const LOST: NodeId = NodeId(0);
 
 impl State {
     /// The state that `survivor` starts the cluster `cluster` with, as its node 1 and only member.
     ///
-    /// The configuration and its revision stay. Everything is held by nobody that can be named:
-    /// whoever held it is gone for good, says the operator, and its kernel answers until the
-    /// lease has run out, which the first leader waits for. Indices, and with them epochs, go on [`RECOVERY_GAP`] after the
-    /// last one here: a fencing token of the lost cluster, also one that the lost majority granted
-    /// without this member, is older than any of the new one's. Tokens go: they name the lost
-    /// cluster's CA.
+    /// The configuration and its revision stay. Every lease gets the placeholder holder `LOST`: the
+    /// operator says that the old holder is gone, but its kernel may answer until the lease
+    /// expires, so the first leader waits for that. Indices, and thus epochs, continue
+    /// [`RECOVERY_GAP`] after the last one here, so every fencing token of the lost cluster, even
+    /// one unknown to this member, is older than any new one. Join tokens are dropped: they name
+    /// the lost cluster's CA.
     ///
     /// None, where `survivor` is no member.
     #[must_use]

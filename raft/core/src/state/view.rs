@@ -1,4 +1,4 @@
-//! Questions to the state.
+//! Read-only queries on the state.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ impl Elsewhere {
     #[must_use]
     pub fn holds_back(&self, instance: &Instance, vip: &Vip) -> bool {
         let vip = instance.zoned(vip);
-        // What the first release noted has no zone: it may be any.
+        // Entries from the first release have no zone, so they match every zone.
         self.exclusive.contains(&vip)
             || self.exclusive.contains(&Zoned { zone: 0, ..vip })
             || (!instance.shared && self.shared.contains(&vip))
