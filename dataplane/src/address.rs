@@ -1,7 +1,7 @@
 //! Addresses: reading what is bound, binding, unbinding, and renewing lifetimes.
 //!
-//! The lifetime is the last resort of three: a VIP whose daemon and guard are both gone is unbound
-//! by the kernel. It is coarse, so the fence is what closes.
+//! The address lifetime is the last of three safeguards: if daemon and guard are both gone, the
+//! kernel unbinds the VIP. Lifetimes are coarse, so it is the fence that stops traffic on time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,9 +22,9 @@ use crate::netlink::{connect, dump};
 /// How many requests are on their way to the kernel at once.
 const IN_FLIGHT: usize = 128;
 
-/// No VIP is bound for longer. An address that lives on for good, or as long as a lease of DHCP,
-/// was not bound by a director, this start's or an earlier one's: the lifetime in the kernel is the
-/// record of what is ours, and no crash can part the two.
+/// The longest lifetime of a VIP. A permanent address, or one with a DHCP lease's lifetime, was not
+/// bound by this or an earlier run of the director. The lifetime thus marks our addresses, and no
+/// crash can separate the mark from the address.
 const OURS_AT_MOST_S: u32 = 60;
 
 /// The addresses of this network namespace.
@@ -37,7 +37,7 @@ impl Addresses {
     /// Opens a netlink socket in the calling thread's network namespace.
     ///
     /// # Errors
-    /// Where the kernel gives none.
+    /// If the socket can't be opened.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -45,7 +45,7 @@ impl Addresses {
         Ok(Self { handle: connect(false)? })
     }
 
-    /// The connection, for those who ask about interfaces.
+    /// The netlink connection, for callers that query interfaces.
     #[must_use]
     pub fn handle(&self) -> &Handle {
         &self.handle
@@ -69,9 +69,9 @@ impl Addresses {
         dump(&self.handle, request, "addresses", pick).await
     }
 
-    /// Does these, many at a time, in the order of what goes and what comes.
+    /// Applies `ops`, many at a time: first all unbinds, then all binds.
     ///
-    /// `valid_for` is rounded up to whole seconds; absent, the addresses stay for good.
+    /// `valid_for` is rounded up to whole seconds; `None` makes the addresses permanent.
     ///
     /// # Errors
     /// The first failure; the others have been tried all the same. To unbind what is not bound,
@@ -138,7 +138,7 @@ impl Addresses {
         bound: &Bound,
         links: &BTreeMap<String, Link>,
     ) -> Result<(), DataplaneError> {
-        // An interface takes its addresses with it.
+        // If the interface is gone, so are its addresses.
         let Some(link) = links.get(&bound.interface) else { return Ok(()) };
         let mut message = AddressMessage::default();
         message.header.family = match bound.address {
@@ -148,7 +148,7 @@ impl Addresses {
         message.header.index = link.index;
         message.header.prefix_len = bound.prefix;
         message.attributes.push(AddressAttribute::Local(bound.address));
-        // Without it the kernel does not look at the prefix, and removes the first that it finds.
+        // Without `IFA_ADDRESS` the kernel ignores the prefix and removes the first match.
         message.attributes.push(AddressAttribute::Address(bound.address));
         match self.handle.address().del(message).execute().await {
             Err(rtnetlink::Error::NetlinkError(error))
@@ -167,7 +167,7 @@ impl Addresses {
 
 fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Duration>) {
     let attributes = &mut message.attributes;
-    // rtnetlink derives a broadcast address from the prefix; ours has one where it was given one.
+    // rtnetlink derives a broadcast address from the prefix; set one only if it is configured.
     attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
     match binding.address {
         IpAddr::V4(_) => {
@@ -176,8 +176,8 @@ fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Durat
             message.header.scope = AddressScope::from(scope_number(binding.scope));
         }
         IpAddr::V6(_) => {
-            // The lease has decided whose it is: there is nothing to detect, and no second to
-            // wait for.
+            // Skip duplicate address detection and its one-second delay: the lease has already
+            // decided who holds the address.
             message.header.flags |= AddressHeaderFlags::Nodad;
             attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
         }
@@ -188,8 +188,8 @@ fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Durat
         let seconds = u32::try_from(whole).unwrap_or(u32::MAX - 1).max(1);
         let mut lifetime = CacheInfo::default();
         lifetime.ifa_valid = seconds;
-        // An IPv6 address is preferred as the source of new connections the newer it is. A VIP
-        // that may go at any moment is no source for ours.
+        // IPv6 prefers newer addresses as the source of new connections. A VIP may move at any
+        // moment, so mark it deprecated.
         lifetime.ifa_preferred = match binding.address {
             IpAddr::V4(_) => seconds,
             IpAddr::V6(_) => 0,

@@ -19,23 +19,23 @@ use crate::{DataplaneError, links, sysctl};
 /// How often a full device queue is waited for before the rest of a burst is given up.
 const MAX_WAITS: u32 = 20;
 const WAIT: Duration = Duration::from_millis(1);
-/// Frames sent before others on the runtime get their turn.
+/// Frames sent before yielding to other tasks.
 const BURST: usize = 64;
 
-/// Says where VIPs are.
+/// Announces VIPs to the neighbours on their links.
 #[derive(Clone, Debug)]
 pub struct Announcer {
     handle: Handle,
 }
 
-/// The form in which an interface's neighbours are told.
+/// An interface's link type and hardware address, which determine the frame format.
 enum Wire {
     Ethernet(Mac),
     Infiniband(Infiniband),
 }
 
 impl Announcer {
-    /// By the connection of others.
+    /// Uses an existing netlink connection.
     #[must_use]
     pub fn new(handle: Handle) -> Self {
         Self { handle }
@@ -44,7 +44,7 @@ impl Announcer {
     /// Announces each of `vips`, by the interface that it is on, once.
     ///
     /// An interface without neighbours, or of neither Ethernet nor InfiniBand, is passed over.
-    /// Frames go out through the fence: what is closed is not announced.
+    /// Frames pass through the fence, so a VIP whose slot is closed is not announced.
     ///
     /// # Errors
     /// The first failure; the other interfaces have been tried all the same.
@@ -70,7 +70,7 @@ impl Announcer {
                 continue;
             };
             let interface = interface.to_owned();
-            // As the kernel says it where it is asked.
+            // Set the router flag as the kernel does in its solicited advertisements.
             let router = sysctl::is_ipv6_router(&interface);
             let frame = |address: IpAddr| match wire {
                 Wire::Ethernet(mac) => announcement(address, *mac, router),
@@ -88,7 +88,7 @@ impl Announcer {
         outcome
     }
 
-    /// What the neighbours of each interface understand.
+    /// The link type and hardware address of each interface.
     async fn wires(
         &self,
         links: &BTreeMap<String, LinkAddr>,
@@ -97,7 +97,7 @@ impl Announcer {
         let ethernet = ethernet
             .filter_map(|(name, link)| Some((name.clone(), Wire::Ethernet(Mac(link.addr()?)))));
         let mut wires: BTreeMap<String, Wire> = ethernet.collect();
-        // Their addresses are longer than what a socket's address has room for.
+        // InfiniBand addresses do not fit in a `sockaddr_ll`, so read them by netlink.
         if links.values().any(|link| link.hatype() == libc::ARPHRD_INFINIBAND) {
             let ports = links::read(&self.handle).await?;
             let ports = ports.iter().filter_map(infiniband);
@@ -121,7 +121,7 @@ fn packet_addresses() -> io::Result<BTreeMap<String, LinkAddr>> {
     Ok(entries.collect())
 }
 
-/// The port that the kernel tells of, where it is one.
+/// The name and addresses of a link, if it is an InfiniBand port.
 fn infiniband(message: &LinkMessage) -> Option<(String, Infiniband)> {
     if message.header.link_layer_type != LinkLayerType::Infiniband {
         return None;
@@ -139,7 +139,7 @@ fn infiniband(message: &LinkMessage) -> Option<(String, Infiniband)> {
     Some((name?, Infiniband { address: address?, broadcast: broadcast? }))
 }
 
-/// Sends one announcement of each; returns how many were not taken.
+/// Sends one announcement per address; returns how many could not be sent.
 async fn burst(
     link: &LinkAddr,
     addresses: &[IpAddr],
@@ -169,7 +169,7 @@ async fn burst(
 }
 
 fn open(link: &LinkAddr) -> io::Result<OwnedFd> {
-    // No protocol: it sends and never hears.
+    // Protocol 0: the socket only sends, and receives nothing.
     let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
     bind(socket.as_raw_fd(), link)?;
     Ok(socket)

@@ -1,4 +1,4 @@
-//! Whatever of the kernel forwards packets to real servers, behind one set of questions.
+//! One interface to the kernel's load balancers, IPVS and nftables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -32,14 +32,14 @@ pub enum Balancer {
     Nftables(Nftables),
 }
 
-/// What a pass is to bring about.
+/// The desired state for one reconcile pass.
 #[derive(Debug)]
 pub struct Wishes<'a> {
     pub table: &'a Table,
-    /// Services that are ours to remove where the table lacks them.
+    /// Services that we own, and remove if `table` lacks them.
     pub owned: &'a BTreeSet<Key>,
     pub sync: Option<&'a Sync>,
-    /// The configuration no longer has a sync daemon that it had.
+    /// The sync daemon was removed from the configuration: stop it.
     pub end_sync: bool,
     pub timeouts: Option<LvsTimeouts>,
     /// How long a real server that left may keep its connections.
@@ -53,18 +53,18 @@ pub type Failures = BTreeMap<Key, String>;
 #[derive(Debug, Default)]
 pub struct Done {
     pub failures: Failures,
-    /// Why connections are not copied as they should be, if they are not.
+    /// Why connection synchronisation could not be set up, if it failed.
     pub unsynced: Option<String>,
-    /// The services of the table as they were before it.
+    /// The actual state of the table's services before the pass.
     pub before: BTreeMap<Key, Existing>,
-    /// Somebody else has services with persistence in this kernel.
+    /// The kernel has persistent services that are not ours.
     pub others_persist: bool,
 }
 
-/// Removes the services that a daemon, which is gone, noted in its journal, and its sync daemon.
+/// Removes the services and the sync daemon that a dead daemon recorded in its journal.
 ///
 /// # Errors
-/// Where the kernel can't be talked to. What it refuses stays in the journal.
+/// If the kernel can't be reached. Whatever it refuses to remove stays in the journal.
 pub fn clear(journal: &Path) -> Result<(), BalancerError> {
     let mut journal = Journal::open(journal).map_err(BalancerError::Journal)?;
     if journal.is_empty() {
@@ -96,11 +96,11 @@ pub fn clear(journal: &Path) -> Result<(), BalancerError> {
     Ok(())
 }
 
-/// Removes what nftables has of ours. Nothing waits for it: IPVS serves without.
+/// Removes our nftables table. A failure is only logged: IPVS works regardless.
 fn clear_nftables() {
     let cleared = match Nftables::open() {
         Ok(mut nftables) => nftables.clear(),
-        // Without its program, or the kernel's part, it was never used.
+        // Without `nft` or kernel support, we never created a table.
         Err(NftError::Missing | NftError::Refused(_)) => Ok(()),
         Err(error) => Err(error),
     };
@@ -110,16 +110,15 @@ fn clear_nftables() {
 }
 
 impl Balancer {
-    /// Opens the balancer that the configuration asks for, and removes from the other one what is
-    /// ours.
+    /// Opens the configured balancer, and removes our services from the other one.
     ///
     /// # Errors
-    /// Where this kernel has none such.
+    /// If this kernel lacks that balancer.
     pub fn open_alone(choice: Dataplane, owned: &BTreeSet<Key>) -> Result<Self, BalancerError> {
         let opened = Self::open(choice)?;
         match &opened {
             Self::Ipvs(_) => clear_nftables(),
-            // Looked for, and not loaded for this.
+            // Only if IPVS is already loaded: do not load it just to clean up.
             Self::Nftables(_) if Path::new("/proc/net/ip_vs").exists() => {
                 let left = Ipvs::open()?.retire(&Table::new(), owned)?;
                 if let Some((key, why)) = left.into_iter().next() {
@@ -134,7 +133,7 @@ impl Balancer {
     /// Opens the balancer that the configuration asks for.
     ///
     /// # Errors
-    /// Where this kernel has none such.
+    /// If this kernel lacks that balancer.
     pub fn open(choice: Dataplane) -> Result<Self, BalancerError> {
         match choice {
             Dataplane::Ipvs => Ok(Self::Ipvs(Ipvs::open()?)),

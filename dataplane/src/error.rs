@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use leasehold_fence::FenceError;
 use leasehold_model::GroupId;
 
-/// Why the kernel was not brought to where it should be.
+/// Why the kernel could not be brought to the desired state.
 #[derive(Debug, thiserror::Error)]
 pub enum DataplaneError {
     #[error(transparent)]

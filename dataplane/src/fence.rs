@@ -1,4 +1,4 @@
-//! The fence in the words of the rest: groups and instants instead of slots and numbers.
+//! Wraps the fence crate in the daemon's types: groups and instants instead of slots and numbers.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,10 +22,10 @@ pub struct Gate(raw::Gate);
 pub struct Fence(raw::Fence);
 
 impl Gate {
-    /// Takes hold of the fence pinned in `pin_dir`, and neither loads nor attaches anything.
+    /// Opens the maps of the fence pinned in `pin_dir`; loads and attaches nothing.
     ///
     /// # Errors
-    /// Where there is none, or something else in its place.
+    /// If there is no fence, or the pins are not those of a fence.
     pub fn adopt(pin_dir: &Path) -> Result<Self, FenceError> {
         raw::Gate::adopt(pin_dir).map(Self)
     }
@@ -93,7 +93,7 @@ impl Fence {
     /// [`raw::Fence::open`].
     ///
     /// # Errors
-    /// Where the kernel has no BPF for us, or something else is in the fence's place.
+    /// If BPF is unavailable, or the pins are not those of a fence.
     pub fn open(pin_dir: &Path) -> Result<Self, FenceError> {
         raw::Fence::open(pin_dir, zone_of).map(Self)
     }
@@ -106,7 +106,7 @@ impl Fence {
         self.0.gate().map(Gate)
     }
 
-    /// Hangs the fence on every interface but the loopback; the names of those it was not on.
+    /// Attaches the fence to every interface but the loopback; returns those that lacked it.
     ///
     /// # Errors
     /// Where the kernel refuses; the others have been tried all the same.
@@ -132,8 +132,8 @@ impl Fence {
         self.0.set_vips(&wanted)
     }
 
-    /// Other nodes' fences that hang on interfaces of this network namespace and guard some of
-    /// `ours`: a packet must pass them all.
+    /// Other nodes' fences that are attached in this network namespace and guard some of `ours`.
+    /// They matter because a packet must pass every fence.
     ///
     /// # Errors
     /// Where the kernel does not say.
@@ -154,8 +154,8 @@ impl Fence {
         Ok(found)
     }
 
-    /// The fences pinned below `parent` that hang on interfaces of this network namespace, each
-    /// node's in a directory of its own.
+    /// The fences pinned below `parent`, one directory per node, that are attached in this network
+    /// namespace.
     ///
     /// # Errors
     /// Where the kernel does not say.
@@ -166,7 +166,7 @@ impl Fence {
     /// Takes the fence pinned in `pin_dir` down, in this network namespace.
     ///
     /// # Errors
-    /// Where the kernel refuses. A fence that is not there is taken down.
+    /// If the kernel refuses. An absent fence is not an error.
     pub fn remove(pin_dir: &Path) -> Result<(), FenceError> {
         raw::Fence::remove(pin_dir)
     }

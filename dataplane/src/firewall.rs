@@ -1,7 +1,7 @@
-//! Whether a firewall drops what this machine passes on: base chains of nftables on the forward
-//! hook whose policy is to drop. `iptables` has its chains there too, unless it is the legacy one.
+//! Detects firewalls that drop forwarded packets: nftables base chains on the forward hook with a
+//! drop policy. This covers `iptables` too, except `iptables-legacy`.
 //!
-//! The kernel is asked itself: it needs no program, and costs one message for each chain.
+//! Queries the kernel by netlink, which needs no external program and one message per chain.
 //!
 //! ```text
 //!  0          16                                   20
@@ -46,7 +46,7 @@ const BUFFER: usize = 1 << 16;
 /// A chain that drops what its rules do not accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dropping {
-    /// Absent: both.
+    /// `None`: both IPv4 and IPv6.
     pub family: Option<Family>,
     pub table: String,
     pub chain: String,
@@ -75,7 +75,7 @@ impl fmt::Display for Dropping {
 /// The chains of this network namespace that drop forwarded packets by policy.
 ///
 /// # Errors
-/// Where the kernel does not say. One without nftables has none.
+/// If the dump fails. A kernel without nftables yields an empty list.
 pub fn forward_drops() -> io::Result<Vec<Dropping>> {
     let is_whole = |read: &io::Result<_>| !matches!(read, Err(error) if error.kind() == io::ErrorKind::Interrupted);
     (0..TRIES)
@@ -90,7 +90,7 @@ fn dump() -> io::Result<Vec<Dropping>> {
         opened => opened?,
     };
     socket.bind_auto()?;
-    // The kernel answers while it is asked: there is nothing to wait for.
+    // The kernel queues its replies during our own system calls, so there is no need to block.
     socket.set_non_blocking(true)?;
     socket.send_to(&request(), &SocketAddr::new(0, 0), 0)?;
     let mut found = Vec::new();
@@ -108,7 +108,7 @@ fn dump() -> io::Result<Vec<Dropping>> {
             }
             match kind {
                 NEW_CHAIN => found.extend(dropping(message)),
-                // nftables is a module that nobody has loaded.
+                // An error means that the nftables module is not loaded.
                 ERROR | DONE => return Ok(found),
                 _ => {}
             }
@@ -127,7 +127,7 @@ fn request() -> Vec<u8> {
     message
 }
 
-/// The first message of these: its type, all of it, and what follows.
+/// Splits off the first netlink message: its type, its bytes, and the remaining bytes.
 fn next(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(u32::from_ne_bytes(*bytes.first_chunk()?)).ok()?;
     let message = bytes.get(..length).filter(|_| length >= 16)?;
@@ -140,7 +140,7 @@ fn dropping(message: &[u8]) -> Option<Dropping> {
         1 => None,
         2 => Some(Family::Inet),
         10 => Some(Family::Inet6),
-        // Bridges forward too, and nothing of ours.
+        // Other families, such as bridge, do not forward our traffic.
         _ => return None,
     };
     let attributes = message.get(HEADERS..)?;

@@ -1,8 +1,8 @@
-//! Greeting other directors on a link and asking gateways there, and hearing both.
+//! Sends greetings to other directors on a link, probes gateways, and receives from both.
 //!
-//! One socket serves all interfaces, and one more each family of gateways. They are read at will and
-//! never waited for; between two readings the kernel keeps what came, and filters keep out everything
-//! else.
+//! One socket carries the greetings of all interfaces, and one per address family receives gateway
+//! replies. Reads never block: the kernel buffers frames between polls, and socket filters keep
+//! other traffic out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,15 +23,15 @@ use crate::links::Link;
 /// Longer than what is read of any frame.
 const FRAME: usize = 128;
 
-/// Frames that one reading takes at most.
+/// The most frames read from a socket in one poll.
 const READING: usize = 1024;
 
 #[derive(Debug)]
 pub struct Greeter {
     socket: Socket,
-    /// What hears gateways, IPv4's and IPv6's, once one was asked.
+    /// Sockets for gateway replies, IPv4 and IPv6, each opened at its first probe.
     answers: [Option<Socket>; 2],
-    /// By interface; learnt anew where one has another number or hardware address.
+    /// Link-layer addresses by interface name; reread when an index or MAC address changes.
     ways: BTreeMap<String, LinkAddr>,
 }
 
@@ -45,10 +45,10 @@ impl Greeter {
         Ok(Self { socket, answers: [None, None], ways: BTreeMap::new() })
     }
 
-    /// Greets by `interface`, which is `link`. One without Ethernet is passed over.
+    /// Sends a greeting on `interface`, described by `link`. Skips non-Ethernet interfaces.
     ///
     /// # Errors
-    /// Where the frame can't be sent. What a full queue loses is lost as on the wire.
+    /// If the frame can't be sent. A frame dropped by a full queue counts as ordinary packet loss.
     pub fn greet(
         &mut self,
         interface: &str,
@@ -58,11 +58,11 @@ impl Greeter {
         self.send(interface, link, |mac| greeting.frame(mac))
     }
 
-    /// Asks `gateway` for its hardware address by `interface`, which is `link`: by an ARP probe, or
-    /// from `source`, which is the interface's link-local address. `answered` tells who answered.
+    /// Probes `gateway` on `interface`, described by `link`: by ARP, or by a neighbour solicitation
+    /// from `source`, the interface's link-local address. `answered` returns the replies.
     ///
     /// # Errors
-    /// Where the question can't be sent, or the kernel gives no packet socket.
+    /// If the probe can't be sent, or a packet socket can't be opened.
     pub fn ask(
         &mut self,
         interface: &str,
@@ -83,7 +83,7 @@ impl Greeter {
         })
     }
 
-    /// Who said where it is since the last call, with the number of the interface that it came by.
+    /// The addresses that replied since the last call, each with the receiving interface's index.
     pub fn answered(&self) -> BTreeSet<(u32, IpAddr)> {
         let mut all = BTreeSet::new();
         for socket in self.answers.iter().flatten() {
@@ -121,7 +121,7 @@ impl Greeter {
         }
     }
 
-    /// What came since the last call, with the number of the interface that it came by.
+    /// The greetings received since the last call, each with the receiving interface's index.
     pub fn hear(&self) -> Vec<(u32, Greeting)> {
         let mut all = Vec::new();
         read(&self.socket, |index, frame| {
@@ -141,7 +141,7 @@ fn read(socket: &Socket, mut each: impl FnMut(u32, &[u8])) {
                 }
             }
             Ok((_, None)) | Err(Errno::EINTR | Errno::ENETDOWN) => {}
-            // Nothing more. Whatever else it is, it is heard as silence.
+            // The queue is empty. Any other error is also treated as nothing received.
             Err(_) => break,
         }
     }
@@ -180,7 +180,7 @@ const fn byte_at(offset: u32) -> SockFilter {
     SockFilter::new(0x30, 0, 0, offset)
 }
 
-/// Leaves out so many of what follows unless `value` was loaded.
+/// Skips the next `skipped` instructions unless the loaded value equals `value`.
 const fn unless(value: u32, skipped: u8) -> SockFilter {
     SockFilter::new(0x15, 0, skipped, value)
 }

@@ -1,4 +1,4 @@
-//! The kernel's own balancer: services as they should be, into requests, and back.
+//! The IPVS backend: turns desired services into kernel requests, and reads the actual ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -24,9 +24,9 @@ use crate::run::{LIMIT, run};
 #[derive(Debug)]
 pub struct Ipvs {
     client: Client,
-    /// Why the timeouts are not as they should be: it is said once.
+    /// The last error from setting the timeouts, kept so that it is logged only once.
     untimed: Option<String>,
-    /// Services that the kernel said it has not, since they were last put.
+    /// Services confirmed gone from the kernel, and not added again since.
     absent: BTreeSet<Key>,
 }
 
@@ -67,8 +67,8 @@ impl Ipvs {
         let ops = diff(wishes.table, &before, &none, drains, now, wishes.drain_for);
         let mut failures = self.carry_out(&ops)?;
         if !failures.is_empty() {
-            // The kernel lists services one by one: what another changes meanwhile may be listed
-            // twice, or not at all. A second look tells that from a refusal.
+            // A dump is not atomic: during a concurrent change a service may be listed twice or not
+            // at all. Reread and retry, to tell that from a real refusal.
             let now_there = self.read(|key| failures.contains_key(key))?;
             let table = wishes.table.iter().filter(|(key, _)| failures.contains_key(*key));
             let table = table.map(|(key, service)| (*key, service.clone())).collect();
@@ -76,7 +76,7 @@ impl Ipvs {
             let ops = diff(&table, &now_there, &none, &mut fresh, now, wishes.drain_for);
             failures = self.carry_out(&ops)?;
         }
-        // Last: the kernel takes no service of mixed families while it synchronises.
+        // Last, because the kernel rejects mixed-family services while a sync daemon runs.
         let unsynced = self.set_sync(wishes.sync, wishes.end_sync).err();
         let unsynced = unsynced.map(|error| error.to_string());
         Ok(Done { failures, unsynced, before, others_persist })
@@ -90,8 +90,8 @@ impl Ipvs {
     ) -> Result<Failures, Error> {
         let there = self.client.services()?.into_iter().map(|one| key(one.service.id));
         let there: BTreeSet<Key> = there.collect();
-        // A list that another changes meanwhile may lack what is there: only the kernel's answer
-        // to its removal proves that a service is gone.
+        // A dump may miss a service during a concurrent change: only the kernel's reply to a delete
+        // request proves that the service is gone.
         let may_be = |key: &&Key| there.contains(*key) || !self.absent.contains(*key);
         let gone = owned.iter().filter(|key| !table.contains_key(*key)).filter(may_be);
         let gone: Vec<Key> = gone.copied().collect();
@@ -108,7 +108,7 @@ impl Ipvs {
         Ok(failures)
     }
 
-    /// Ends the copying of connections, whoever began it.
+    /// Stops the sync daemons, even if another program started them.
     pub(crate) fn stop_sync(&mut self) -> Result<(), Error> {
         self.set_sync(None, true)
     }
@@ -139,7 +139,7 @@ impl Ipvs {
         Ok(found)
     }
 
-    /// IPVS itself, for who wants to see what nobody here configured too.
+    /// The IPVS client, for callers that also need services we did not configure.
     pub fn client(&mut self) -> &mut Client {
         &mut self.client
     }
@@ -151,13 +151,13 @@ impl Ipvs {
         let requests: Vec<Request> = ops.iter().map(request).collect();
         let mut failures = Failures::new();
         for refusal in self.client.apply(&requests)? {
-            // The first says most: where there is no service, none of its real servers is taken.
+            // Keep the first error: if a service is refused, its real servers fail as a result.
             failures.entry(ops[refusal.index].key()).or_insert_with(|| refusal.to_string());
         }
         Ok(failures)
     }
 
-    /// Sets the timeouts; where the kernel refuses them, services do not wait for that.
+    /// Sets the timeouts. A refusal is logged and does not block the services.
     fn try_timeouts(&mut self, wanted: Option<LvsTimeouts>) {
         let why = self.set_timeouts(wanted).err().map(|error| error.to_string());
         if let Some(why) = why.as_ref().filter(|why| self.untimed.as_ref() != Some(*why)) {
@@ -168,7 +168,7 @@ impl Ipvs {
 
     fn set_timeouts(&mut self, wanted: Option<LvsTimeouts>) -> Result<(), Error> {
         let Some(LvsTimeouts { tcp, tcpfin, udp }) = wanted else { return Ok(()) };
-        // The kernel takes 0 as no wish.
+        // To the kernel, 0 means "leave unchanged".
         let [tcp, tcp_fin, udp] =
             [tcp, tcpfin, udp].map(|seconds| seconds.filter(|seconds| *seconds != 0));
         let wanted = Timeouts { tcp, tcp_fin, udp };
@@ -180,8 +180,8 @@ impl Ipvs {
         Ok(())
     }
 
-    /// Starts and stops the copying of connections. Where it is not wanted and was not ours, it
-    /// is left as it is.
+    /// Starts and stops the sync daemons. If none is wanted and `end` is false, running ones are
+    /// not ours and are left alone.
     fn set_sync(&mut self, wanted: Option<&Sync>, end: bool) -> Result<(), Error> {
         if wanted.is_none() && !end {
             return Ok(());
@@ -216,12 +216,12 @@ impl Ipvs {
     }
 }
 
-/// Whether the kernel refuses to remove a service for want of it, or of its whole family.
+/// Whether a delete failed because the service, or its whole address family, does not exist.
 fn is_absence(refusal: &Refusal) -> bool {
     [libc::ESRCH, libc::EAFNOSUPPORT].into_iter().any(|one| refusal.errno() == Some(one))
 }
 
-/// What the configuration leaves open, the kernel fills in.
+/// Compares the actual sync daemon with the desired one, ignoring options left to the kernel.
 fn is_same(is: &SyncDaemon, run: &SyncDaemon) -> bool {
     fn open_or<T: PartialEq>(wanted: Option<&T>, is: Option<&T>) -> bool {
         wanted.is_none() || wanted == is
@@ -233,11 +233,11 @@ fn is_same(is: &SyncDaemon, run: &SyncDaemon) -> bool {
         && open_or(run.ttl.as_ref(), is.ttl.as_ref())
 }
 
-/// As the kernel will have it.
+/// The sync daemon's settings as the kernel will report them.
 fn sync_daemon(wanted: &Sync, state: SyncState) -> SyncDaemon {
     let one = &wanted.daemon;
-    // `start_sync_thread`: a datagram holds 65,535 bytes with its IP and UDP headers, and 0 is no
-    // wish.
+    // As in `start_sync_thread`: a datagram holds 65,535 bytes including its IP and UDP headers,
+    // and 0 means the default.
     let headers = if one.group.is_some_and(|group| group.is_ipv6()) { 48 } else { 28 };
     let least = match state {
         SyncState::Master => 1,
@@ -373,7 +373,7 @@ fn existing_server(one: &DestinationStatus) -> ExistingServer {
     ExistingServer { address, forward: model_forward(forward), weight, upper, lower, load }
 }
 
-/// Absent: a way that no configuration can ask for.
+/// `None` for a forwarding method that can't be configured.
 fn model_forward(forward: leasehold_ipvs::Forward) -> Option<Forward> {
     match forward {
         leasehold_ipvs::Forward::Masquerade => Some(Forward::Nat),

@@ -1,11 +1,10 @@
-//! Which services of the kernel are ours: noted before they are in the kernel.
+//! Records which kernel services are ours, before they are created.
 //!
-//! The kernel keeps no owner with a service. What a dead daemon left, and the configuration no
-//! longer names, is found here, by the next daemon and by the guard.
+//! The kernel stores no owner with a service. The next daemon and the guard use the journal to find
+//! services that a dead daemon left and the configuration no longer names.
 //!
-//! A crash of the daemon loses nothing that was written, and after a crash of the machine nothing
-//! is in the kernel: so nothing waits for the disk. What the disk refuses is kept in memory and
-//! tried again.
+//! There is no fsync: a daemon crash loses no completed write, and a machine crash also clears the
+//! kernel's services. If a write fails, the state stays in memory and the write is retried.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_dataplane_core::service::Key;
 
-/// What may be in the kernel on our account.
+/// The services and settings that we may have put into the kernel.
 #[derive(Debug)]
 pub struct Journal {
     path: PathBuf,
@@ -23,28 +22,28 @@ pub struct Journal {
     has_sync: bool,
     chooses_anew: bool,
     is_sloppy: bool,
-    /// The disk has something else.
+    /// The file differs from the state in memory.
     dirty: bool,
 }
 
-/// Another boot's kernel has none of what is written here.
+/// A journal is valid only for the boot that wrote it.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Nor has another network namespace.
+/// A journal is valid only in the network namespace that wrote it.
 const NAMESPACE: &str = "/proc/self/ns/net";
 
 /// The line of the sync daemon, which is no service.
 const SYNC: &str = "sync daemon";
 
-/// That of a setting which was changed for our services: [`crate::returning`].
+/// The line that records a sysctl changed for our services: see [`crate::returning`].
 const CHOOSES_ANEW: &str = "expire_quiescent_template";
 
-/// And of another: [`crate::sloppy`].
+/// The line that records the sysctl of [`crate::sloppy`].
 const SLOPPY: &str = "sloppy_tcp";
 
 impl Journal {
-    /// Reads the journal at `path`; empty where there is none, or only that of an earlier boot or
-    /// of another network namespace. One that makes no sense is told of and counts as empty.
+    /// Reads the journal at `path`. It is empty if the file is missing, or from an earlier boot or
+    /// another network namespace. An unreadable file or invalid lines are logged and skipped.
     ///
     /// # Errors
     /// Where `/proc` tells neither the boot nor the network namespace.
@@ -76,7 +75,7 @@ impl Journal {
         Ok(journal)
     }
 
-    /// False where something of it makes no sense.
+    /// Loads the file's text. Returns false if any of it is invalid.
     fn take(&mut self, text: &str) -> bool {
         let Some((home, rest)) = text.split_once('\n') else { return text.is_empty() };
         if home != self.home {
@@ -106,7 +105,7 @@ impl Journal {
         self.has_sync
     }
 
-    /// Replaces the services, in memory and where it is written, before this returns.
+    /// Replaces the set of services, in memory and in the file, before returning.
     ///
     /// # Errors
     /// Where the disk refuses. The next call tries again, also with the same services.
@@ -116,7 +115,7 @@ impl Journal {
         self.settle()
     }
 
-    /// Notes that the sync daemon is ours, or is no more: as [`Journal::write`] does services.
+    /// Records whether the sync daemon is ours, as [`Journal::write`] does for services.
     ///
     /// # Errors
     /// Where the disk refuses. The next call tries again.
@@ -132,7 +131,7 @@ impl Journal {
         self.chooses_anew
     }
 
-    /// Notes that it was, or is to be as before: as [`Journal::write`] does services.
+    /// Records whether we switched that sysctl on, as [`Journal::write`] does for services.
     ///
     /// # Errors
     /// Where the disk refuses. The next call tries again.

@@ -1,7 +1,7 @@
 //! A director's fence, addresses and announcements together.
 //!
-//! It binds and unbinds, and does not open: deadlines are written by the thread that owns the
-//! leases, through a [`Gate`] of its own.
+//! It binds and unbinds VIPs but never opens the fence: the thread that owns the leases writes the
+//! deadlines, through its own [`Gate`].
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -31,11 +31,11 @@ pub struct Kernel {
     /// Learns of each VIP before it is bound.
     pub sources: Sources,
     own: BTreeSet<IpAddr>,
-    /// The interfaces that those addresses are on.
+    /// The interfaces that carry the addresses in `own`.
     addressed: BTreeSet<String>,
     /// VIPs that are served by an address of the machine's own.
     lent: BTreeSet<Zoned>,
-    /// VIPs that stood before the machine's own address still when they had been bound anew.
+    /// VIPs still listed before the machine's own address even after being rebound.
     stubborn: BTreeSet<Zoned>,
 }
 
@@ -44,18 +44,18 @@ pub struct Kernel {
 pub struct Report {
     pub bound: Vec<Zoned>,
     pub unbound: Vec<Zoned>,
-    /// Bound anew, to stand behind the machine's own address.
+    /// VIPs rebound so that they are listed after the machine's own address.
     pub reordered: Vec<Zoned>,
     /// Interfaces that the fence was not on.
     pub fenced: Vec<String>,
 }
 
-/// Rounds after which a difference that comes back is an error: an address that goes may take
-/// others of its subnet with it, which takes a second round to see and a third to confirm.
+/// Rounds after which a remaining difference is an error. Unbinding an address may remove others of
+/// its subnet, which takes a second round to see and a third to confirm.
 const ROUNDS: usize = 3;
 
 impl Kernel {
-    /// Opens the fence pinned in `pin_dir` and hangs it everywhere; without `pin_dir`, none.
+    /// Opens the fence pinned in `pin_dir` and attaches it everywhere. No `pin_dir`, no fence.
     ///
     /// # Errors
     /// Where the kernel gives no fence or no netlink socket.
@@ -80,8 +80,8 @@ impl Kernel {
         })
     }
 
-    /// Sees that the fence is on every interface and has these addresses; the names of the
-    /// interfaces that it was not on.
+    /// Attaches the fence to every interface and checks that it covers `bindings`. Returns the
+    /// interfaces that lacked it.
     fn guard(&mut self, bindings: &[Binding]) -> Result<Vec<String>, DataplaneError> {
         let Some(fence) = &mut self.fence else { return Ok(Vec::new()) };
         let seen_to = fence.attach_all()?;
@@ -94,7 +94,7 @@ impl Kernel {
         Ok(seen_to)
     }
 
-    /// Tells the neighbours. To be called once the fence is open, and again after any doubt.
+    /// Announces the VIPs. Call it once the fence is open, and whenever neighbours may be stale.
     ///
     /// # Errors
     /// The first failure; the others have been tried all the same.
@@ -117,12 +117,12 @@ impl Kernel {
         self.addresses.renew(&ours.cloned().collect::<Vec<_>>(), valid_for).await
     }
 
-    /// Makes the kernel what it should be: the fence on every interface, `desired` bound, and no
-    /// other of `owned`.
+    /// Reconciles the kernel: attaches the fence to every interface, binds `desired`, and unbinds
+    /// the other VIPs in `owned`.
     ///
     /// # Errors
-    /// Where an address is not behind the fence, none is bound. Where the kernel refuses, or
-    /// something keeps undoing it.
+    /// If an address is not behind the fence, in which case none is bound; if the kernel refuses;
+    /// or if something keeps undoing the changes.
     pub async fn reconcile(
         &mut self,
         desired: &[Binding],
@@ -136,8 +136,8 @@ impl Kernel {
 
     /// Every address there is.
     ///
-    /// Without a fence an address answers for as long as it is bound: there, a VIP that somebody
-    /// else gave to this machine is no less to be unbound than one of ours.
+    /// Without a fence an address answers for as long as it is bound, so a VIP must then be unbound
+    /// even if someone else configured it.
     ///
     /// # Errors
     /// Where the kernel does not say.
@@ -150,7 +150,7 @@ impl Kernel {
         Ok(all)
     }
 
-    /// The addresses that this machine had for good at the last look, as others reach it.
+    /// This machine's own addresses at the last read, without loopback and link-local ones.
     #[must_use]
     pub fn own(&self) -> &BTreeSet<IpAddr> {
         &self.own
@@ -189,7 +189,7 @@ impl Kernel {
             if ops.is_empty() {
                 return Ok(report);
             }
-            // The end of a VIP, which may come without us, must not take others along.
+            // A VIP may expire on its own, and must not take its subnet's other addresses along.
             promote_secondaries(ops.iter().filter_map(|op| match op {
                 AddressOp::Bind(binding) => Some(binding),
                 AddressOp::Unbind(_) => None,
@@ -205,8 +205,8 @@ impl Kernel {
         }
     }
 
-    /// What puts VIPs behind the machine's own address, once for each time that they are found
-    /// before it.
+    /// The operations that rebind VIPs after the machine's own address. They are tried once each
+    /// time VIPs are found before it.
     fn put_in_order(
         &mut self,
         desired: &[Binding],
@@ -216,7 +216,7 @@ impl Kernel {
     ) -> Vec<AddressOp> {
         let ahead = ahead_of_own(desired, actual, owned);
         let names: BTreeSet<Zoned> = ahead.iter().map(|(_, one)| one.vip()).collect();
-        // Where the others of the subnet would go with it, it stays where it is.
+        // Do not rebind a VIP if unbinding it would remove the subnet's other addresses.
         let is_safe = promote_secondaries(ahead.iter().map(|(_, one)| one));
         if !is_safe || !report.reordered.is_empty() || names.is_subset(&self.stubborn) {
             self.stubborn = names;
@@ -229,16 +229,16 @@ impl Kernel {
     }
 }
 
-/// Sees to it that others stay when one of these goes. False where that can't be.
+/// Enables `promote_secondaries` on the interfaces of the IPv4 bindings. False if any fails.
 fn promote_secondaries<'a>(bindings: impl Iterator<Item = &'a Binding>) -> bool {
     let v4 = bindings.filter(|one| one.address.is_ipv4());
     let interfaces: BTreeSet<&str> = v4.map(|one| one.interface.as_str()).collect();
-    // Each of them is set, also after one that is not.
+    // Collect first, so that one failure does not skip the remaining interfaces.
     let set: Vec<bool> = interfaces.into_iter().map(sysctl::promote_secondaries).collect();
     !set.contains(&false)
 }
 
-/// By more than its own link.
+/// Whether the address is reachable from beyond its own link.
 fn is_reachable(address: &IpAddr) -> bool {
     !address.is_loopback()
         && match address {

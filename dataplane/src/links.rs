@@ -18,7 +18,7 @@ pub struct Link {
     pub index: u32,
     /// Set up by the operator, with carrier, and ready (`operstate`).
     pub up: bool,
-    /// Of six bytes; others are not Ethernet's.
+    /// `None` unless the hardware address has Ethernet's six bytes.
     pub mac: Option<Mac>,
     /// Below 1280 the interface takes no IPv6 address.
     pub mtu: u32,

@@ -1,8 +1,8 @@
 //! Interfaces with a virtual router's MAC address: made before addresses are bound to them, deleted
 //! after the lease.
 //!
-//! Ours are known by three things that no two programs choose alike: a macvlan, with a virtual
-//! router's MAC address, in the interface group of our number.
+//! Ours are recognised by three marks that no other program combines: the macvlan type, a virtual
+//! router's MAC address, and our interface group number.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,17 +19,17 @@ use crate::{DataplaneError, links};
 /// `IFLA_GROUP`: the kernel gives it no meaning, and sets it as the interface is made.
 const GROUP: u32 = PROTOCOL as u32;
 
-/// As keepalived sets them. The client's packets come in here, and answers go out of the interface
-/// below, which is no reason to refuse them.
+/// Sysctls of the macvlan, as keepalived sets them. Client packets arrive on the macvlan while
+/// replies leave by the parent, and must not be dropped for that.
 const OWN: [(&str, &str); 4] = [
     ("arp_ignore", "1"),
     ("arp_announce", "2"),
     ("accept_local", "1"),
     ("promote_secondaries", "1"),
 ];
-/// Or the interface below would answer for the VIPs, and ask in their name, with its own address.
+/// Sysctls of the parent, which would otherwise use its own MAC in ARP for the VIPs.
 const BELOW: [(&str, &str); 3] = [("arp_ignore", "1"), ("arp_announce", "2"), ("arp_filter", "1")];
-/// It has the addresses it is given, and none by itself.
+/// IPv6 sysctls of the macvlan: no automatically configured addresses.
 const OWN_V6: [(&str, &str); 3] = [("addr_gen_mode", "1"), ("accept_ra", "0"), ("autoconf", "0")];
 
 /// The macvlans of this network namespace that are ours.
@@ -38,7 +38,7 @@ pub struct Macvlans {
     handle: Handle,
 }
 
-/// One that is there.
+/// An existing macvlan of ours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct There {
     index: u32,
@@ -47,7 +47,7 @@ struct There {
 }
 
 impl Macvlans {
-    /// By the connection of others.
+    /// Uses an existing netlink connection.
     #[must_use]
     pub fn new(handle: Handle) -> Self {
         Self { handle }
@@ -115,7 +115,7 @@ impl Macvlans {
                 .link_group(GROUP);
             self.handle.link().add(link.build()).execute().await.map_err(failed)?;
         }
-        // Before it is up: what would be done by itself must not begin.
+        // Set the sysctls before the link is up, so that autoconfiguration never starts.
         settle(wanted)
             .map_err(|source| DataplaneError::Settings { name: wanted.name.clone(), source })?;
         let up = LinkUnspec::new_with_name(&wanted.name).up().build();
@@ -133,17 +133,17 @@ impl Macvlans {
     }
 }
 
-/// The kernel's settings that it needs, there and below.
+/// Sets the sysctls that the macvlan needs, on it and on its parent.
 fn settle(one: &Macvlan) -> io::Result<()> {
     for (setting, value) in OWN {
         write("ipv4", &one.name, setting, value)?;
     }
-    // The stricter of this and `all` counts, and 2 is less strict than 1.
+    // The kernel uses the maximum of this and `all`; 2 (loose) overrides 1 (strict).
     let all = std::fs::read_to_string(setting("ipv4", "all", "rp_filter"))?;
     write("ipv4", &one.name, "rp_filter", if all.trim() == "0" { "0" } else { "2" })?;
     for (name, value) in BELOW {
         let is = std::fs::read_to_string(setting("ipv4", &one.parent, name))?;
-        // Whoever set it higher means that.
+        // Keep a higher value: it was set on purpose.
         if is.trim() < value {
             write("ipv4", &one.parent, name, value)?;
         }

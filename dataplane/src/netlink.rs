@@ -1,4 +1,4 @@
-//! Asking the kernel's routing subsystem for whole lists.
+//! Dump requests over rtnetlink.
 
 use futures::StreamExt;
 use netlink_packet_core::{
@@ -10,11 +10,11 @@ use rtnetlink::Handle;
 
 use crate::DataplaneError;
 
-/// A list that changes all the time is taken as it was last read: whoever asks looks again soon.
+/// Attempts at a consistent dump. After that the last one is used: callers soon read again.
 const READINGS: usize = 8;
 
 /// Opens a netlink socket in the calling thread's network namespace. With `strict`, the kernel
-/// heeds what a request for routes narrows it down to.
+/// applies the filters in a route dump request.
 ///
 /// # Panics
 /// Outside a tokio runtime.
@@ -27,12 +27,12 @@ pub(crate) fn connect(strict: bool) -> Result<Handle, DataplaneError> {
         let socket = connection.socket_mut().socket_mut();
         socket.set_netlink_get_strict_chk(true).map_err(DataplaneError::Netlink)?;
     }
-    // Ends with the last handle.
+    // The task ends when the last handle is dropped.
     tokio::spawn(connection);
     Ok(handle)
 }
 
-/// What `pick` takes of the answers to `request`, by a handle of [`connect`].
+/// Dumps `request` and collects what `pick` returns. `handle` must come from [`connect`].
 ///
 /// The kernel hands a long list over in parts. Where it changed between two of them, entries may be
 /// missing or stand there twice; the kernel then says so, and the list is read again.

@@ -27,10 +27,10 @@ pub enum NftError {
     Refused(String),
 }
 
-/// How long what was refused is not tried again.
+/// How long to wait before retrying a refused service.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
-/// How often `nft` may be asked which service it refuses: some three of a thousand are found.
+/// The most `nft` runs spent finding refused services: enough for about three in a thousand.
 const TRIES: usize = 40;
 
 /// The table of this network namespace.
@@ -70,12 +70,12 @@ impl Nftables {
                 failures.insert(*key, refused.why.clone());
             }
         }
-        // It tracks connections by address, not by real server: there is nothing to count.
+        // nftables tracks connections by address, not by real server, so there are no counts.
         let unsynced = wishes.sync.map(|_| "nftables copies no connections".to_owned());
         Ok(Done { failures, unsynced, before: BTreeMap::new(), others_persist: false })
     }
 
-    /// Leaves these services, and no others.
+    /// Removes all services that are not in `table`.
     pub(crate) fn retire(&mut self, table: &Table) -> Result<(), NftError> {
         self.serve(table.clone())
     }
@@ -136,7 +136,7 @@ impl Nftables {
             Some(_) | None => {}
         }
         nft(&["-f", "-"], &ruleset(TABLE, table))?;
-        // Asked now: later, another's hand may have been in it.
+        // List it now, before another program can change it.
         self.applied = Some((table.clone(), list()?));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Asking the link who answers for an address.
+//! Probes a link to find which machines reply for an address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,12 +21,12 @@ use crate::vrrp::source_of;
 /// The largest frame that is looked at; ARP is far smaller.
 const FRAME: usize = 2048;
 
-/// Who answers for which address.
+/// The MAC addresses that replied for each address.
 pub type Answers = BTreeMap<IpAddr, BTreeSet<Mac>>;
 
-/// Asks by ARP probes (RFC 5227, 2.1.1), which teach nobody anything, or by neighbour solicitations
-/// from the interface's link-local address, and collects the answers of other machines.
-/// An interface without an Ethernet address has none. Blocks for all of `within`.
+/// Sends ARP probes (RFC 5227, 2.1.1), which update no ARP cache, or neighbour solicitations from
+/// the interface's link-local address, and collects other machines' replies. Blocks for all of
+/// `within`. A non-Ethernet interface yields no replies.
 ///
 /// # Errors
 /// Where the interface takes no frames.

@@ -1,5 +1,5 @@
-//! Real servers, made and unmade: each change is on disk before it is made, so that whatever was
-//! made can be unmade.
+//! Sets this machine up as a real server, and undoes that. Each change is recorded on disk before
+//! it is made, so that it can always be undone.
 //!
 //! What it runs is what it prints: `ip`, `modprobe` and writes to `/proc/sys`.
 
@@ -14,7 +14,7 @@ use leasehold_dataplane_core::realserver::{
     Done, Memory, Thing, Use, giving_back, is_replayable, leads_to, suffices, things, without_state,
 };
 
-/// An operator waits, and nothing else: a machine that stands still for a while fails no command.
+/// A generous command timeout: only an operator waits, and a paused machine should not fail.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ pub enum RealServerError {
 
 type Result<T> = std::result::Result<T, RealServerError>;
 
-/// This machine's memory of what was made, under a lock.
+/// The record of the changes made to this machine, held under a lock.
 #[derive(Debug)]
 pub struct RealServers {
     path: PathBuf,
@@ -71,7 +71,7 @@ impl RealServers {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Memory::default(),
             Err(error) => return Err(failed(error)),
         };
-        // Another boot's kernel has nothing of what was made.
+        // A reboot has undone all recorded changes.
         let memory = if memory.boot == fresh.boot { memory } else { fresh };
         Ok(Self { path, memory, _lock: lock })
     }
@@ -81,10 +81,10 @@ impl RealServers {
         &self.memory
     }
 
-    /// Makes this machine a real server of `vip`; what was done, in commands.
+    /// Makes this machine a real server of `vip`. Returns the commands that were run.
     ///
     /// # Errors
-    /// Where it can't be: nothing is changed where that can be known before.
+    /// If a step fails. Problems that can be foreseen are reported before any change.
     pub fn up(&mut self, vip: IpAddr, of: Use) -> Result<Vec<String>> {
         self.refuse(vip, of)?;
         if self.memory.vips.insert(vip, of) != Some(of) {
@@ -103,8 +103,8 @@ impl RealServers {
         Ok(told)
     }
 
-    /// Undoes what was done for `vip` and no other VIP needs; what was done, in commands, and
-    /// what was left because another's hand changed it.
+    /// Undoes the changes for `vip` that no other VIP needs. Returns the commands that were run,
+    /// and notes on what was left because someone else changed it.
     ///
     /// # Errors
     /// Where something can't be undone. Another try goes on from there.
@@ -121,12 +121,12 @@ impl RealServers {
         Ok(told)
     }
 
-    /// What can be known to be wrong before anything is changed.
+    /// Checks for foreseeable problems before anything is changed.
     fn refuse(&self, vip: IpAddr, of: Use) -> Result<()> {
         for thing in things(vip, of) {
             match &thing {
                 Thing::Module { name, interface } if !has_link(interface)? => {
-                    // A module that is there brings the interface; one that is not changes nothing.
+                    // Loading the module creates the interface; a missing module changes nothing.
                     let _ = quietly("modprobe", &["--quiet", name]);
                     if !has_link(interface)? {
                         return Err(RealServerError::NoTunnel(interface.clone(), name.clone()));
@@ -177,12 +177,12 @@ pub fn default_routes(like: IpAddr) -> Result<String> {
     Ok(text.lines().map(str::trim).collect::<Vec<_>>().join("\n"))
 }
 
-/// As they could be made again.
+/// The default routes without transient state, in a form that can be added again.
 fn lasting_routes(like: IpAddr) -> Result<Vec<String>> {
     Ok(default_routes(like)?.lines().map(without_state).collect())
 }
 
-/// How it is before it is made so; absent where it is so already.
+/// The current state of `thing`, to restore later; `None` if it is already as desired.
 fn observe(thing: &Thing) -> Result<Option<String>> {
     Ok(match thing {
         Thing::Module { interface, .. } => (!has_link(interface)?).then(String::new),
@@ -208,7 +208,7 @@ fn is_up(interface: &str) -> Result<bool> {
     Ok(flags.split(',').any(|flag| flag == "UP"))
 }
 
-/// What counts of a setting: for the filter, the kernel takes the maximum of two.
+/// A sysctl's effective value: for `rp_filter`, the maximum of the interface's and `all`'s.
 fn effective(name: &str, is: &str) -> String {
     if !name.ends_with(".rp_filter") {
         return is.to_owned();
@@ -228,7 +228,7 @@ fn make(thing: &Thing) -> Result<()> {
     Ok(())
 }
 
-/// Undoes what is still as it was made, and looks whether that is so; what was done, in commands.
+/// Undoes a change unless someone altered it since, and verifies that. Returns the commands run.
 fn undo(done: &Done) -> Result<Vec<String>> {
     let (interface, is_theirs) = match &done.thing {
         Thing::Gateway(gateway) => return give_back(*gateway, &done.before),
@@ -249,7 +249,7 @@ fn undo(done: &Done) -> Result<Vec<String>> {
         Thing::Address { interface, .. } => (Some(interface), false),
     };
     if let Some(interface) = interface {
-        // What was on a device went with it.
+        // If the device is gone, so is its configuration.
         if !has_link(interface)? {
             return Ok(Vec::new());
         }
@@ -273,7 +273,7 @@ fn undo(done: &Done) -> Result<Vec<String>> {
     if is_undone { Ok(commands) } else { Err(RealServerError::NotUndone(commands.join("; "))) }
 }
 
-/// Puts the old default routes beside ours, and takes ours away: never without one.
+/// Restores the old default routes before deleting ours, so that there is always one.
 fn give_back(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
     let was_there = |route: &String| before.lines().any(|is| is == route);
     let is_ours = |route: &&String| leads_to(route, gateway) && !was_there(route);
@@ -302,7 +302,7 @@ fn has_addresses(interface: &str) -> Result<bool> {
 }
 
 fn has_link(interface: &str) -> Result<bool> {
-    // Of this network namespace; /sys may show another's.
+    // Use `ip`, which sees this network namespace; `/sys` may show another.
     let arguments = ["link", "show", "dev", interface];
     let failed = |error: io::Error| {
         RealServerError::Command(format!("ip {}", arguments.join(" ")), error.to_string())
@@ -330,7 +330,7 @@ fn read_sysctl(name: &str) -> String {
     fs::read_to_string(sysctl_path(name)).unwrap_or_default().trim().to_owned()
 }
 
-/// One command as it is printed.
+/// Runs one command line, exactly as it is printed.
 fn run_line(line: &str) -> Result<()> {
     if let Some((name, value)) = line.strip_prefix("sysctl -w ").and_then(|s| s.split_once('=')) {
         let failed =
@@ -361,7 +361,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
     Err(RealServerError::Command(line(), said.lines().next().unwrap_or("failed").to_owned()))
 }
 
-/// Whether it succeeds; what it says is not wanted.
+/// Runs a program, discards its output, and returns whether it succeeded.
 fn quietly(program: &str, arguments: &[&str]) -> io::Result<bool> {
     let output = crate::run::run(Command::new(program).args(arguments), "", LIMIT)?;
     Ok(output.status.success())

@@ -1,7 +1,7 @@
 //! `net.ipv4.vs.expire_quiescent_template`: whether clients come back to a real server of weight 0.
 //!
-//! It counts for all services of the network namespace. Where it is changed for services of ours,
-//! the journal has a note of that, so that it is given back whatever becomes of the daemon.
+//! It applies to all services of the network namespace. If we change it, the journal records that,
+//! so that it is restored even if the daemon dies.
 
 use std::fs;
 use std::io;
@@ -12,19 +12,19 @@ use crate::Journal;
 
 const SETTING: &str = "/proc/sys/net/ipv4/vs/expire_quiescent_template";
 
-/// Makes the setting what the services of `table` take, as far as it is for us to say. `others`:
-/// somebody else has services with persistence here. What there is to say of it, if there is.
+/// Sets the sysctl as the services of `table` need, if we may. `others` is true if persistent
+/// services that are not ours exist. Returns a warning if it could not be set.
 pub fn follow(table: &Table, others: bool, journal: &mut Journal) -> Option<String> {
-    // Without IPVS there is none.
+    // Without IPVS the sysctl does not exist.
     let is_on = fs::read_to_string(SETTING).ok()?.trim() != "0";
     let done = match returning(table, others, is_on, journal.chooses_anew()) {
         Returning::Leave => return None,
         Returning::Shared => Err(io::Error::other("persistent services of others are here, too")),
         Returning::Choose => {
-            // One that can't be noted would stay for good.
+            // Record it first: an unrecorded change would never be undone.
             let done = journal.note_choosing_anew(true).and_then(|()| fs::write(SETTING, "1"));
             if done.is_err() {
-                // What the disk refuses now is said at the next look.
+                // If this write fails, the next pass reports it.
                 let _ = journal.note_choosing_anew(false);
             }
             done

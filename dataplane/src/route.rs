@@ -1,7 +1,7 @@
 //! Routes and rules: reading those that are ours, adding and removing.
 //!
-//! Whose a route or a rule is, its protocol number tells, which the kernel keeps for that and does
-//! not look at. So whatever died and whenever, what is ours and not wanted can be found.
+//! Our routes and rules carry our protocol number, which the kernel stores but does not interpret.
+//! So stale ones can be found after any crash.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,8 +20,8 @@ use crate::DataplaneError;
 use crate::links::{self, Link};
 use crate::netlink::{connect, dump};
 
-/// Ours. `rtnetlink.h` and iproute2's `rt_protos` give 0 to 18, 42, 99 and 186 to 192 to others, and
-/// numbers from 4 on mean nothing to the kernel.
+/// Our routing protocol number. `rtnetlink.h` and iproute2's `rt_protos` assign 0 to 18, 42, 99 and
+/// 186 to 192 to others, and the kernel does not interpret numbers from 4 up.
 pub const PROTOCOL: u8 = 76;
 
 const FAMILIES: [Family; 2] = [Family::Inet, Family::Inet6];
@@ -39,7 +39,7 @@ impl Routes {
     /// Opens a netlink socket in the calling thread's network namespace.
     ///
     /// # Errors
-    /// Where the kernel gives none.
+    /// If the socket can't be opened.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -85,14 +85,14 @@ impl Routes {
         Ok(found)
     }
 
-    /// Removes these; what is not there is removed.
+    /// Removes these routes and rules. One that is already absent is not an error.
     ///
     /// # Errors
     /// Where the kernel does not say which interfaces there are.
     pub async fn remove(&self, some: &Routing) -> Result<Refused, DataplaneError> {
         let links = links::list(&self.handle).await?;
         let mut refused = Refused::new();
-        // What leads to a table goes before the table is empty.
+        // Remove rules first, so that none points to an emptied table.
         for one in &some.rules {
             let outcome = self.handle.rule().del(rule_message(one)).execute().await;
             refused.extend(failed(outcome, "remove the rule", || rule_words(one)));
@@ -100,7 +100,7 @@ impl Routes {
         for one in some.routes.iter().rev() {
             let message = match route_message(one, &links) {
                 Ok(message) => message,
-                // An interface takes its routes with it.
+                // If the interface is gone, so are its routes.
                 Err(DataplaneError::NoInterface { .. }) => continue,
                 Err(error) => return Err(error),
             };
@@ -110,7 +110,7 @@ impl Routes {
         Ok(refused)
     }
 
-    /// Adds these. Where another's route is in the place of one, that one stays.
+    /// Adds these routes and rules. A conflicting route of another program is not replaced.
     ///
     /// # Errors
     /// Where the kernel does not say which interfaces there are.
@@ -128,7 +128,7 @@ impl Routes {
             let outcome = self.handle.route().add(message).execute().await;
             refused.extend(failed(outcome, "add the route", || route_words(one)));
         }
-        // Nothing is led to a table before it is full.
+        // Add rules last, so that none points to an incomplete table.
         for one in &some.rules {
             let mut request = self.handle.rule().add();
             *request.message_mut() = rule_message(one);
@@ -140,8 +140,7 @@ impl Routes {
     /// Removes all that is ours.
     ///
     /// # Errors
-    /// Where the kernel does not say what that is, or the first that it does not remove; the
-    /// others have been tried all the same.
+    /// If ours can't be listed, or the first failed removal; the others are still tried.
     pub async fn clear(&self) -> Result<(), DataplaneError> {
         let refused = self.remove(&self.read().await?).await?;
         refused.into_iter().next().map_or(Ok(()), Err)
@@ -246,7 +245,7 @@ fn route(
         } else if let RouteAttribute::PrefSource(src) = attribute {
             found.src = address(src);
         } else if let RouteAttribute::Oif(index) = attribute {
-            // IPv6 hangs routes that lead nowhere on the loopback.
+            // IPv6 reports the loopback as the device of blackhole and reject routes.
             let named = names.get(index).filter(|_| kind == RouteKind::Unicast);
             found.dev = named.cloned();
         } else if let RouteAttribute::Table(table) = attribute {

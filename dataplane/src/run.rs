@@ -1,4 +1,4 @@
-//! Programs that are run to their end, and killed where they find none.
+//! Runs external programs to completion, and kills them on timeout.
 
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
-/// Whoever waits here holds other services up.
+/// The timeout is short because a waiting caller delays other services.
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 
-/// Runs `command` with this input; what it said, and how it ended.
+/// Runs `command` with this input, and returns its output and exit status.
 ///
 /// # Errors
 /// Where it can't be run, or does not end within `limit`: then it is killed.
@@ -29,7 +29,7 @@ pub(crate) fn run(command: &mut Command, input: &str, limit: Duration) -> io::Re
     let status = match &outcome {
         Ok(_) => child.wait()?,
         Err(_) => {
-            // The kernel may hold it in a call that no signal ends: nobody waits for that.
+            // The child may be in uninterruptible sleep, so reap it on another thread.
             thread::spawn(move || child.wait());
             Default::default()
         }
@@ -43,13 +43,13 @@ pub(crate) fn run(command: &mut Command, input: &str, limit: Duration) -> io::Re
     Ok(Output { status, stdout, stderr })
 }
 
-/// Feeds it and listens, until it has ended and said all.
+/// Writes the child's input and collects its output, until it exits and its pipes close.
 fn watch(child: &mut Child, input: &str, until: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> {
     let stdout = listen(child.stdout.take());
     let stderr = listen(child.stderr.take());
     if let Some(mut stdin) = child.stdin.take() {
         let input = input.to_owned();
-        // One that refuses early breaks the pipe; its own words say why.
+        // A child that exits early breaks the pipe; its stderr says why.
         thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
     }
     let ended = pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
@@ -82,7 +82,7 @@ fn listen(pipe: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
         if let Some(mut pipe) = pipe {
             let _ = pipe.read_to_end(&mut said);
         }
-        // Whoever gave up listens no more.
+        // The receiver is gone if the caller timed out.
         let _ = tell.send(said);
     });
     heard

@@ -12,7 +12,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
-/// The thread that binds VIPs writes it, and whoever connects reads it. Clones share one table.
+/// The source table, written by the thread that binds VIPs and read on connect. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Sources(watch::Sender<Arc<SourceTable>>);
 
@@ -98,7 +98,7 @@ fn routed(
 
 fn bind(socket: &Socket, from: SocketAddr) -> io::Result<()> {
     if from.port() != 0 {
-        // A fixed port would otherwise wait out the connection before.
+        // Otherwise a fixed port stays busy until the previous connection has timed out.
         socket.set_reuse_address(true)?;
     } else if socket.r#type()? == Type::STREAM {
         // `connect` picks the port then, and can share it among destinations.

@@ -41,14 +41,14 @@ const RULES: [Rule; 3] = [
     },
 ];
 
-/// What is to be said about `interface` in this network namespace.
+/// The sysctls of `interface` that do not have a recommended value.
 #[must_use]
 pub fn check(interface: &str) -> Vec<Finding> {
     RULES.iter().filter_map(|rule| rule.check(interface)).collect()
 }
 
-/// Sees to it that an IPv4 address of `interface` that goes leaves the others of its subnet there.
-/// False where that can't be.
+/// Ensures that removing an IPv4 address from `interface` keeps the others of its subnet. Returns
+/// false if the sysctl can't be set.
 pub fn promote_secondaries(interface: &str) -> bool {
     const NAME: &str = "promote_secondaries";
     let is_set = |of: &str| read(of, NAME).is_some_and(|is| is != "0");
@@ -73,7 +73,7 @@ fn ipv6(interface: &str, name: &str) -> Option<String> {
     Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
 }
 
-/// The setting that keeps this machine from passing packets on, where it does.
+/// The name of the sysctl that disables forwarding for `family`, if forwarding is off.
 #[must_use]
 pub fn no_forwarding(family: Family) -> Option<&'static str> {
     let name = match family {
@@ -85,7 +85,7 @@ pub fn no_forwarding(family: Family) -> Option<&'static str> {
     (is.trim() == "0").then_some(name)
 }
 
-/// Whether `interface` drops what comes from where this machine would not answer by it.
+/// Whether `interface` has strict reverse-path filtering, which drops asymmetric traffic.
 #[must_use]
 pub fn drops_detours(interface: &str) -> bool {
     let own = [interface, "all"].map(|one| read(one, "rp_filter").unwrap_or_default());

@@ -1,8 +1,7 @@
 //! What changes in the kernel without our doing: interfaces, addresses, filters.
 //!
-//! Events say where to look, not what is there: whoever gets one reads the state again. The bound
-//! is the socket's own buffer. Where it overflows the kernel says so, and [`Event::Resync`] means
-//! that anything may have changed.
+//! An event only says what to reread, not the new state. The socket buffer is the only queue. If it
+//! overflows the kernel reports that, and [`Event::Resync`] means that anything may have changed.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -61,7 +60,7 @@ impl Watch {
     pub fn open() -> Result<Self, DataplaneError> {
         let open = || {
             let mut socket = TokioSocket::new(NETLINK_ROUTE)?;
-            // Renewing an address is an event too. Where it is refused, events are lost sooner.
+            // Each address renewal is an event too. If this fails, the buffer overflows sooner.
             let _ = setsockopt(&socket.socket_ref().as_fd(), sockopt::RcvBufForce, &BUFFER);
             socket.socket_mut().bind(&SocketAddr::new(0, GROUPS))?;
             Ok(socket)
@@ -78,7 +77,7 @@ impl Watch {
             }
             match self.socket.recv_from_full().await {
                 Ok((datagram, _)) => parse(&datagram, &mut self.pending),
-                // ENOBUFS: the buffer ran over. Any other error, too, leaves us not knowing.
+                // `ENOBUFS` means an overflow. After any other error, events may be lost too.
                 Err(_) => self.pending.push_back(Event::Resync),
             }
         }

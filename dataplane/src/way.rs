@@ -1,5 +1,5 @@
-//! The route by which the kernel would answer clients, asked of the kernel itself: rules and tables
-//! are its own business.
+//! Looks up the route that replies to clients would take. The kernel does the lookup, so all its
+//! rules and tables apply.
 
 use std::net::IpAddr;
 

@@ -1,8 +1,8 @@
-//! Hanging programs on interfaces, by tcx where the kernel has it and by clsact filters elsewhere.
+//! Attaches the programs to interfaces: by tcx where the kernel has it, else by clsact filters.
 //!
 //! Both outlive the process: a tcx link because it is pinned, a filter because the qdisc holds it.
-//! Replacing keeps to one order: the new program is attached before the old one is let go. Two
-//! fences over the same maps drop what one would, so there is no instant without.
+//! A new program is always attached before the old one is detached. Two fences over the same maps
+//! drop the same packets as one, so the interface is never unfenced.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,10 +19,10 @@ use crate::interfaces::{self, Interface};
 use crate::layout::{DEADLINES, LINKS};
 use crate::{FenceError, filters, gate, pins};
 
-/// First of all: a filter before ours that lets a packet go would be a hole.
+/// The highest priority: an earlier filter that accepts a packet would bypass the fence.
 const PRIORITY: u16 = 1;
 
-/// Where on an interface the fence hangs.
+/// How the fence is attached to an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hook {
     /// `BPF_LINK_TYPE_TCX`, Linux 6.6 and later.
@@ -32,7 +32,7 @@ pub enum Hook {
 }
 
 impl Hook {
-    /// The better one of those that this kernel has.
+    /// The best hook that this kernel supports.
     #[must_use]
     pub fn of_kernel() -> Self {
         let release = uname().map(|name| name.release().to_string_lossy().into_owned());
@@ -70,7 +70,7 @@ impl Side {
         }
     }
 
-    /// The programs that hang on this side by tcx.
+    /// The programs attached to this side by tcx.
     fn on_tcx(self, interface: &Interface) -> Result<Vec<ProgramInfo>, FenceError> {
         SchedClassifier::query_tcx(&interface.name, self.attach_type())
             .map(|(_, programs)| programs)
@@ -93,13 +93,13 @@ impl Side {
     }
 }
 
-/// The loaded programs and how they are hung.
+/// The loaded programs and how they are attached.
 #[derive(Debug)]
 pub(crate) struct Programs {
     object: Ebpf,
     hook: Hook,
     links: PathBuf,
-    /// The kernel's number of the deadlines map: a program that reads it is a fence of ours.
+    /// The kernel's ID of the deadlines map: a program that uses this map belongs to our fence.
     deadlines: u32,
 }
 
@@ -113,7 +113,7 @@ impl Programs {
         Ok(Self { object, hook, links: directory.join(LINKS), deadlines })
     }
 
-    /// Hangs the fence on both sides; false where it was there.
+    /// Attaches the fence to both sides. Returns false if it was already attached.
     pub(crate) fn attach(&mut self, interface: &Interface) -> Result<bool, FenceError> {
         let mut seen_to = false;
         for side in Side::BOTH {
@@ -146,7 +146,7 @@ impl Programs {
         match self.hook {
             Hook::Tcx => {
                 let attached = side.on_tcx(interface)?;
-                // The pin too: without it the link is some process's, and would end with it.
+                // The pin must exist too: an unpinned link ends with the process that holds it.
                 Ok(attached.iter().any(ours) && side.pin(&self.links, interface).exists())
             }
             Hook::Clsact => {
@@ -169,8 +169,8 @@ impl Programs {
         let link = program.take_link(id).map_err(|error| failed(error.into()))?;
         let link = FdLink::try_from(link).map_err(|error| failed(error.into()))?;
 
-        // Pinned beside and moved over: the old link goes only as the new one takes its name. It
-        // is an older version's, or that of an interface which is no more and had this number.
+        // Pin under a temporary name, then rename: the old link goes only when the new one replaces
+        // it. The old link is an older version's, or a deleted interface's with this index.
         let moved = fs::create_dir_all(&self.links)
             .and_then(|()| pins::gone(fs::remove_file(&next)))
             .and_then(|()| link.pin(&next).map_err(pin_error))
@@ -184,8 +184,8 @@ impl Programs {
             Err(error) if os_error(&error) != Some(libc::EEXIST) => {
                 return Err(failed(error.into()));
             }
-            // In the same place there may be an `ingress` qdisc, which takes a filter for what
-            // goes out and shows it what comes in.
+            // The existing qdisc may be `ingress`, which accepts an egress filter but runs it on
+            // incoming packets.
             Err(_) if !has_clsact(interface)? => {
                 return Err(FenceError::IngressQdisc { interface: interface.name.clone() });
             }
@@ -223,10 +223,10 @@ impl Programs {
     }
 }
 
-/// Takes down what reads the maps of one layout's directory, in this network namespace.
+/// Detaches the programs that use the maps in one layout's directory, in this network namespace.
 pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
     pins::remove(&directory.join(LINKS))?;
-    // No map, no filter that could be known for ours.
+    // Without the map, no filter can be identified as ours.
     let Ok(deadlines) = gate::map_id(&directory.join(DEADLINES)) else { return Ok(()) };
     for interface in interfaces::list()? {
         for side in Side::BOTH {
@@ -237,8 +237,8 @@ pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
     Ok(())
 }
 
-/// Whether a program that reads the maps of one layout's directory hangs on an interface of this
-/// network namespace.
+/// Whether a program that uses the maps in one layout's directory is attached to an interface of
+/// this network namespace.
 pub(crate) fn is_hung(directory: &Path) -> Result<bool, FenceError> {
     let Ok(deadlines) = gate::map_id(&directory.join(DEADLINES)) else { return Ok(false) };
     let tcx = Hook::of_kernel() == Hook::Tcx;
@@ -301,7 +301,7 @@ fn infos(programs: &BTreeSet<u32>) -> Vec<ProgramInfo> {
     if programs.is_empty() {
         return Vec::new();
     }
-    // A program that was unloaded during the walk is no one's filter.
+    // Skip programs unloaded during the iteration: no filter uses them.
     loaded_programs().flatten().filter(|info| programs.contains(&info.id())).collect()
 }
 

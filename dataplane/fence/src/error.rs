@@ -8,7 +8,7 @@ use aya::pin::PinError;
 use aya::programs::ProgramError;
 use aya::programs::links::LinkError;
 
-/// The end of every message about a kernel that will not have the fence.
+/// The advice that ends every message about a kernel that rejects the fence.
 const WITHOUT_BPF: &str = "run as root with CAP_BPF and CAP_NET_ADMIN on Linux 5.10 or later";
 
 /// Why the fence could not do what was asked of it.

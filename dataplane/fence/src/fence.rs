@@ -1,4 +1,4 @@
-//! The life of a fence: load or adopt it, hang it on the interfaces, see that it stays there.
+//! The life cycle of a fence: load or adopt it, attach it to the interfaces, keep it attached.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::{FenceError, attach, clock, interfaces, pins};
 
 /// A fence that this process looks after.
 ///
-/// Dropping it takes nothing down: that is what it is for.
+/// Dropping it detaches nothing: the fence must outlive the process.
 #[derive(Debug)]
 pub struct Fence {
     /// The maps: VIPs, deadlines, drop counters.
@@ -21,21 +21,21 @@ pub struct Fence {
     pin_dir: PathBuf,
     programs: Programs,
     zones: Zones,
-    /// Fences of other layouts, closed, and in place until this one knows its VIPs.
+    /// Fences of other layouts. They are closed, and stay attached until this one has its VIPs.
     predecessors: Vec<PathBuf>,
 }
 
 impl Fence {
     /// Adopts the fence pinned in `pin_dir`, or loads one and pins it there.
     ///
-    /// Deadlines that an earlier process wrote stay as they are. The fence of another version
-    /// with other maps is closed, and goes with the first [`set_vips`](Self::set_vips).
+    /// Deadlines that an earlier process wrote are kept. Another version's fence with different
+    /// maps is closed now, and removed by the first [`set_vips`](Self::set_vips).
     ///
-    /// Each link may have an address such as `fe80::1` of its own. `zone_of` gives the number that
-    /// such a [`Vip`] has on the interface of a name.
+    /// A link-local address such as `fe80::1` may exist on several links. `zone_of` maps an
+    /// interface name to the zone number of such a [`Vip`] on that interface.
     ///
     /// # Errors
-    /// Where the kernel has no BPF for us, or where something else is in the fence's place.
+    /// If BPF is unavailable, or the pins are not those of a fence.
     pub fn open(pin_dir: &Path, zone_of: ZoneOf) -> Result<Self, FenceError> {
         Self::open_with(pin_dir, zone_of, Hook::of_kernel())
     }
@@ -53,7 +53,7 @@ impl Fence {
         }
         let directory = pin_dir.join(layout::DIRECTORY);
         match gate::adopt_maps(&directory) {
-            // Some may be missing: a process that was killed while it pinned them.
+            // Maps may be missing if a process was killed while pinning them.
             Ok(_) | Err((true, _)) => {}
             Err((false, error)) => return Err(error),
         }
@@ -76,9 +76,9 @@ impl Fence {
         Gate::adopt(&self.pin_dir)
     }
 
-    /// Hangs the fence on every interface but the loopback where it is not yet.
+    /// Attaches the fence to every interface that lacks it, except the loopback.
     ///
-    /// Returns the names of those that had to be seen to. Call it again when one appears.
+    /// Returns the names of those interfaces. Call it again when an interface appears.
     ///
     /// # Errors
     /// Where the kernel refuses; the other interfaces have been tried all the same.
@@ -86,7 +86,7 @@ impl Fence {
         let mut seen_to = Vec::new();
         let mut outcome = Ok(());
         let all = interfaces::list()?;
-        // First: a VIP of a link is known by its zone.
+        // Set the zones first: a link-local VIP is looked up by its zone.
         self.zones.set(&all)?;
         for interface in all {
             match self.programs.attach(&interface) {
@@ -102,7 +102,7 @@ impl Fence {
 
     /// The interfaces, other than the loopback, that the fence does not guard on both sides.
     ///
-    /// Asked of the kernel, not of memory: someone may have run `tc qdisc del`.
+    /// Queries the kernel each time: someone may have run `tc qdisc del`.
     ///
     /// # Errors
     /// Where the kernel does not say.
@@ -134,8 +134,8 @@ impl Fence {
         Ok(())
     }
 
-    /// The other fences that hang on interfaces of this network namespace: those of other nodes, or
-    /// left by ones that are no more. They are found beside `pin_dir`.
+    /// The other fences attached in this network namespace: those of other nodes, running or not.
+    /// They are looked for in the sibling directories of `pin_dir`.
     ///
     /// # Errors
     /// Where the kernel does not say.
@@ -145,8 +145,7 @@ impl Fence {
         hung(others)
     }
 
-    /// The fences pinned in directories below `parent` that hang on interfaces of this network
-    /// namespace.
+    /// The fences pinned in directories below `parent` that are attached in this network namespace.
     ///
     /// # Errors
     /// Where the kernel does not say.
@@ -157,7 +156,7 @@ impl Fence {
     /// Takes the fence pinned in `pin_dir` down, in this network namespace: detached and unpinned.
     ///
     /// # Errors
-    /// Where the kernel refuses. A fence that is not there is taken down.
+    /// If the kernel refuses. An absent fence is not an error.
     pub fn remove(pin_dir: &Path) -> Result<(), FenceError> {
         for directory in pins::entries(pin_dir)? {
             attach::detach_layout(&directory)?;
@@ -166,7 +165,7 @@ impl Fence {
     }
 }
 
-/// Those of `pinned` that hang on an interface here.
+/// The fences in `pinned` that are attached in this network namespace.
 fn hung(pinned: Vec<PathBuf>) -> Result<Vec<PathBuf>, FenceError> {
     let mut here = Vec::new();
     for one in pinned {

@@ -1,8 +1,8 @@
-//! The BPF filters that hang on an interface's clsact qdisc, and whether it has one.
+//! Lists the BPF filters on an interface's clsact qdisc, and checks that the qdisc exists.
 //!
-//! Kernels before 6.6 have no tcx, and aya can attach a filter there but not list them. So this
-//! asks `RTM_GETTFILTER` itself: a dump of one parent, of which the numbers of program, priority
-//! and handle are read.
+//! Kernels before 6.6 have no tcx, and there aya can attach filters but not list them. So this
+//! module sends `RTM_GETTFILTER` itself, for one parent, and reads each filter's program ID,
+//! priority and handle.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -22,7 +22,7 @@ pub(crate) struct Filter {
 /// `TC_H_CLSACT` with `TC_H_MIN_INGRESS` or `TC_H_MIN_EGRESS`.
 pub(crate) const INGRESS: u32 = 0xffff_fff2;
 pub(crate) const EGRESS: u32 = 0xffff_fff3;
-/// Where `clsact` and `ingress` hang.
+/// The parent handle of both the `clsact` and the `ingress` qdisc.
 const TC_H_CLSACT: u32 = 0xffff_fff1;
 
 const HEADER: usize = 16;
@@ -38,7 +38,7 @@ const NLM_F_DUMP: u16 = 0x300;
 const TCA_KIND: u16 = 1;
 const TCA_OPTIONS: u16 = 2;
 const TCA_BPF_ID: u16 = 11;
-/// More parts than any interface has filters: a kernel that never says done is not waited for.
+/// Limits the datagrams of a dump, in case it never ends. No interface has this many filters.
 const MAX_PARTS: usize = 1024;
 
 /// The filters on one side of the interface; none where it has no clsact qdisc.
@@ -53,12 +53,12 @@ pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     Ok(filters)
 }
 
-/// Whether the qdisc of both directions is clsact. The kernel has `ingress` in the same place.
+/// Whether the interface has a clsact qdisc. An `ingress` qdisc has the same parent handle.
 pub(crate) fn has_clsact(ifindex: u32) -> io::Result<bool> {
     let mut found = false;
     dump(RTM_GETQDISC, ifindex, 0, |kind, body| {
         let (index, parent) = (u32_at(body, 4)?, u32_at(body, 12)?);
-        // The kernel tells of every interface, whatever it is asked.
+        // The kernel dumps the qdiscs of all interfaces, whatever the request names.
         if kind == RTM_NEWQDISC && index == ifindex && parent == TC_H_CLSACT {
             let attributes = body.get(TCMSG..).unwrap_or_default();
             found |= attribute(attributes, TCA_KIND) == Some(b"clsact\0");
@@ -117,7 +117,7 @@ fn parse(mut rest: &[u8], each: &mut impl FnMut(u16, &[u8]) -> io::Result<()>) -
         }
         let body = &rest[HEADER..len];
         match u16_at(rest, 4)? {
-            // It ends with what went wrong, where something did.
+            // `NLMSG_DONE` carries an error code if the dump failed.
             NLMSG_DONE => {
                 let code = u32_at(body, 0).map_or(0, |code| i32::from_ne_bytes(code.to_ne_bytes()));
                 return if code < 0 { Err(io::Error::from_raw_os_error(-code)) } else { Ok(true) };
@@ -136,7 +136,7 @@ fn parse(mut rest: &[u8], each: &mut impl FnMut(u16, &[u8]) -> io::Result<()>) -
     Ok(false)
 }
 
-/// A bpf filter that has a program; other kinds, and the head of a chain, are nothing to us.
+/// Parses a bpf filter that has a program. `None` for other kinds and for the head of a chain.
 fn filter(body: &[u8]) -> io::Result<Option<Filter>> {
     let handle = u32_at(body, 8)?;
     let priority = u16::try_from(u32_at(body, 16)? >> 16).unwrap_or(0);

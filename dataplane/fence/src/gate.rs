@@ -1,8 +1,8 @@
-//! The maps of a fence that is already there: what opens, closes and counts.
+//! Access to the maps of a loaded fence: opening and closing slots, and reading drop counters.
 //!
 //! A gate loads and attaches nothing. So the guard can close a fence whose owner is dead, and the
-//! thread that owns the leases can write deadlines while another looks after interfaces. Each
-//! opens its own: the kernel's map is the one place where they meet.
+//! thread that owns the leases can write deadlines while another manages interfaces. Each opens its
+//! own gate: they share only the kernel's maps.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use aya::maps::{HashMap, Map, MapData, MapError, PerCpuArray};
 use crate::FenceError;
 use crate::layout::{self, DEADLINES, DROPS, Key, SHAPES, VIPS, Vip};
 
-/// What one lease is called in the fence. A slot belongs to one lease for good.
+/// A lease's number in the fence. A slot is never reused for another lease.
 pub type Slot = u32;
 
 /// A handle on the maps of one fence.
@@ -46,10 +46,10 @@ impl fmt::Debug for Gate {
 }
 
 impl Gate {
-    /// Takes hold of the fence pinned in `pin_dir`.
+    /// Opens the maps of the fence pinned in `pin_dir`.
     ///
     /// # Errors
-    /// Where there is none, or where something else is in its place.
+    /// If there is no fence, or the pins are not those of a fence.
     pub fn adopt(pin_dir: &Path) -> Result<Self, FenceError> {
         let [vips, deadlines, drops] =
             adopt_maps(&pin_dir.join(layout::DIRECTORY)).map_err(|(_, error)| error)?;
@@ -86,7 +86,7 @@ impl Gate {
         close_every_slot(&mut self.deadlines)
     }
 
-    /// Until when the slot is open; `None` where it is closed for want of a deadline.
+    /// The slot's deadline; `None` if it has none, and so is closed.
     ///
     /// # Errors
     /// Where the kernel refuses the read.
@@ -123,8 +123,8 @@ impl Gate {
 
     /// Makes the fence's VIPs exactly `wanted`, touching only what differs.
     ///
-    /// A VIP that is new here is closed unless its slot is open. One that goes is no longer
-    /// fenced: unbind it first.
+    /// A newly added VIP is blocked unless its slot is open. A removed VIP is no longer fenced:
+    /// unbind it first.
     ///
     /// # Errors
     /// Where there are more than [`MAX_VIPS`](crate::MAX_VIPS), or the kernel refuses a write.
@@ -133,7 +133,7 @@ impl Gate {
             return Err(FenceError::TooManyVips { wanted: wanted.len() });
         }
         let actual = self.vips()?;
-        // Going first makes room: the map may be full.
+        // Remove before adding: the map may be full.
         for vip in actual.keys().filter(|vip| !wanted.contains_key(*vip)) {
             match self.vips.remove(&layout::key(*vip)) {
                 Ok(()) => {}
@@ -177,7 +177,7 @@ pub(crate) fn map_id(path: &Path) -> Result<u32, FenceError> {
     Ok(map.info().map_err(absent)?.id())
 }
 
-/// Closes the fence of another layout: its `deadlines` are of the shape that all layouts share.
+/// Closes the fence of another layout. The `deadlines` map has the same shape in all layouts.
 pub(crate) fn close_other_layout(directory: &Path) -> Result<(), FenceError> {
     let path = directory.join(DEADLINES);
     let map = MapData::from_pin(&path)
@@ -187,8 +187,8 @@ pub(crate) fn close_other_layout(directory: &Path) -> Result<(), FenceError> {
     close_every_slot(&mut deadlines)
 }
 
-/// The maps pinned in `directory`, in the order of [`SHAPES`]; with an error, whether the map was
-/// simply not there.
+/// Opens the maps pinned in `directory`, in the order of [`SHAPES`]. The flag in an error is true
+/// if the map is merely missing.
 pub(crate) fn adopt_maps(directory: &Path) -> Result<[MapData; 3], (bool, FenceError)> {
     let adopt = |shape: &layout::Shape| {
         let path = directory.join(shape.name);
@@ -206,11 +206,11 @@ pub(crate) fn adopt_maps(directory: &Path) -> Result<[MapData; 3], (bool, FenceE
 pub(crate) fn hash<K: aya::Pod, V: aya::Pod>(
     map: MapData,
 ) -> Result<HashMap<MapData, K, V>, MapError> {
-    // By way of the kernel's word on the type: a map of another type is refused, not misread.
+    // Uses the map type that the kernel reports, so another type is refused, not misread.
     HashMap::try_from(Map::from_map_data(map)?)
 }
 
-/// aya says it in either way, depending on the call.
+/// Whether the key was missing. aya reports that in two ways, depending on the call.
 pub(crate) fn is_absent(error: &MapError) -> bool {
     matches!(error, MapError::KeyNotFound) || crate::error::os_error(error) == Some(libc::ENOENT)
 }
@@ -224,7 +224,7 @@ fn close_slot(deadlines: &mut HashMap<MapData, u32, u64>, slot: Slot) -> Result<
 }
 
 fn close_every_slot(deadlines: &mut HashMap<MapData, u32, u64>) -> Result<(), FenceError> {
-    // A walk over a hash that shrinks under it starts again from the top; a list does not.
+    // Collect the keys first: iterating a BPF hash restarts when the current key is deleted.
     let slots: Vec<u32> = deadlines.keys().collect::<Result<_, _>>().map_err(reading(DEADLINES))?;
     let mut outcome = Ok(());
     for slot in slots {

@@ -29,7 +29,7 @@ pub(crate) fn list() -> Result<Vec<Interface>, FenceError> {
     let all = if_nameindex().map_err(FenceError::Interfaces)?;
     let interfaces = all.iter().filter_map(|interface| {
         let name = interface.name().to_string_lossy().into_owned();
-        // One that appeared between the two lists is taken by the event that tells of it.
+        // Skip an interface that appeared between the two listings: its link event will follow.
         let (loopback, ethernet) = *known.get(&name)?;
         (!loopback).then(|| Interface { name, index: interface.index(), ethernet })
     });

@@ -1,8 +1,8 @@
 //! What the programs in the kernel and this crate must agree on: names, shapes and sizes.
 //!
-//! Pins of one layout live in a directory of that layout's number, so two layouts never meet. One
-//! rule holds for all of them, past and future: `deadlines` maps a u32 to a u64, and an entry's
-//! absence closes. So every version can close every other version's fence.
+//! Each layout's pins live in their own numbered directory, so layouts never mix. In every layout,
+//! past and future, `deadlines` maps a u32 to a u64 and a missing entry means closed. So every
+//! version can close every other version's fence.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
@@ -17,7 +17,7 @@ pub(crate) const DIRECTORY: &str = "layout1";
 pub(crate) const LINKS: &str = "links";
 
 pub(crate) const VIPS: &str = "vips";
-/// Not of the first release, whose programs leave it alone.
+/// The programs of the first release do not use this map.
 pub(crate) const ZONES: &str = "zones";
 pub(crate) const DEADLINES: &str = "deadlines";
 pub(crate) const DROPS: &str = "drops";
@@ -31,8 +31,8 @@ const DROP_COUNTERS: usize = 8;
 
 pub(crate) const OBJECT: &[u8] = aya::include_bytes_aligned!("../bpf/fence.o");
 
-/// An address, and the zone of the interfaces that it is meant on: see [`Fence::open`]. The zone
-/// is 0 for all but `fe80::/64`.
+/// An address, and the zone of the interfaces it applies to: see [`Fence::open`]. The zone is 0
+/// except for `fe80::/64`.
 ///
 /// [`Fence::open`]: crate::Fence::open
 pub type Vip = (IpAddr, u32);

@@ -13,8 +13,8 @@ const BPFFS: &str = "/sys/fs/bpf";
 
 /// Makes sure that `pin_dir` can hold pins.
 ///
-/// It mounts nothing: what a process mounts in a mount namespace of its own goes with that
-/// namespace, and the fence with it, just when it is needed.
+/// It mounts nothing: a mount in the process's private mount namespace would vanish when the
+/// process dies, and take the fence with it just when it is needed.
 pub(crate) fn prepare(pin_dir: &Path) -> Result<(), FenceError> {
     if pin_dir.file_name().is_none_or(|name| name.to_string_lossy().contains('.')) {
         return Err(FenceError::DottedName { path: pin_dir.to_path_buf() });
@@ -46,11 +46,11 @@ pub(crate) fn other_layouts(pin_dir: &Path) -> Result<Vec<PathBuf>, FenceError> 
     Ok(others)
 }
 
-/// Removes a directory of pins: first the links, so that no program outlives the maps' names.
+/// Removes a directory of pins, links first, so that no program outlives the pins of its maps.
 pub(crate) fn remove(directory: &Path) -> Result<(), FenceError> {
     let failed =
         |source| FenceError::Pin { action: "remove", path: directory.to_path_buf(), source };
-    // Not `remove_dir_all`: it asks for what the BPF file system does not do on older kernels.
+    // Not `remove_dir_all`: it uses calls that older kernels' BPF file system lacks.
     for path in entries(directory)? {
         if path.is_dir() {
             remove(&path)?;
@@ -61,7 +61,7 @@ pub(crate) fn remove(directory: &Path) -> Result<(), FenceError> {
     gone(fs::remove_dir(directory)).map_err(failed)
 }
 
-/// What is in a directory; nothing where there is none. Directories come first.
+/// A directory's entries, subdirectories first. Empty if the directory does not exist.
 pub(crate) fn entries(directory: &Path) -> Result<Vec<PathBuf>, FenceError> {
     let failed = |source| FenceError::Pin { action: "read", path: directory.to_path_buf(), source };
     let listed = match fs::read_dir(directory) {
@@ -77,7 +77,7 @@ pub(crate) fn entries(directory: &Path) -> Result<Vec<PathBuf>, FenceError> {
     Ok(paths)
 }
 
-/// A removal that someone else has done is done.
+/// Treats `NotFound` from a removal as success.
 pub(crate) fn gone(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

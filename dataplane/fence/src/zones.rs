@@ -1,4 +1,4 @@
-//! Which links share their addresses of a link, such as `fe80::1`: each interface has a zone.
+//! Maps each interface to a zone. Interfaces of one zone share link-local VIPs such as `fe80::1`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ pub type ZoneOf = fn(&str) -> u32;
 pub(crate) struct Zones {
     map: HashMap<MapData, u32, u32>,
     zone_of: ZoneOf,
-    /// As the map has them: nobody else writes there.
+    /// A cached copy of the map, which has no other writer.
     known: BTreeMap<u32, u32>,
 }
 
@@ -30,7 +30,7 @@ impl Zones {
         Ok(Self { map, zone_of, known })
     }
 
-    /// Follows interfaces that came, went or were renamed.
+    /// Updates the map for interfaces that were added, removed or renamed.
     pub(crate) fn set(&mut self, interfaces: &[Interface]) -> Result<(), FenceError> {
         let named = interfaces.iter().map(|one| (one.index, (self.zone_of)(&one.name)));
         let wanted: BTreeMap<u32, u32> = named.collect();

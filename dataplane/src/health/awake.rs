@@ -1,8 +1,8 @@
-//! Waiting that a stop of this machine does not use up.
+//! Timeouts that survive a pause of this machine.
 //!
-//! Where the whole machine stands still, as a virtual one does that is moved, every timer of every
-//! check is over when it wakes, and each real server would be down at once. So a limit is waited
-//! for in parts, and a stop of any length uses up one of them.
+//! After the whole machine pauses, as in a VM migration, every check's timer has expired and all
+//! real servers would be marked down at once. So a timeout is split into parts, and a pause of any
+//! length uses up only one part.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 const PARTS: u32 = 8;
 
-/// What `step` comes to within so much time that this machine is awake for.
+/// Runs `step` with a timeout of `limit`, not counting pauses. `None` on timeout.
 pub(super) async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Option<T> {
     let mut step = pin!(step);
     for _ in 0..PARTS {
@@ -44,7 +44,7 @@ mod tests {
     async fn an_answer_that_comes_soon_after_a_long_stop_is_heard() {
         let (tell, told) = oneshot::channel();
         let stop = async {
-            // The timer of the wait is set by now, and nobody looks at it for three limits.
+            // The timer is set by now. Block the runtime for three times the limit.
             tokio::task::yield_now().await;
             let (_open, never) = mpsc::channel::<()>();
             let _ = never.recv_timeout(LIMIT * 3);

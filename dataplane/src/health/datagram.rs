@@ -1,4 +1,4 @@
-//! A datagram to a real server, and what comes back: another, or an ICMP error.
+//! Sends a datagram to a real server and receives the reply or an ICMP error.
 
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -11,9 +11,9 @@ use tokio::net::UdpSocket;
 
 use super::{CheckError, Target};
 
-/// A socket of one question. Only what the asked address sends comes back on it.
+/// A connected socket for one probe. It receives only from the probed address.
 ///
-/// To the runtime a socket of ICMP is the same as one of UDP.
+/// Tokio's `UdpSocket` works for ICMP sockets too.
 #[derive(Debug)]
 pub(super) struct Datagrams(UdpSocket);
 
@@ -26,8 +26,8 @@ impl Datagrams {
         let unknown = |error| target.unknown(error);
         let socket = target.sources.open(&target.source, target.address, kind, protocol);
         let socket = socket.map_err(unknown)?;
-        // All of them: without, only a refused port is told of, and a host or a network that
-        // can't be reached is silence.
+        // Report all ICMP errors. By default only port unreachable is reported, and an unreachable
+        // host or network looks like a timeout.
         match target.address {
             SocketAddr::V4(_) => setsockopt(&socket, Ipv4RecvErr, &true),
             SocketAddr::V6(_) => setsockopt(&socket, Ipv6RecvErr, &true),
@@ -47,18 +47,18 @@ impl Datagrams {
         sent.map_err(|error| lacking(error, libc::ENOBUFS))
     }
 
-    /// The length of the next datagram, of which `buffer` has what fits; or the error that an
-    /// ICMP message stands for.
+    /// Receives the next datagram, truncated to `buffer`, and returns its length. An ICMP error is
+    /// returned as an error.
     pub(super) async fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        // An error wakes no reader, unless it asks for it.
+        // A socket error wakes the reader only with `Interest::ERROR`.
         let interest = Interest::READABLE | Interest::ERROR;
         let socket = self.socket();
         self.0.async_io(interest, || (&*socket).read(buffer)).await
     }
 }
 
-/// Where a stream says which of this machine's ports or buffers are used up, datagrams only say
-/// EAGAIN.
+/// Replaces `EAGAIN` with the errno `what`. Datagram sockets report exhausted local ports or
+/// buffers only as `EAGAIN`, where stream sockets name the cause.
 fn lacking(error: io::Error, what: i32) -> io::Error {
     if error.kind() == io::ErrorKind::WouldBlock {
         return io::Error::from_raw_os_error(what);

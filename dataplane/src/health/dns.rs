@@ -1,9 +1,9 @@
 //! `DNS_CHECK`: a name server that answers without an error is up, whatever it answers.
 //!
-//! One question over UDP, with recursion desired. As keepalived has it, only NOERROR is well, also
-//! without a record and cut off (TC); and what comes from elsewhere, has another id or is no
-//! response is not the answer, which is waited for until `connect_timeout`. Beyond keepalived,
-//! the answer also has to repeat the question.
+//! Sends one query over UDP, with recursion desired. As in keepalived, only NOERROR passes, even if
+//! empty or truncated (TC). Packets from another address, with another ID or that are not responses
+//! are ignored until `connect_timeout`. Unlike in keepalived, the response must also repeat the
+//! question.
 
 use std::net::SocketAddr;
 
@@ -14,10 +14,10 @@ use socket2::Type;
 use super::datagram::Datagrams;
 use super::{CheckError, Target};
 
-/// Room for a header and any question. What is cut off behind is not read anyway.
+/// Room for a header and any question. The rest of a response is never read.
 const MESSAGE_MAX: usize = 512;
 
-/// What is wrong with a name server's answer, or with what it is asked.
+/// What is wrong with a name server's response, or with the query.
 #[derive(Debug, thiserror::Error)]
 pub enum DnsError {
     #[error("{0} answered {1} to a question for {2} of {3}")]

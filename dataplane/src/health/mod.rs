@@ -1,7 +1,7 @@
-//! Checks of real servers, carried out: keepalived's network checkers.
+//! Runs health checks on real servers: keepalived's network checkers.
 //!
-//! A [`Prober`] is made once for each check, and holds what its questions have in common. What a
-//! failure means is decided by the pure [`crate::checker`].
+//! A [`Prober`] is created once per check, and holds the state that its probes share. The pure
+//! [`crate::checker`] decides what a failure means.
 
 mod awake;
 mod datagram;
@@ -30,7 +30,7 @@ pub use udp::UdpError;
 /// Why a real server did not pass, or could not be asked.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
-    /// This machine could not ask: no verdict about the real server.
+    /// The probe failed locally: no verdict about the real server.
     #[error("{0} could not be asked, which says nothing of it: {1}")]
     Unknown(SocketAddr, io::Error),
     #[error("no connection to {0}: {1}")]
@@ -50,14 +50,14 @@ pub enum CheckError {
 }
 
 impl CheckError {
-    /// Whether it says something of the real server.
+    /// Whether the error is a verdict on the real server, not a local failure.
     #[must_use]
     pub fn is_verdict(&self) -> bool {
         !matches!(self, Self::Unknown(..))
     }
 }
 
-/// What is asked somewhere else than over the network.
+/// A check that runs a program or reads a file instead of using the network.
 #[derive(Clone, Copy, Debug)]
 pub enum Elsewhere<'a> {
     Program(&'a MiscCheck),
@@ -82,10 +82,10 @@ enum Protocol {
 }
 
 impl Prober {
-    /// `virtualhost` is what to call the server where a page does not.
+    /// `virtualhost` is the host name for pages that do not set their own.
     ///
     /// # Errors
-    /// For checks that ask no network.
+    /// For checks that do not use the network.
     pub fn new<'a>(
         check: &'a Check,
         real: SocketAddr,
@@ -111,19 +111,18 @@ impl Prober {
         Ok(Self { target, protocol })
     }
 
-    /// Keeps its questions off the VIPs that `sources` knows.
+    /// Keeps probes from using the VIPs in `sources` as their source address.
     #[must_use]
     pub fn with_sources(mut self, sources: &Sources) -> Self {
         self.target.sources = sources.clone();
         self
     }
 
-    /// Asks once. Each connection, and each answer, has the check's `connect_timeout`, as
-    /// keepalived counts, but of time that this machine was awake for.
+    /// Probes once. As in keepalived, each connect and each reply gets the check's
+    /// `connect_timeout`; pauses of this machine do not count.
     ///
     /// # Errors
-    /// Where it does not answer as it should, in time; [`CheckError::Unknown`] where this machine
-    /// could not ask.
+    /// If the reply is wrong or late; [`CheckError::Unknown`] if the probe failed locally.
     pub async fn ask(&self) -> Result<(), CheckError> {
         match &self.protocol {
             Protocol::Tcp => tcp::ask(&self.target).await,
@@ -136,7 +135,7 @@ impl Prober {
     }
 }
 
-/// Who is asked, from where, and how long each step may take.
+/// A probe's destination, its source, and the timeout of each step.
 #[derive(Clone, Debug)]
 struct Target {
     address: SocketAddr,
@@ -146,7 +145,7 @@ struct Target {
 }
 
 impl Target {
-    /// One step of the conversation.
+    /// Runs one step of the probe under the timeout.
     async fn within<T>(
         &self,
         step: impl Future<Output = Result<T, CheckError>>,
@@ -155,12 +154,12 @@ impl Target {
         awake::within(self.limit, step).await.unwrap_or(late)
     }
 
-    /// A failure of this machine before a word was said to it, whatever its kind.
+    /// Classifies any error before the first packet is sent as a local failure.
     fn unknown(&self, error: io::Error) -> CheckError {
         CheckError::Unknown(self.address, error)
     }
 
-    /// A failure of the network or of this machine while talking to it.
+    /// Classifies an error during the probe as a local or a network failure.
     fn failed(&self, error: io::Error) -> CheckError {
         if is_local(&error) {
             CheckError::Unknown(self.address, error)
@@ -170,7 +169,7 @@ impl Target {
     }
 }
 
-/// What this machine lacks says nothing of another.
+/// Whether the error has a local cause, and so says nothing about the real server.
 fn is_local(error: &io::Error) -> bool {
     let lacks = [
         libc::EMFILE,

@@ -1,10 +1,9 @@
 //! `PING_CHECK`: an ICMP echo that comes back.
 //!
-//! Each question has a socket of its own: one for datagrams where `net.ipv4.ping_group_range`
-//! allows, which the kernel gives only what is its own, or else a raw one. That one would get a
-//! copy of every ICMP message of the machine, so a filter leaves it only its own reply, and of
-//! errors those that quote its own request count. keepalived writes `ping_group_range` instead;
-//! here nobody's setting is changed.
+//! Each probe opens its own socket. If `net.ipv4.ping_group_range` allows, that is an ICMP datagram
+//! socket, which receives only its own replies. Otherwise it is a raw socket, which would see all
+//! ICMP: a filter passes only the probe's reply, and only errors that quote its request count.
+//! Unlike keepalived, this never changes `ping_group_range`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,8 +19,8 @@ use super::{CheckError, Target};
 /// An IPv4 header with all its options, and a reply.
 const PACKET_MAX: usize = 60 + 8 + NONCE + 1;
 
-/// Waits for the reply. What is an answer to something else is passed over, and so the
-/// real server is as silent as it is.
+/// Sends an echo request and waits for the reply. Replies to other requests are ignored, so they
+/// can't hide a silent real server.
 pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
     let failed = |error| target.failed(error);
     let (socket, echo) = open(target)?;
@@ -103,8 +102,8 @@ fn filter(family: Family, identifier: u16, sequence: u16) -> [SockFilter; 7] {
     ]
 }
 
-/// Whether the errors that a raw socket has are all of others' requests to the same address, as
-/// those of a traceroute. One whose quote is gone already was looked at with the one before.
+/// Whether all errors queued on a raw socket concern other requests to the same address, such as a
+/// traceroute's. An empty queue means that an earlier call already examined the error.
 fn is_of_others(socket: &Datagrams, echo: &Echo) -> bool {
     loop {
         let mut bytes = [0; PACKET_MAX];

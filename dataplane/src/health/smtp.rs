@@ -1,8 +1,8 @@
 //! `SMTP_CHECK`: a mail server that greets with 220, takes HELO with 250, and answers QUIT.
 //!
-//! As keepalived, whatever it answers to QUIT is well; and every host of the check must pass, one
-//! after the other. Beyond keepalived, replies may have several lines, and the time is for a
-//! whole reply, not for each packet of it.
+//! As in keepalived, any reply to QUIT passes, and every host of the check must pass in turn.
+//! Unlike in keepalived, replies may have several lines, and the timeout covers a whole reply, not
+//! each packet.
 
 use std::fmt;
 use std::io;
@@ -60,7 +60,7 @@ pub enum SmtpError {
     Broken(SocketAddr, Step, io::Error),
 }
 
-/// What there was of a line.
+/// The incomplete reply line received so far, if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said(Option<String>);
 
@@ -109,7 +109,7 @@ struct Talk<'a> {
 }
 
 impl Talk<'_> {
-    /// Says `command`, and hears its reply.
+    /// Sends `command` and checks the reply.
     async fn step(&mut self, step: Step, command: &str) -> Result<(), CheckError> {
         let Target { address, limit, .. } = *self.host;
         let mut reply = Reply::default();

@@ -1,4 +1,4 @@
-//! `TCP_CHECK`: a connection, and no word on it.
+//! `TCP_CHECK`: connects, and sends no data.
 
 use std::io;
 use std::time::Duration;
@@ -15,17 +15,17 @@ const PARTING: Duration = Duration::from_millis(200);
 
 pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
     let stream = connect(target).await?;
-    // A port that was asked for has to be free again for the next question.
+    // With a fixed source port, close by RST so that the port is free for the next probe.
     if target.source.bind_port.is_none() {
-        // It has answered: how it takes leave is no part of the check.
+        // The connect succeeded: how the server closes does not affect the verdict.
         let _ = timeout(PARTING, part(stream)).await;
     }
     Ok(())
 }
 
-/// Ends the connection with FIN. A reset fills the logs of many servers, and makes some refuse this
-/// machine after a while. What the server says unasked is read, or else the kernel would send a
-/// reset all the same.
+/// Closes the connection with FIN. A reset fills the logs of many servers, and makes some block
+/// this machine after a while. Any banner is read, since unread data would make the kernel send a
+/// reset anyway.
 async fn part(mut stream: TcpStream) -> io::Result<()> {
     SockRef::from(&stream).set_linger(None)?;
     stream.shutdown().await?;
@@ -34,10 +34,10 @@ async fn part(mut stream: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// A connection to the target, in time.
+/// Connects to the target within the timeout.
 ///
-/// It ends with RST when it is dropped: nothing of it waits in this machine (`TIME_WAIT`) or in the
-/// other (`FIN_WAIT2`), however many checks there are.
+/// Dropping the stream sends RST, so no state lingers here (`TIME_WAIT`) or on the server
+/// (`FIN_WAIT2`), however many checks there are.
 pub(super) async fn connect(target: &Target) -> Result<TcpStream, CheckError> {
     let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
     let socket = socket.map_err(|error| target.unknown(error))?;

@@ -1,8 +1,8 @@
-//! TLS to a real server: faults by their names, and one setting for all checks that trust alike.
+//! TLS to a real server, with specific errors. Checks with equal trust share one client config.
 //!
-//! Where any certificate will do, sessions are resumed: a handshake is then cheap. Where it is
-//! verified, each handshake is a whole one, as a new client's would be: a resumed session shows
-//! no certificate, and one that has run out would go unnoticed as long as the ticket is good.
+//! If any certificate is accepted, sessions are resumed to make handshakes cheap. If it is
+//! verified, every handshake is a full one, like a new client's: a resumed session shows no
+//! certificate, so an expired one would go unnoticed for as long as the ticket is valid.
 //!
 //! rustls speaks only modern TLS. If it fails and any certificate will do, [`legacy`] tries.
 
@@ -66,11 +66,11 @@ pub(super) struct Tls {
 #[derive(Debug)]
 struct Settings {
     config: Arc<ClientConfig>,
-    /// What others may share, kept for them.
+    /// Keeps the shared config alive, so that other checks can reuse it.
     _shared: Arc<ClientConfig>,
 }
 
-/// What makes one setting another.
+/// Checks with equal keys share a client config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
     trust: Trust,
@@ -129,8 +129,8 @@ impl Tls {
         Ok(Box::new(stream))
     }
 
-    /// The name that the certificate must be for: that of the handshake, else the virtual host,
-    /// else the address.
+    /// The name that the certificate must match: the SNI name, else the virtual host, else the
+    /// address.
     fn name(&self, address: SocketAddr, virtualhost: Option<&str>) -> ServerName<'static> {
         let name = match (&self.sni, &self.key.trust) {
             (Sni::Name(name), Trust::Any | Trust::System | Trust::File(_)) => Some(name.as_str()),
@@ -142,14 +142,14 @@ impl Tls {
         name.unwrap_or_else(|| address.ip().into())
     }
 
-    /// Made when it is first asked for, and again where that failed: a file may yet come.
+    /// Builds the config on first use, and retries after a failure: the CA file may appear later.
     fn config(&self) -> io::Result<&Arc<ClientConfig>> {
         if let Some(settings) = self.settings.get() {
             return Ok(&settings.config);
         }
         let shared = shared(&self.key)?;
         let config = match &self.key.trust {
-            // The verifier and the algorithms, which are what takes room, stay shared.
+            // The verifier and the algorithms, which use most memory, stay shared.
             Trust::Any => {
                 let mut own = ClientConfig::clone(&shared);
                 own.resumption = Resumption::store(Arc::new(sessions::Sessions::default()));
@@ -163,7 +163,7 @@ impl Tls {
 
 const HTTP2: &[u8] = b"h2";
 
-/// A virtual host may have the port of its Host header, and an IPv6 address its brackets.
+/// Strips the port from a virtual host, and the brackets from an IPv6 address.
 fn without_port(host: &str) -> &str {
     if let Some((address, _)) = host.strip_prefix('[').and_then(|host| host.split_once(']')) {
         return address;
@@ -174,10 +174,10 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// The settings that some check has in use.
+/// The client configs that checks currently use.
 static SHARED: Mutex<Vec<(Key, Weak<ClientConfig>)>> = Mutex::new(Vec::new());
 
-/// The one setting of this kind, for as long as a check has it.
+/// The shared config for `key`. It lives as long as a check uses it.
 fn shared(key: &Key) -> io::Result<Arc<ClientConfig>> {
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
     shared.retain(|(_, config)| config.strong_count() > 0);
@@ -228,7 +228,7 @@ fn verifier(
 fn system() -> io::Result<RootCertStore> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
-    // One that rustls can't read is no reason to trust none of the others.
+    // Skip certificates that rustls can't parse, and trust the rest.
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
         let why = found.errors.first().map_or_else(String::new, |error| format!(": {error}"));

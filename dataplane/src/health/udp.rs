@@ -1,9 +1,9 @@
-//! `UDP_CHECK`: a datagram, and its reply, or only that nobody says it can't be delivered.
+//! `UDP_CHECK`: sends a datagram, and expects a reply or just the absence of an ICMP error.
 //!
-//! As keepalived: without a reply to wait for, the real server is well where `connect_timeout` goes
-//! by without an ICMP error, or with any datagram back, which ends the wait. So a check that
-//! passes takes the whole `connect_timeout`; an address that nobody has is told by the kernel after
-//! about three seconds (`ucast_solicit` and `mcast_solicit`), and a shorter time does not see it.
+//! As in keepalived, if no reply is required, the check passes when any datagram comes back or
+//! `connect_timeout` elapses without an ICMP error. So a silent server takes the whole timeout. The
+//! kernel reports an unused address after about three seconds (`ucast_solicit` and
+//! `mcast_solicit`); a shorter timeout misses that.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ use super::{CheckError, Target, awake};
 /// The longest datagram there is.
 const LENGTH_MAX: usize = 0xffff;
 
-/// What is sent where nothing is configured: as much as keepalived sends.
+/// The default payload, of the same length as keepalived's.
 const NOTHING: [u8; 32] = [b'.'; 32];
 
 /// What is wrong with a reply.
@@ -54,7 +54,7 @@ impl Exchange {
                 Some(Ok(_)) | None => Ok(()),
             };
         };
-        // One more than it may have shows that it has too many.
+        // One extra byte reveals a reply that is too long.
         let room = usize::try_from(reply.max_length).unwrap_or(LENGTH_MAX).min(LENGTH_MAX) + 1;
         let mut bytes = vec![0; room];
         let answer = async { socket.receive(&mut bytes).await.map_err(failed) };
@@ -63,7 +63,7 @@ impl Exchange {
     }
 }
 
-/// The length is always looked at, and of the beginning, as in keepalived, as much as there is.
+/// Checks the length, then the prefix. As in keepalived, only the bytes received are compared.
 fn judge(from: SocketAddr, reply: &UdpReply, bytes: &[u8]) -> Result<(), UdpError> {
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     if length < reply.min_length {

@@ -1,8 +1,8 @@
-//! Which groups are listened to on which interface.
+//! Multicast group memberships, by interface.
 //!
-//! A membership is the interface's: whichever socket asked for it, every socket of the namespace
-//! hears the group. So sockets that hear nothing themselves ask, as many as it takes: one may
-//! hold only so many (`net.ipv4.igmp_max_memberships` is 20).
+//! A membership belongs to the interface: once any socket joins, every socket of the namespace
+//! receives the group. So dedicated sockets that receive nothing hold the memberships, as many as
+//! needed, since each has a limit (`net.ipv4.igmp_max_memberships` is 20).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,18 +44,18 @@ impl Memberships {
         Ok(())
     }
 
-    /// Wants it no more.
+    /// Leaves the group and stops wanting it.
     pub(super) fn leave(&mut self, interface: &str, group: IpAddr) {
         if let Some(Some(joined)) = self.wanted.remove(&(interface.to_owned(), group)) {
             self.drop_out(group, joined);
         }
     }
 
-    /// Joins again where the interface came, or came back as another.
+    /// Joins the wanted groups on interfaces that appeared or were recreated.
     pub(super) fn refresh(&mut self) -> Vec<VrrpError> {
         let keys: Vec<_> = self.wanted.keys().cloned().collect();
-        // First all of these: an interface that was given another name would lose by its old
-        // name what it has joined by its new one.
+        // Drop all stale memberships first. Otherwise, for a renamed interface, leaving under the
+        // old name would undo the join under the new name.
         for key in &keys {
             self.forget(key);
         }
@@ -78,12 +78,12 @@ impl Memberships {
         };
         for (holder, socket) in holders.iter().enumerate() {
             match ask(socket, index, group) {
-                // This one is full: by the count of IPv4, by the option memory of IPv6.
+                // This socket is full: IPv4 limits the count, IPv6 the option memory.
                 Err(error) if is_full(&error) => {}
                 outcome => return outcome.map(|()| holder),
             }
         }
-        // Bound to no port it hears nothing.
+        // The socket is bound to no port, so it receives nothing.
         let socket = Socket::new(domain, Type::DGRAM, None)?;
         ask(&socket, index, group)?;
         holders.push(socket);
@@ -108,7 +108,7 @@ fn ask(socket: &Socket, index: u32, group: IpAddr) -> io::Result<()> {
         IpAddr::V6(group) => socket.join_multicast_v6(&group, index),
     };
     match once() {
-        // Joined on an interface of the same number that is gone.
+        // A stale membership from a deleted interface with the same index.
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             unask(socket, index, group)?;
             once()
@@ -137,8 +137,8 @@ mod tests {
 
     use super::*;
 
-    /// Twenty fit one socket of IPv4: what was joined on interfaces that are gone is left, and
-    /// one that goes on under another name keeps what it joined by that.
+    /// An IPv4 socket holds twenty memberships, so those of deleted interfaces must be dropped. A
+    /// renamed interface keeps the groups joined under its new name.
     #[test]
     fn interfaces_that_went_leave_no_trace() {
         let host = Host::new("memberships").expect("a namespace");

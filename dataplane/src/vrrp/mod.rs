@@ -1,6 +1,6 @@
-//! Adverts on the wire of this network namespace: sent, and heard.
+//! Sends and receives VRRP adverts in this network namespace.
 //!
-//! What an advert is and whether one counts is the core's ([`wire`]); here are the sockets.
+//! The core crate ([`wire`]) encodes and validates adverts; this module has the sockets.
 
 mod membership;
 mod receive;
@@ -40,7 +40,7 @@ pub enum VrrpError {
     Receive(#[source] io::Error),
 }
 
-/// The number of the interface that has this name now: one that went and came has another.
+/// The current index of the named interface. A recreated interface has a new index.
 fn index_of(interface: &str) -> Result<u32, VrrpError> {
     if_nametoindex(interface).map_err(|_| VrrpError::NoInterface { name: interface.to_owned() })
 }

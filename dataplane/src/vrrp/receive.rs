@@ -1,4 +1,4 @@
-//! Hearing: raw sockets for VRRP over both families, and for the authentication header.
+//! Receives adverts: raw sockets for VRRP over both families, and for the authentication header.
 
 use std::io::{self, IoSliceMut};
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use tokio::io::unix::AsyncFd;
 use super::VrrpError;
 use super::membership::Memberships;
 
-/// Room for some thousand adverts: a flood of nonsense must not push out what counts.
+/// Room for a few thousand adverts, so that a flood of junk does not displace valid ones.
 const BUFFER: usize = 1 << 20;
 /// The longest packet with the longest headers, and a byte that shows that there was more.
 const ROOM: usize = 60 + 24 + LONGEST + 1;
@@ -26,7 +26,7 @@ const ROOM: usize = 60 + 24 + LONGEST + 1;
 pub struct Arrival {
     pub interface: String,
     pub index: u32,
-    /// It is not judged: it may be of any virtual router, and to any group that is joined here.
+    /// Not yet validated: it may be for any virtual router, and any group joined here.
     pub packet: Result<Received, Malformed>,
 }
 
@@ -62,20 +62,20 @@ impl Receiver {
         Ok(Self { v4: v4(PROTOCOL)?, ah: v4(PROTOCOL_AH)?, v6, memberships })
     }
 
-    /// Listens to a group on an interface. Packets to an address of ours are heard without.
+    /// Joins a multicast group on an interface. Unicast adverts need no join.
     ///
     /// # Errors
-    /// Where that fails now. The wish stays, and [`Self::refresh`] fulfils it.
+    /// If the join fails now. It is remembered, and [`Self::refresh`] retries it.
     pub fn join(&mut self, interface: &str, group: IpAddr) -> Result<(), VrrpError> {
         self.memberships.join(interface, group)
     }
 
-    /// Takes the wish back.
+    /// Leaves the group, and stops retrying the join.
     pub fn leave(&mut self, interface: &str, group: IpAddr) {
         self.memberships.leave(interface, group);
     }
 
-    /// Puts every wish into force again: call it when an interface came or went.
+    /// Retries all requested joins. Call it when an interface appears or disappears.
     ///
     /// Returns what is still missing, such as interfaces that are not there.
     pub fn refresh(&mut self) -> Vec<VrrpError> {
@@ -127,7 +127,7 @@ fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
     let length = message.bytes;
     bytes.truncate(length);
     let packet = Received::ipv4(bytes);
-    // An authentication header before something else is a machine's that uses IPsec.
+    // An authentication header before another protocol is unrelated IPsec traffic.
     if matches!(packet, Err(Malformed::BadProtocol(_))) {
         return Ok(None);
     }
@@ -159,7 +159,7 @@ fn take_v6(socket: &Socket) -> io::Result<Option<Arrival>> {
 }
 
 fn arrival(index: u32, packet: Result<Received, Malformed>) -> Option<Arrival> {
-    // An interface that went away meanwhile has no name, and what it brought no meaning.
+    // Discard the packet if its interface has been deleted since.
     let interface = if_indextoname(index).ok()?.into_string().ok()?;
     Some(Arrival { interface, index, packet })
 }
@@ -180,7 +180,7 @@ fn open_v6() -> io::Result<AsyncFd<Socket>> {
 
 fn finish(socket: Socket) -> io::Result<AsyncFd<Socket>> {
     match setsockopt(&socket, RcvBufForce, &BUFFER) {
-        // Without the capability the buffer is as large as others' are.
+        // Without `CAP_NET_ADMIN` the buffer keeps its default size.
         Ok(()) | Err(Errno::EPERM) => {}
         Err(error) => return Err(error.into()),
     }

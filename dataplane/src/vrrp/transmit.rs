@@ -1,4 +1,4 @@
-//! Sending: two raw sockets for every interface of the namespace; each packet names its own.
+//! Sends adverts: two raw sockets serve all interfaces, and each packet selects its interface.
 
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddrV4, SocketAddrV6};
@@ -40,7 +40,7 @@ pub struct Transmitter {
     /// Absent where the kernel has no IPv6.
     v6: Option<Socket>,
     id: u16,
-    /// As the sockets are set.
+    /// The sockets' current multicast loopback setting.
     heard_here: bool,
 }
 
@@ -89,10 +89,10 @@ impl Transmitter {
         outcome
     }
 
-    /// Multicast comes back to this machine's sockets, or not.
+    /// Switches multicast loopback to this machine's sockets on or off.
     fn be_heard_here(&mut self, wanted: bool) {
         if self.heard_here != wanted {
-            // Refused, it would be for good: then others are told by the wire alone.
+            // A failure would be permanent, so ignore it: adverts still go out on the wire.
             let _ = self.v4.set_multicast_loop_v4(wanted);
             if let Some(v6) = &self.v6 {
                 let _ = v6.set_multicast_loop_v6(wanted);
@@ -138,7 +138,7 @@ impl Transmitter {
     }
 }
 
-/// This protocol's sockets hear nothing.
+/// An `IPPROTO_RAW` socket only sends.
 fn open_v4() -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
     socket.set_header_included_v4(true)?;
@@ -150,10 +150,10 @@ fn open_v4() -> io::Result<Socket> {
 fn open_v6() -> io::Result<Socket> {
     let protocol = Protocol::from(i32::from(PROTOCOL));
     let socket = Socket::new(Domain::IPV6, Type::RAW, Some(protocol))?;
-    // It would hear every advert, and nobody would read them: a filter that takes no byte of any.
+    // This socket would receive every advert and is never read, so a filter drops them all.
     socket.attach_filter(&[SockFilter::new((libc::BPF_RET | libc::BPF_K) as u16, 0, 0, 0)])?;
     socket.set_multicast_loop_v6(false)?;
-    // An interface with a virtual MAC address has no address of its own to speak from.
+    // A virtual-MAC interface has no address of its own to use as the source.
     socket.set_freebind_v6(true)?;
     socket.set_tclass_v6(TRAFFIC_CLASS)?;
     socket.set_nonblocking(true)?;

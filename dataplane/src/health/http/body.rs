@@ -1,4 +1,4 @@
-//! What a body must be, judged as it comes.
+//! Checks a response body against a digest or a pattern as it arrives.
 
 use leasehold_model::{Digest, Pattern, Url};
 use md5::Md5;
@@ -7,12 +7,11 @@ use sha2::{Digest as _, Sha256};
 
 use super::HttpFault;
 
-/// Of a body that is matched against a pattern, so much is held: 256 KiB. A digest needs no room.
-/// Thousands of pages may be held at a time, and one is matched while others wait.
+/// The most body buffered for pattern matching: 256 KiB. A digest needs no buffer. Thousands of
+/// bodies may be buffered at once, and matching one delays the others.
 pub(super) const BODY_LIMIT: usize = 256 << 10;
 
-/// What is wanted of a body. Where that is nothing, it has to come to its end all the same, as
-/// with keepalived.
+/// The requirements on a body. Even with none, the body must arrive completely, as in keepalived.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     digest: Option<Digest>,
@@ -30,7 +29,7 @@ struct Compiled {
 
 impl Wanted {
     /// # Errors
-    /// Where the pattern is none.
+    /// If the pattern is not a valid regex.
     pub(super) fn new(url: &Url) -> Result<Self, regex::Error> {
         let pattern = url.regex.as_ref().map(Compiled::new).transpose()?;
         Ok(Self { digest: url.digest, pattern })
@@ -58,7 +57,7 @@ impl Compiled {
     }
 
     fn matches(&self, body: &[u8]) -> bool {
-        // The leftmost match from there on: where it begins too late, every other does.
+        // Only the leftmost match matters: if it starts too late, so do all others.
         let from = (self.min_offset <= body.len()).then_some(self.min_offset);
         let found = from.and_then(|from| self.regex.find_at(body, from));
         found.is_some_and(|found| found.start() < self.before)
@@ -70,10 +69,10 @@ enum Sum {
     Sha256(Sha256, [u8; 32]),
 }
 
-/// One body on its way.
+/// The state of checking one body as it arrives.
 pub(super) struct Judge<'a> {
     sum: Option<Sum>,
-    /// Of a chunked body with its chunk sizes, which is what keepalived and `genhash` sum up.
+    /// The MD5 of a chunked body including its chunk sizes, as keepalived and `genhash` compute it.
     framed: Option<Md5>,
     pattern: Option<&'a Compiled>,
     held: Vec<u8>,
@@ -95,14 +94,14 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Takes a chunked body as it was sent, beside the pieces that it holds.
+    /// Takes the raw bytes of a chunked body, in addition to the decoded pieces given to `take`.
     pub(super) fn take_framed(&mut self, bytes: &[u8]) {
         if matches!(self.sum, Some(Sum::Md5(..))) {
             self.framed.get_or_insert_default().update(bytes);
         }
     }
 
-    /// Once all of it has come.
+    /// Gives the verdict, once the whole body has arrived.
     pub(super) fn end(self) -> Result<(), HttpFault> {
         let framed: Option<[u8; 16]> = self.framed.map(|sum| sum.finalize().into());
         match self.sum {

@@ -12,7 +12,7 @@ enum At {
         length: u64,
         digits: u8,
     },
-    /// Behind the length, in what nobody needs.
+    /// After the length, in a chunk extension, which is ignored.
     Extension {
         length: u64,
     },
@@ -21,7 +21,7 @@ enum At {
     },
     /// At the line end behind the data.
     DataEnd,
-    /// In a trailer line that has so many bytes yet.
+    /// In a trailer line, of which `bytes` bytes have been read.
     Trailer {
         bytes: usize,
     },
@@ -42,8 +42,8 @@ impl Chunked {
         self.0 == At::End
     }
 
-    /// The next piece of the body in `input`, and what of `input` is left behind it. An empty
-    /// piece with nothing left asks for more input.
+    /// Returns the next piece of the body in `input`, and the rest of `input`. If both are empty,
+    /// more input is needed or the body has ended.
     pub(super) fn next<'a>(
         &mut self,
         mut input: &'a [u8],
@@ -65,7 +65,7 @@ impl Chunked {
     }
 }
 
-/// The place behind one byte of the framing.
+/// The state after one byte of framing.
 fn after(at: &At, byte: u8) -> Result<At, Malformed> {
     match *at {
         At::Size { length, digits } => match (byte, char::from(byte).to_digit(16)) {
@@ -88,7 +88,7 @@ fn after(at: &At, byte: u8) -> Result<At, Malformed> {
         At::Trailer { .. } if byte == b'\n' => Ok(At::Trailer { bytes: 0 }),
         At::Trailer { bytes } if byte == b'\r' => Ok(At::Trailer { bytes }),
         At::Trailer { bytes } => Ok(At::Trailer { bytes: bytes.saturating_add(1) }),
-        // No byte of the framing: the caller takes these for itself.
+        // Not framing states: the caller handles them itself.
         At::Data { left } => Ok(At::Data { left }),
         At::End => Ok(At::End),
     }

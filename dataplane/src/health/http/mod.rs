@@ -1,7 +1,7 @@
-//! `HTTP_GET` and `SSL_GET`: pages, and what they must be.
+//! `HTTP_GET` and `SSL_GET`: fetches pages and checks the responses.
 //!
-//! Each page has a connection of its own, and a question that is made once: what is asked again
-//! and again is only sent. A connection is closed as soon as enough of the answer is known.
+//! Each page is fetched on its own connection. Its request is built once and reused for every
+//! probe. A connection is closed as soon as the verdict is known.
 
 mod body;
 mod chunked;
@@ -77,9 +77,9 @@ pub(super) struct Pages {
 #[derive(Debug)]
 struct Page {
     path: String,
-    /// What it is called to the server; absent: by its address.
+    /// The host name sent to the server; `None`: the server's address.
     virtualhost: Option<String>,
-    /// Absent where there is nothing that can be asked, with the reason.
+    /// The prebuilt request, or why it could not be built.
     request: Result<Request, String>,
     /// Ranges of good status codes; empty: 200 to 299.
     status: Vec<(u16, u16)>,
@@ -93,7 +93,7 @@ enum Request {
 }
 
 impl Pages {
-    /// A page that can't be asked for is no error yet: each question says why.
+    /// An invalid page is not an error here: each probe reports it.
     pub(super) fn new(check: &HttpCheck, address: SocketAddr, virtualhost: Option<&str>) -> Self {
         let tls = check.tls.as_ref().map(|tls| Tls::new(tls, check.version));
         let page = |url: &Url| Page::new(url, check, address, virtualhost);
@@ -178,7 +178,7 @@ impl Request {
         virtualhost: Option<&str>,
     ) -> Result<Self, String> {
         let path = &url.path;
-        // SocketAddr writes the zone of a link-local address, which is this machine's word only.
+        // `SocketAddr` would print a link-local address's zone, which only has local meaning.
         let host = virtualhost.map_or_else(
             || match address {
                 SocketAddr::V4(address) => address.to_string(),

@@ -1,7 +1,7 @@
 //! HTTP/1.0 and 1.1: one request, and its answer to the end.
 //!
-//! The request is text made beforehand, and the answer is read where it lies: of all checks this
-//! is carried out most, and by the thousand each second.
+//! The request is prebuilt and the response is parsed in place, because this is the most common
+//! check and runs thousands of times a second.
 
 use std::io;
 
@@ -10,16 +10,16 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::chunked::{self, Chunked};
 use super::{HttpFault, Page};
 
-/// A longer header is no page's: 64 KiB.
+/// The longest response header accepted: 64 KiB.
 pub(super) const HEADER_LIMIT: usize = 64 << 10;
 
 /// Lines that a header may have, as hyper's.
 const LINES: usize = 100;
 
-/// Read at once: most answers to a check fit.
+/// The size of a header read: most responses to a check fit.
 const AT_ONCE: usize = 4 << 10;
 
-/// Of a body that is read, and not only its header.
+/// The size of a body read.
 const BODY_AT_ONCE: usize = 32 << 10;
 
 pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
@@ -48,7 +48,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         match stream.read_buf(&mut buffer).await {
             Ok(0) => break,
             Ok(_) => {}
-            // TLS that ends without a word: as many servers do, and for OpenSSL an end too.
+            // TLS closed without `close_notify`. Many servers do that, and OpenSSL sees an end too.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
             Err(error) => return Err(error.into()),
         }
@@ -64,7 +64,7 @@ struct Head {
     /// Of the header itself, in bytes.
     length: usize,
     status: u16,
-    /// An error where a body can't be told from what follows it.
+    /// An error if the header does not determine where the body ends.
     framing: Result<Framing, HttpFault>,
 }
 
@@ -78,7 +78,7 @@ async fn header<S: AsyncRead + Unpin>(
         if stream.read_buf(buffer).await? == 0 {
             return Err(HttpFault::Truncated);
         }
-        // A header that trickles is not parsed again with each byte of it.
+        // Reparse only once an empty line arrives, not for every byte of a slow header.
         let mut fresh = before == 0 || ends_header(&buffer[before.saturating_sub(2)..]);
         while fresh {
             match parse(buffer)? {
@@ -97,12 +97,12 @@ async fn header<S: AsyncRead + Unpin>(
     }
 }
 
-/// Whether an empty line ends in it.
+/// Whether `bytes` contains an empty line.
 fn ends_header(bytes: &[u8]) -> bool {
     bytes.windows(2).any(|two| two == b"\n\n") || bytes.windows(3).any(|three| three == b"\n\r\n")
 }
 
-/// The header at the beginning of `buffer`; none yet where it goes on.
+/// Parses the header at the start of `buffer`; `None` if it is incomplete.
 fn parse(buffer: &[u8]) -> Result<Option<Head>, HttpFault> {
     let mut lines = [httparse::EMPTY_HEADER; LINES];
     let mut response = httparse::Response::new(&mut lines);
@@ -168,7 +168,7 @@ fn framing(status: u16, lines: &[httparse::Header<'_>]) -> Result<Framing, HttpF
 }
 
 impl Framing {
-    /// Hands on what of `input` is the body's. True where that was the end of it.
+    /// Passes the body bytes in `input` to `hand_on`. Returns true once the body is complete.
     fn take(
         &mut self,
         mut input: &[u8],
@@ -207,7 +207,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that says these pieces, and then ends as it says.
+    /// A mock server that sends these pieces, then fails with the given error or closes.
     struct Script(VecDeque<&'static [u8]>, Option<io::ErrorKind>);
 
     impl AsyncRead for Script {
@@ -281,7 +281,7 @@ mod tests {
         }
     }
 
-    /// As TLS servers do that close without a word.
+    /// TLS servers often close without `close_notify`.
     #[test]
     fn a_body_until_the_end_may_end_without_a_word_and_no_other() {
         let eof = Some(io::ErrorKind::UnexpectedEof);

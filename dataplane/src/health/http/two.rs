@@ -24,7 +24,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     let mut talk = pin!(talk(sender, uri, page));
     poll_fn(|context| {
         let carried = connection.as_mut().poll(context);
-        // What came before the connection's end is an answer still.
+        // A response that arrived before the connection ended still counts.
         match (talk.as_mut().poll(context), carried) {
             (Poll::Ready(answer), _) => Poll::Ready(answer),
             (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
@@ -54,7 +54,7 @@ async fn talk(
     while let Some(piece) = body.data().await {
         let piece = piece?;
         judge.take(&piece)?;
-        // What is judged makes room for more.
+        // Reopen the flow-control window for the bytes consumed.
         body.flow_control().release_capacity(piece.len())?;
     }
     judge.end()

@@ -1,8 +1,8 @@
 //! Trust in any certificate: as keepalived, and OpenSSL with `SSL_VERIFY_NONE`.
 //!
-//! The certificate is not looked at, but the handshake's signature must be by its key, or no
-//! client could talk to the server. Where ring can't say (a curve or a certificate version that
-//! it does not know), the server has the benefit of the doubt.
+//! The certificate is not validated, but its key must have signed the handshake, or no client could
+//! talk to the server. If ring can't verify the signature (an unknown curve or certificate
+//! version), the server is accepted.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! Sessions to resume: of each name that one check asks for, the last one.
+//! One check's TLS session cache: the latest session for each server name.
 //!
-//! rustls keeps them by name, and behind one name are many real servers: what one of them gave is
-//! of no use with another. So each check has its own; it has one connection at a time, and needs
-//! no more than one.
+//! rustls keys sessions by name, but many real servers share a name and can't resume each other's
+//! sessions. So each check has its own cache. A check opens one connection at a time, so one
+//! session per name is enough.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -10,7 +10,7 @@ use rustls::NamedGroup;
 use rustls::client::{ClientSessionStore, Tls12ClientSessionValue, Tls13ClientSessionValue};
 use rustls::pki_types::ServerName;
 
-/// As many as the check's pages have names.
+/// One entry per server name among the check's pages.
 #[derive(Default)]
 pub(super) struct Sessions(Mutex<Vec<(ServerName<'static>, Session)>>);
 
