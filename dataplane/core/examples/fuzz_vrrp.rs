@@ -72,12 +72,12 @@ fn main() {
 fn kept(directory: &Path) -> Vec<Vec<u8>> {
     let mut paths: Vec<_> =
         fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()).collect();
-    // The order of a directory is no order, and the seed must mean something.
+    // Directory order is arbitrary: sort, so that a seed reproduces a run.
     paths.sort();
     paths.iter().filter_map(|path| fs::read(path).ok()).collect()
 }
 
-/// Names it for the last outcome in the order of the checks: it came furthest.
+/// Saves `input`, named after the outcome that got furthest through the checks.
 fn keep(
     directory: &Path,
     outcomes: &BTreeSet<Option<Reason>>,

@@ -1,4 +1,4 @@
-//! What the tests of several rooms begin with: two instances, and virtual servers behind them.
+//! Fixtures shared by the tests of several modules: two instances and their virtual servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

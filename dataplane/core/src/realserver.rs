@@ -1,8 +1,8 @@
-//! What makes a machine a real server of LVS, and what has to be remembered to unmake it.
+//! The settings that make a machine an LVS real server, and the record needed to undo them.
 //!
-//! A real server takes packets to the VIP in without ever answering for it by ARP: the VIP is on an
-//! interface that nobody asks on, and the others keep silent about it. The address brings its own
-//! route, in the kernel's local table, so none is added.
+//! A real server accepts packets for the VIP but never answers ARP for it: the VIP is on an
+//! interface that gets no ARP requests, and the other interfaces ignore requests for it. The kernel
+//! adds the address's route to its local table, so no route is added here.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// How packets come: as their virtual server forwards them.
+/// The virtual server's forwarding method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -27,7 +27,7 @@ pub struct Use {
     pub gateway: Option<IpAddr>,
 }
 
-/// Something that should be so.
+/// One piece of desired system state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Thing {
@@ -49,7 +49,7 @@ pub enum Thing {
     Gateway(IpAddr),
 }
 
-/// Something that was made so, and how it was before.
+/// A change that was applied, and the state before it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     pub thing: Thing,
@@ -57,16 +57,16 @@ pub struct Done {
     pub before: String,
 }
 
-/// What is remembered, in the order in which it was done.
+/// The record of applied changes, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    /// The kernel forgets what it was told when the machine boots.
+    /// Identifies the boot, since a reboot discards the changes.
     pub boot: String,
     pub vips: BTreeMap<IpAddr, Use>,
     pub done: Vec<Done>,
 }
 
-/// What `vip` needs, in the order in which to make it so: silence comes before the address.
+/// The changes that `vip` needs, in order: ARP is suppressed before the address is added.
 #[must_use]
 pub fn things(vip: IpAddr, of: Use) -> Vec<Thing> {
     let (interface, module) = match (of.mode, vip) {
@@ -88,10 +88,10 @@ pub fn things(vip: IpAddr, of: Use) -> Vec<Thing> {
             all.push(sysctl(name, "arp_announce", "2"));
         }
         if of.mode == Mode::Tun {
-            // Packets come out of the tunnel from clients that are reached another way: 1 drops
-            // them, 2 takes them in where there is a route to the client, which its answer needs
-            // anyway. What counts is the maximum of this and of `all`: with 2 here, `all` may be
-            // what it is, and other interfaces keep their filter.
+            // Client packets arrive by the tunnel, but the route back is by another interface. 1
+            // (strict) drops them; 2 (loose) accepts them if there is any route to the client,
+            // which replies need anyway. The kernel uses the maximum of this and `all`, so `all`
+            // can stay as it is, and other interfaces keep their filter.
             all.push(sysctl(interface, "rp_filter", "2"));
         }
     }
@@ -104,12 +104,12 @@ fn sysctl(interface: &str, name: &str, value: &str) -> Thing {
     Thing::Sysctl { name, value: value.to_owned() }
 }
 
-/// Whether a setting that counts as `is` does what `wanted` is to do. Of `rp_filter`, what counts
-/// is the maximum of the interface's own and of `all`.
+/// Whether the effective value `is` of a sysctl works as well as `wanted`. For `rp_filter`, the
+/// effective value is the maximum of the interface's and of `all`.
 #[must_use]
 pub fn suffices(name: &str, wanted: &str, is: &str) -> bool {
     let as_good: &[&str] = match name.rsplit('.').next() {
-        // 2 wants the asker to be of the same subnet too, 8 is silent altogether.
+        // 2 also requires the sender to be in the same subnet; 8 never replies.
         Some("arp_ignore") => &["1", "2", "8"],
         Some("rp_filter") => &["0", "2"],
         Some(_) | None => &[],
@@ -117,15 +117,15 @@ pub fn suffices(name: &str, wanted: &str, is: &str) -> bool {
     is == wanted || as_good.contains(&is)
 }
 
-/// A default route without the words that say how it is at the moment.
+/// A default route without its transient state flags.
 #[must_use]
 pub fn without_state(route: &str) -> String {
     let lasting = |word: &&str| !["linkdown", "dead", "offload", "trap"].contains(word);
     route.split_whitespace().filter(lasting).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether `ip route append` makes this route as `ip route show` tells it. It does not where the
-/// route has several ways, or another program's hand in it.
+/// Whether `ip route append` can recreate this route from its `ip route show` line. It cannot for a
+/// multipath route, or one with attributes that another program manages.
 #[must_use]
 pub fn is_replayable(route: &str) -> bool {
     const WITH_VALUE: [&str; 14] = [
@@ -142,7 +142,7 @@ pub fn is_replayable(route: &str) -> bool {
         leads_somewhere |= word == "via" || word == "dev";
         let is_whole = match word {
             "onlink" => true,
-            // Of another family than the route, it has one more word.
+            // A gateway of another family has an extra word (`via inet6`), and is rejected.
             "via" => words.next().is_some_and(|by| by.parse::<IpAddr>().is_ok()),
             _ => WITH_VALUE.contains(&word) && words.next().is_some_and(|value| value != "lock"),
         };
@@ -160,8 +160,8 @@ pub fn leads_to(route: &str, gateway: IpAddr) -> bool {
 }
 
 impl Memory {
-    /// Notes how something was before it is made so; true where that is new. What was noted before
-    /// is over where another's hand has been in it since.
+    /// Records the state before `thing` is applied, and returns true if the record changed. A newer
+    /// state replaces the recorded one, since another program has changed it meanwhile.
     pub fn note(&mut self, thing: &Thing, before: &str) -> bool {
         let Some(done) = self.done.iter_mut().find(|one| one.thing == *thing) else {
             self.done.push(Done { thing: thing.clone(), before: before.to_owned() });
@@ -171,7 +171,8 @@ impl Memory {
             Thing::Gateway(gateway) => {
                 let mut routes: Vec<&str> = before.lines().collect();
                 let is_ours = |route: &&str| leads_to(route, *gateway);
-                // Half made, or another came: what was there before ours is not seen any more.
+                // The change is half applied, or a route was added. The routes that ours replaced
+                // are no longer listed, so keep them in the record.
                 if routes.is_empty() || routes.iter().any(is_ours) {
                     routes.retain(|route| !is_ours(route));
                     let new =
@@ -191,8 +192,8 @@ impl Memory {
         is_new
     }
 
-    /// Another gateway than this one for `vip`, of its family: that of a VIP, or one that could not
-    /// be undone yet; and the VIP to take down first.
+    /// Finds a conflicting gateway of the same family, which a VIP uses or which could not be
+    /// undone yet. Returns the VIP to take down first, and that gateway.
     #[must_use]
     pub fn other_gateway(&self, vip: IpAddr, gateway: IpAddr) -> Option<(IpAddr, IpAddr)> {
         let used = self.vips.iter().filter_map(|(vip, of)| Some((*vip, of.gateway?)));
@@ -232,7 +233,7 @@ impl Done {
             Thing::Gateway(gateway) => {
                 let back = self.before.lines();
                 let back = back.map(|route| giving_back(*gateway, route));
-                // First the old ones: this machine is never without.
+                // Restore the old routes first, so that the machine always has a default route.
                 let gone = format!("ip {} route del default via {gateway}", family(*gateway));
                 back.chain([gone]).collect()
             }
@@ -254,7 +255,7 @@ fn family(address: IpAddr) -> &'static str {
     if address.is_ipv4() { "-4" } else { "-6" }
 }
 
-/// The command that makes it so.
+/// The command that applies it.
 impl fmt::Display for Thing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

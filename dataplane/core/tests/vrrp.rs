@@ -1,5 +1,5 @@
-//! Nonsense on the wire: nothing panics, every kind of it has its reason, and what was once
-//! interesting is tried again.
+//! Fuzzes the VRRP decoder: nothing panics, every drop reason is reached, and the corpus is
+//! replayed.
 
 #[path = "vrrp/fuzzing.rs"]
 mod fuzzing;

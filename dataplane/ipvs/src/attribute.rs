@@ -36,7 +36,7 @@ impl Writer {
         self.bytes(kind, &value.to_ne_bytes());
     }
 
-    /// With the byte that ends it.
+    /// Writes a NUL-terminated string.
     pub(crate) fn string(&mut self, kind: u16, value: &str) {
         self.header(kind, value.len() + 1);
         self.bytes.extend_from_slice(value.as_bytes());

@@ -1,4 +1,4 @@
-//! The socket: questions with their answers, and changes in batches.
+//! The netlink socket: queries, and batched changes.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -16,17 +16,17 @@ use crate::{
 const AF_NETLINK: i32 = 16;
 const NETLINK_GENERIC: i32 = 16;
 
-/// The kernel carries a request out while it is sent: this is for one that is stuck.
+/// Reply timeout in seconds. The kernel executes a request during the send, so replies are prompt.
 const ANSWERS_WITHIN: u64 = 30;
 
 /// Bytes of requests in one system call.
 const BATCH: usize = 32 * 1024;
 
-/// And requests: were all refused, their refusals, which come at once and take about 1 KiB of
-/// kernel memory each, have to fit in the smallest buffer that the system's limit gives.
+/// Requests in one system call. If all fail, their error replies arrive at once, at about 1 KiB of
+/// kernel memory each, and must fit in the smallest receive buffer that the system allows.
 const BATCH_REQUESTS: usize = 200;
 
-/// As long as the kernel's longest datagram of a list.
+/// The size of the kernel's longest dump datagram.
 const DATAGRAM: usize = 64 * 1024;
 
 const RECEIVE_BUFFER: usize = 1 << 20;
@@ -135,7 +135,7 @@ impl Client {
         Ok(destinations)
     }
 
-    /// Everything. Others may change it meanwhile.
+    /// All services with their destinations. Not atomic: other programs may change them meanwhile.
     ///
     /// # Errors
     /// Where the kernel can't be talked to.
@@ -162,7 +162,7 @@ impl Client {
         Ok(daemons)
     }
 
-    /// All three.
+    /// The TCP, TCP FIN and UDP timeouts.
     ///
     /// # Errors
     /// Where the kernel can't be talked to.
@@ -217,7 +217,7 @@ impl Client {
     }
 }
 
-/// Generic netlink, whatever is talked about.
+/// A generic netlink socket, for any family.
 #[derive(Debug)]
 pub(crate) struct Channel {
     socket: Socket,
@@ -265,7 +265,7 @@ impl Channel {
         }
     }
 
-    /// Asks one question, and hands over the attributes of each message of its answer.
+    /// Sends one query, and calls `each` with the attributes of every reply message.
     pub(crate) fn ask(
         &mut self,
         family: u16,
@@ -298,8 +298,9 @@ impl Channel {
         }
     }
 
-    /// Sends `count` requests, the last of which has this number and asks to be acknowledged.
-    /// What is not refused before that is done.
+    /// Sends `count` requests, of which only the last, numbered `last`, asks for an
+    /// acknowledgement. Returns the errors; a request with no error before that acknowledgement has
+    /// succeeded.
     fn carry_out(
         &mut self,
         batch: &[u8],
@@ -312,7 +313,7 @@ impl Channel {
             let length = self.receive()?;
             for message in message::read(&self.buffer[..length]) {
                 let message = message?;
-                // Older ones are of a question that was given up.
+                // Older sequence numbers are replies to an abandoned request.
                 let ago = usize::try_from(last.wrapping_sub(message.sequence)).ok();
                 let Some(ago) = ago.filter(|ago| *ago < count) else { continue };
                 if let Said::Outcome(number) = message.said {

@@ -51,7 +51,7 @@ pub struct SyncDaemon {
     pub ttl: Option<u8>,
 }
 
-/// Seconds; absent: as it is.
+/// Idle connection timeouts in seconds. `None` leaves a timeout unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timeouts {
     pub tcp: Option<u32>,

@@ -42,11 +42,11 @@ pub enum Forward {
     Direct,
     /// The packet is sent inside another one (TUN).
     Tunnel(Encapsulation, Checksum),
-    /// It is this machine. The kernel says so; nobody may ask for it.
+    /// Local delivery. The kernel reports it; it cannot be requested.
     Local,
     /// Past the real servers, to where it was going.
     Bypass,
-    /// A way, or a tunnel, that is unknown here, by the kernel's numbers.
+    /// A forwarding method or tunnel type unknown to this crate, as the kernel's numbers.
     Other { method: u32, tunnel: u8 },
 }
 
@@ -58,7 +58,7 @@ pub enum Encapsulation {
     Gre,
 }
 
-/// Of the packet around.
+/// The checksum of the tunnel's outer packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checksum {
     None,

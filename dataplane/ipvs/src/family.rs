@@ -27,13 +27,13 @@ pub(crate) fn resolve(channel: &mut Channel) -> Result<u16, Error> {
     if let Some(id) = ask(channel)? {
         return Ok(id);
     }
-    // The kernel loads a family's module by an alias, which this one has not. Where there is no
-    // modprobe, or no module, the second question tells.
+    // The kernel autoloads a family's module by an alias, which `ip_vs` lacks. If `modprobe` or the
+    // module is missing, the second lookup fails.
     modprobe();
     ask(channel)?.ok_or(Error::NoIpvs)
 }
 
-/// Loads the module, where that takes no longer than it may.
+/// Loads the module, with a timeout.
 fn modprobe() {
     let child = Command::new("modprobe")
         .args(["--quiet", MODULE])
@@ -45,7 +45,7 @@ fn modprobe() {
     end_within(child, LIMIT);
 }
 
-/// Waits for the end of a program that says nothing; kills it where it does not come in time.
+/// Waits for `child` to exit, and kills it after `limit`.
 fn end_within(mut child: Child, limit: Duration) {
     let (tell, ended) = sync_channel(1);
     let stdout = child.stdout.take();
@@ -57,7 +57,7 @@ fn end_within(mut child: Child, limit: Duration) {
     if ended.recv_timeout(limit).is_err() {
         let _ = child.kill();
     }
-    // The kernel may hold it in a call that no signal ends: nobody waits for that.
+    // Reap in the background: the child may be stuck in an uninterruptible system call.
     thread::spawn(move || child.wait());
 }
 

@@ -1,4 +1,4 @@
-//! Linux IPVS by generic netlink, and nothing of whoever uses it.
+//! A client for Linux IPVS over generic netlink, independent of the rest of Leasehold.
 #![doc = include_str!("../README.md")]
 
 mod attribute;

@@ -37,7 +37,7 @@ pub(crate) mod attr {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     AddService(Service),
-    /// Everything of it but what it is told by, and its destinations.
+    /// Updates a service's settings. Its ID and its destinations stay.
     SetService(Service),
     /// With its destinations.
     DeleteService(ServiceId),

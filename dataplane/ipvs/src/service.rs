@@ -48,7 +48,7 @@ pub enum Protocol {
     Sctp,
 }
 
-/// What the kernel tells one service from another by.
+/// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ServiceId {
     /// Port 0 is every port; the kernel wants persistence with it.
@@ -221,11 +221,11 @@ impl Service {
         };
         to.u32(attr::TIMEOUT, timeout);
         match family {
-            // A mask in the order of the wire, and a plain number.
+            // IPv4 takes a netmask in network byte order, IPv6 a prefix length.
             Family::V4 => to.bytes(attr::NETMASK, &mask(prefix).to_be_bytes()),
             Family::V6 => to.u32(attr::NETMASK, prefix.into()),
         }
-        // Empty takes an engine away.
+        // An empty name removes the persistence engine.
         let engine = self.persistence.as_ref().and_then(|one| one.engine.as_deref());
         to.string(attr::PE_NAME, engine.unwrap_or_default());
     }

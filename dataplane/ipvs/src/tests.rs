@@ -177,7 +177,7 @@ fn a_refusal_says_what_was_asked_and_what_to_do() {
     );
 }
 
-/// Another's service may be of a kind that came after this was written.
+/// Another program's service may use a family or protocol newer than this crate.
 #[test]
 fn a_kind_that_is_unknown_spoils_no_list() {
     let service = |family: u16, protocol: u16| {

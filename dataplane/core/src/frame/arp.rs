@@ -35,7 +35,7 @@ impl Arp {
         Self { operation: ArpOperation::Request, sender_mac, sender, target_mac, target }
     }
 
-    /// "`address` is at `mac`", said to all: a request for one's own address.
+    /// A gratuitous ARP: a broadcast request for the sender's own address.
     #[must_use]
     pub fn gratuitous(address: Ipv4Addr, mac: Mac) -> Self {
         // RFC 5227, 3: the announcement in the form of a request is the one that every stack

@@ -52,7 +52,7 @@ pub struct Ethernet {
     pub source: Mac,
     /// The outermost first.
     pub tags: Vec<Tag>,
-    /// Of what follows the tags.
+    /// The EtherType of the payload.
     pub protocol: u16,
 }
 

@@ -1,8 +1,7 @@
-//! What directors say to each other on the networks that their VIPs are on, to know that these
-//! carry their frames.
+//! Frames that directors exchange on their VIPs' networks, to verify layer 2 connectivity.
 //!
-//! It is an ARP probe, since what clients need first is ARP; and it asks for nobody, so that nobody
-//! answers or learns anything. Ethernet fills a frame up to 60 bytes, and there it says whose it is:
+//! A greeting is an ARP probe, since clients need ARP first. Its target is 0.0.0.0, so no host
+//! replies or updates its cache. The padding up to Ethernet's 60 bytes identifies the sender:
 //!
 //! ```text
 //! | Ethernet, ARP request from 0.0.0.0 for 0.0.0.0 | "LSHD" | cluster | director | count |
@@ -16,9 +15,9 @@ use leasehold_model::NodeId;
 use super::arp::Arp;
 use super::ethernet::Mac;
 
-/// Where the part begins that is ours, in a frame without tags.
+/// The offset of the greeting's own fields in an untagged frame.
 pub const MARK_AT: u32 = 42;
-/// What it begins with.
+/// The magic number at that offset.
 pub const MARK: u32 = u32::from_be_bytes(*b"LSHD");
 
 /// One director greets the others of its cluster.
@@ -27,7 +26,7 @@ pub struct Greeting {
     /// Tells clusters apart that share a network: [`mark_of`].
     pub cluster: u32,
     pub director: NodeId,
-    /// Which start of its daemon greets.
+    /// Identifies the current start of the sender's daemon.
     pub start: u32,
 }
 
@@ -51,7 +50,7 @@ impl Greeting {
         bytes
     }
 
-    /// Absent: it is something else.
+    /// `None` if the frame is not a greeting.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let at = usize::try_from(MARK_AT).ok()?;

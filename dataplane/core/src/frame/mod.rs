@@ -21,10 +21,9 @@ use std::net::IpAddr;
 
 /// The frames that say "`address` is at `mac`", for all who hear them.
 ///
-/// IPv4: a gratuitous ARP request (RFC 5944, 4.6), which is what keepalived sends and what every
-/// stack takes. IPv6: an unsolicited neighbour advertisement with the override flag (RFC 4861,
-/// 7.2.6), which says whether the sender is a `router`: a host drops its default route by one that
-/// says no longer that it is (7.2.5).
+/// IPv4: a gratuitous ARP request (RFC 5944, 4.6), which keepalived sends and every stack accepts.
+/// IPv6: an unsolicited neighbour advertisement with the override flag (RFC 4861, 7.2.6). `router`
+/// sets its router flag: a host drops its default route through a neighbour that clears it (7.2.5).
 #[must_use]
 pub fn announcement(address: IpAddr, mac: Mac, router: bool) -> Vec<u8> {
     match address {

@@ -58,7 +58,7 @@ impl Solicitation {
 }
 
 impl Advertisement {
-    /// The one that no one asked for: every neighbour replaces what it believed.
+    /// An unsolicited advertisement: neighbours overwrite their cache entry for `address`.
     #[must_use]
     pub fn unsolicited(address: Ipv6Addr, mac: Mac, router: bool) -> Self {
         Self {
@@ -163,14 +163,14 @@ fn checksum(source: Ipv6Addr, destination: Ipv6Addr, message: &[u8]) -> u16 {
     !u16::try_from(sum).expect("folded to sixteen bits")
 }
 
-/// The group in which `address` is asked for (RFC 4291, 2.7.1).
+/// The solicited-node multicast group of `address` (RFC 4291, 2.7.1).
 fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
     let [.., a, b, c] = address.octets();
     let low = u16::from_be_bytes([b, c]);
     Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(a), low)
 }
 
-/// Where Ethernet carries a group (RFC 2464, 7).
+/// The MAC address of an IPv6 multicast group (RFC 2464, 7).
 fn multicast(group: Ipv6Addr) -> Mac {
     let [.., a, b, c, d] = group.octets();
     Mac([0x33, 0x33, a, b, c, d])

@@ -57,7 +57,7 @@ fn a_damaged_advertisement_is_not_read() {
     for at in 14..frame.len() {
         let mut damaged = frame.clone();
         damaged[at] ^= 0x10;
-        // The flow label and the rest of the traffic class are no one's business here.
+        // The parser ignores the flow label and the rest of the traffic class.
         assert_eq!(Nd::parse(&damaged).is_some(), (15..18).contains(&at), "byte {at}");
     }
 }

@@ -1,11 +1,11 @@
-//! What one question to a real server came to, and what that does to its weight.
+//! The result of one probe of a real server, and its effect on the server's weight.
 
-/// What one question came to.
+/// The result of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     Passed(Effect),
     Failed,
-    /// This machine lacked something to ask with: nothing is known of the real server by it.
+    /// This machine lacked a resource for the probe, so the result says nothing about the server.
     Unknown,
 }
 
@@ -14,14 +14,14 @@ pub enum Answer {
 pub enum Effect {
     #[default]
     None,
-    /// It should be this one: `misc_dynamic`.
+    /// Sets the weight: `misc_dynamic`.
     Set(u16),
-    /// This is added: a file with a weight.
+    /// Adds to the weight: a file check with a weight.
     Add(i32),
 }
 
 impl Answer {
-    /// One that passed, and leaves the weight alone.
+    /// A pass that leaves the weight unchanged.
     pub const PASSED: Self = Self::Passed(Effect::None);
 }
 
@@ -35,7 +35,7 @@ impl Answer {
 pub struct Adjustment {
     /// Checks that ask for a weight.
     asking: u32,
-    /// All that is asked for or added.
+    /// The sum of all requested weights and additions.
     sum: i64,
 }
 

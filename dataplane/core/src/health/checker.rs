@@ -1,4 +1,4 @@
-//! When a real server is checked, and what the answers make of it.
+//! Schedules the probes of a real server, and turns their results into a verdict.
 
 use std::mem::take;
 use std::time::Duration;
@@ -7,27 +7,27 @@ use leasehold_model::{BootNanos, Check, CheckKind};
 
 use super::{Answer, Effect, Verdict};
 
-/// The wait after a first question that did not pass. It doubles until it is as long as ever.
+/// The first retry delay of a check that has never passed. It doubles up to the normal interval.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
 /// One checker of one real server, with keepalived's counting (`tcp_epilog` of `check_tcp.c`).
 ///
-/// - The first question comes at once, and the next ones `delay_loop` apart, from an instant at
-///   random on; with `warmup`, the first one comes at random within it. keepalived's `warmup` is
-///   `delay_loop` where none is given: a new real server would go unchecked for up to a minute.
-/// - One that was never answered is down after one failure; it counts as up until then, or with
-///   `alpha` as down. Until it passes for the first time, it is asked again after 1, 2, 4, ...
-///   seconds instead of `delay_loop`: it may be starting, or this machine's network may be.
-/// - One that is up is down after `retry` failures more, `delay_before_retry` apart.
-/// - One that is down is up after `rise` successes in a row, `delay_loop` apart; keepalived knows
-///   a rise of 1 only. While it is down, HTTP is asked no sooner than `delay_before_retry` either
+/// - The first probe is sent at once, and later ones `delay_loop` apart with a random phase. With
+///   `warmup`, the first is sent at a random time within it. keepalived defaults `warmup` to
+///   `delay_loop`, which would leave a new real server unchecked for up to a minute.
+/// - A server without a verdict is down after one failure; until then it counts as up, or with
+///   `alpha` as down. Until its first pass, it is probed again after 1, 2, 4, ... seconds instead
+///   of `delay_loop`: the server, or this machine's network, may still be starting.
+/// - A server that is up goes down after a failure and `retry` more, `delay_before_retry` apart.
+/// - A server that is down comes up after `rise` successes in a row, `delay_loop` apart (always 1
+///   in keepalived). While it is down, HTTP probes are also at least `delay_before_retry` apart
 ///   (`epilog` of `check_http.c`).
-/// - What could not be asked counts for nothing, and is asked again after `delay_loop`.
+/// - A probe that could not be made is ignored, and repeated after `delay_loop`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checker {
     delay_loop: Duration,
     delay_before_retry: Duration,
-    /// While it is down.
+    /// The probe interval while the server is down.
     delay_down: Duration,
     retry: u32,
     rise: u32,
@@ -39,7 +39,7 @@ pub struct Checker {
     failures: u32,
     /// In a row, while it is down.
     successes: u32,
-    /// Present until it has passed: how soon it is asked again.
+    /// The next retry delay, until the first pass or until it reaches the normal interval.
     soon: Option<Duration>,
     /// By how much the first wait of a whole `delay_loop` is cut short.
     early: Duration,
@@ -48,13 +48,13 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// A checker that knows nothing, and begins `now`. `spread` is a number at random: checks that
-    /// begin together do not stay together. `alpha`: see [`super::is_alpha`].
+    /// A checker without a verdict that starts `now`. `spread` is a random number that staggers
+    /// checks started together. `alpha`: see [`super::is_alpha`].
     #[must_use]
     pub fn new(check: &Check, alpha: bool, spread: u64, now: BootNanos) -> Self {
         let millis = |ms: u32| Duration::from_millis(u64::from(ms));
         let delay_loop = millis(check.delay_loop_ms.max(1));
-        // Not in one breath, however many there are.
+        // At least 1 ms, so that retries never run in a tight loop.
         let delay_before_retry = millis(check.delay_before_retry_ms.max(1));
         let delay_down = match check.kind {
             CheckKind::Http(_) => delay_loop.max(delay_before_retry),
@@ -93,8 +93,7 @@ impl Checker {
         }
     }
 
-    /// A checker that begins with the verdict of the one whose place it takes: the same real
-    /// server, asked in another way.
+    /// A checker that replaces another check of the same real server, and inherits its verdict.
     #[must_use]
     pub fn continuing(
         check: &Check,
@@ -106,13 +105,13 @@ impl Checker {
         Self { verdict: Some(verdict), soon: None, ..Self::new(check, alpha, spread, now) }
     }
 
-    /// When to ask next. Absent while it is suspended.
+    /// When the next probe is due. `None` while suspended.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
         (!self.suspended).then_some(self.next)
     }
 
-    /// Absent until the first answer that counts; never for one that began with a verdict.
+    /// `None` until the probes yield a verdict, unless the checker inherited one.
     #[must_use]
     pub fn verdict(&self) -> Option<Verdict> {
         self.verdict
@@ -124,7 +123,7 @@ impl Checker {
         self.effect
     }
 
-    /// Whether there was a first answer, if only that it can't be asked.
+    /// Whether any probe has finished, even with an unknown result.
     #[must_use]
     pub fn has_asked(&self) -> bool {
         self.asked
@@ -135,12 +134,12 @@ impl Checker {
         self.alpha
     }
 
-    /// Asks no more (`ha_suspend`). What is known counts on, and an answer under way still does.
+    /// Stops probing (`ha_suspend`). The verdict stays, and a probe in flight still counts.
     pub fn handle_suspend(&mut self) {
         self.suspended = true;
     }
 
-    /// Asks again, at once.
+    /// Resumes probing at once.
     pub fn handle_resume(&mut self, now: BootNanos) {
         if self.suspended {
             self.suspended = false;
@@ -148,8 +147,7 @@ impl Checker {
         }
     }
 
-    /// Takes in what a question came to. True where the verdict or the effect is another than
-    /// before.
+    /// Records a probe's result. Returns true if the verdict or the effect changed.
     pub fn handle_answer(&mut self, answer: Answer, now: BootNanos) -> bool {
         let before = (self.verdict, self.effect);
         self.asked = true;
@@ -163,7 +161,7 @@ impl Checker {
         before != (self.verdict, self.effect)
     }
 
-    /// How long to wait then.
+    /// Records a pass, and returns the delay until the next probe.
     fn pass(&mut self, effect: Effect) -> Duration {
         self.failures = 0;
         let down = match self.verdict {
@@ -196,7 +194,7 @@ impl Checker {
         self.soon(self.delay_down)
     }
 
-    /// How long to wait where it would be `usual`, had it ever passed.
+    /// The delay until the next probe: `usual`, or a shorter backoff before the first pass.
     fn soon(&mut self, usual: Duration) -> Duration {
         let soon = self.soon.filter(|soon| *soon < usual);
         self.soon = soon.map(|soon| soon.saturating_mul(2));

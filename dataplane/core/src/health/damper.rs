@@ -1,4 +1,4 @@
-//! A real server that comes and goes is kept down for a while.
+//! Flap damping: a real server that flaps is held down for a while.
 //!
 //! Two numbers and a list of instants: a penalty that decays, as BGP's route flap damping has it
 //! (RFC 2439), would be as good and harder to foretell. An operator can count to `flaps`.
@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Damping};
 
-/// More flaps than that count as that many: each one is remembered.
+/// The upper bound on `flaps`, since the time of each flap is stored.
 const MOST_FLAPS: u32 = 1000;
 
 /// Counts the falls of one real server, from up to down.
 ///
-/// More than `flaps` of them within `window_ms` hold it, until `hold_ms` after the last one; one
-/// that falls while it is held is held anew.
+/// After more than `flaps` falls within `window_ms`, the server is held down until `hold_ms` after
+/// the last one. A fall during the hold restarts the hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damper {
     damping: Damping,
@@ -22,7 +22,7 @@ pub struct Damper {
     up: bool,
     /// The latest falls within the window, oldest first; never more than `flaps` and one.
     pub(super) falls: VecDeque<BootNanos>,
-    /// While it is held.
+    /// When the current hold ends.
     until: Option<BootNanos>,
 }
 
@@ -32,7 +32,7 @@ impl Damper {
         Self { damping, up, falls: VecDeque::new(), until: None }
     }
 
-    /// Another setting. The falls so far count on; a hold under way ends when it was to end.
+    /// Changes the settings. Earlier falls still count, and a running hold keeps its end time.
     pub fn handle_damping(&mut self, damping: Damping) {
         self.damping = damping;
         self.forget();
@@ -66,7 +66,7 @@ impl Damper {
         self.until.is_some()
     }
 
-    /// When it is held no more.
+    /// When the hold ends.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
         self.until

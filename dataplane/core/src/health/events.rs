@@ -1,23 +1,22 @@
-//! What changed of real servers and quorums, told as keepalived tells it: in one order, each
+//! Reports state changes of real servers and quorums as keepalived does: in a fixed order, each
 //! change once.
 //!
-//! A [`Reporter`] is given [`Facts`] whenever they may have changed, compares them with what it
-//! told last, and yields [`Event`]s: real servers first, in the order of the configuration, and
-//! their virtual server after them; what leaves goes by its
-//! address. What came and went between two looks is not told: whoever is
-//! to hear of every change looks after every one.
+//! A [`Reporter`] is given [`Facts`] whenever they may have changed, compares them with its last
+//! report, and yields [`Event`]s: real servers in configuration order (removed ones by address),
+//! then their virtual server. A change that is undone between two calls is not reported, so a
+//! caller that needs every change must call after each one.
 //!
-//! The beginning is keepalived's (`init_services` and `update_svr_checker_state` of
-//! `ipwrapper.c`, without `rs_init_notifies`):
-//! - a real server that counts as up before its first answer, or passes it, is not told of; one
-//!   that fails it is down;
-//! - one that has to prove itself (`alpha`) is told of by its first answer, whichever it is;
-//! - a quorum that is there is told of; one that is not is told of where a sorry server serves.
+//! Startup follows keepalived (`init_services` and `update_svr_checker_state` of `ipwrapper.c`,
+//! without `rs_init_notifies`):
+//! - a real server that starts as up is not reported if its first probe passes, and is reported
+//!   down if it fails;
+//! - a real server that must pass first (`alpha`) is reported at its first verdict, up or down;
+//! - a quorum that is met is reported; a missing quorum only if there is a sorry server.
 //!
-//! And the end: what leaves the configuration goes down. With `omega`, a virtual server is told of
-//! only where it is served, and goes down where it is given up (`clear_services`): keepalived's
-//! omega is the end of the process, and a lease ends more often than that. Unlike there, it comes
-//! up again by the same way when it is served again, and a quorum that was lost is not lost anew.
+//! Servers removed from the configuration are reported down. With `omega`, only the director that
+//! serves a virtual server reports it, and reports it down when it stops serving it
+//! (`clear_services`). keepalived does that only on exit, but leases end more often: so here it is
+//! reported up again when it is served again, and a quorum already lost is not reported twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -27,7 +26,7 @@ use leasehold_model::{Config, Overrides, RealServer, Script, Service, VirtualSer
 
 use super::{Health, Name, Standing, has_alpha};
 
-/// All that is told of follows from these.
+/// The state from which all events are derived.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
     pub config: &'a Config,
@@ -43,12 +42,12 @@ pub enum Subject {
     VirtualServer,
 }
 
-/// Why, for people.
+/// The reason for an event, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// Where a real server stands now.
     Standing(Standing),
-    /// The quorum as the director found it.
+    /// The quorum's initial state on this director.
     Began,
     /// The quorum is gained, or lost.
     Quorum,
@@ -58,7 +57,7 @@ pub enum Cause {
     GivenUp,
 }
 
-/// One thing to tell: by a script, by a line to a pipe (which is how it is displayed), by mail.
+/// One notification, sent by script, by mail, or as a line to a FIFO (its `Display` form).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub server: Name,
@@ -71,7 +70,7 @@ pub struct Event {
     pub smtp_alert: Option<bool>,
 }
 
-/// What was told last of one real server, or of one quorum, and what is left to be told of it.
+/// The last reported state of a real server or quorum, and how to report it down once removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Told {
     up: bool,
@@ -79,14 +78,14 @@ pub(super) struct Told {
     smtp_alert: Option<bool>,
 }
 
-/// Of one virtual server.
+/// The last reported states of one virtual server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Page {
     pub(super) real: BTreeMap<SocketAddr, Told>,
     quorum: Option<Told>,
 }
 
-/// Remembers what was told.
+/// Remembers the last reported states, and yields an event for each change.
 #[derive(Clone, Debug, Default)]
 pub struct Reporter {
     pub(super) told: BTreeMap<Name, Page>,
@@ -145,7 +144,7 @@ impl Reporter {
         });
     }
 
-    /// The next thing to tell.
+    /// The next event to report.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.queue.pop_front()
     }
@@ -167,7 +166,7 @@ impl Reporter {
         let standing = facts.health.effective(server, real, facts.overrides).standing;
         let last = page.real.get(&real.address).map(|told| told.up);
         let Some(up) = next(last, standing) else { return };
-        // What counts as up without having proven it goes without saying.
+        // A server's initial up state is reported only with `alpha`.
         if last.map_or(!up || has_alpha(server, real), |last| last != up) {
             let script = if up { &real.notify_up } else { &real.notify_down };
             self.queue.push_back(Event {
@@ -207,7 +206,7 @@ impl Reporter {
         page.quorum = Some(Told { up, on_down, smtp_alert });
     }
 
-    /// All that is up goes down.
+    /// Reports as down everything in `page` that was last reported up.
     fn close(&mut self, name: &Name, page: &mut Page, cause: Cause) {
         let real = page.real.iter_mut().map(|(at, told)| (Subject::RealServer(*at), told));
         let quorum = page.quorum.iter_mut().map(|told| (Subject::VirtualServer, told));
@@ -226,7 +225,7 @@ impl Reporter {
     }
 }
 
-/// What it is to be told to be. Absent: nothing is known of it yet.
+/// Whether to report the server as up. `None`: its state is not known yet.
 fn next(last: Option<bool>, standing: Standing) -> Option<bool> {
     match standing {
         Standing::Up | Standing::Drained => Some(true),
@@ -236,7 +235,7 @@ fn next(last: Option<bool>, standing: Standing) -> Option<bool> {
 }
 
 impl Event {
-    /// Of a mail, behind the name of the router: keepalived's words.
+    /// The mail subject that follows the router's name, in keepalived's wording.
     #[must_use]
     pub fn mail_subject(&self) -> String {
         let Self { server, subject, .. } = self;
@@ -265,7 +264,7 @@ impl Event {
 }
 
 impl fmt::Display for Event {
-    /// The line that a pipe gets, without its end (`notify_fifo_rs`, `notify_fifo_vs`).
+    /// The line written to a FIFO, without the newline (`notify_fifo_rs`, `notify_fifo_vs`).
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let server = server_words(&self.server);
         match self.subject {

@@ -7,10 +7,10 @@ use super::{Adjustment, Checker, Effect, Name, Verdict};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
-    /// Absent: nothing that counts was said yet.
+    /// `None`: the checks have no verdict yet.
     pub verdict: Option<Verdict>,
     pub adjustment: Adjustment,
-    /// Each of them was asked, at least once.
+    /// Every check has run at least once.
     pub complete: bool,
 }
 
@@ -30,8 +30,8 @@ pub struct Said {
 }
 
 impl Finding {
-    /// It is down where one check says so. The silence of one that has to pass first (`alpha`) is
-    /// the silence of all.
+    /// The server is down if any check says so. Otherwise there is no verdict while any `alpha`
+    /// check lacks one.
     #[must_use]
     pub fn of(checks: impl IntoIterator<Item = Said>) -> Self {
         let (mut up, mut down, mut unproven) = (false, false, false);

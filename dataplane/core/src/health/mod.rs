@@ -1,9 +1,9 @@
-//! Health of real servers: what checks, dampers and operators make of them, without asking any.
+//! Health of real servers, derived from probe results, flap damping and overrides, without I/O.
 //!
-//! A question to a real server comes to an [`Answer`]; a [`Checker`] counts answers to a verdict;
-//! all checks of one real server make a [`Finding`]; and [`Health`] is one director's view of
-//! all real servers and quorums. [`Reporter`] tells each change of it once. The rules are
-//! keepalived's (`keepalived/check/` of its source), and where they are not, it is said.
+//! Each probe yields an [`Answer`]; a [`Checker`] turns answers into a verdict; all checks of one
+//! real server make a [`Finding`]; and [`Health`] is one director's view of all real servers and
+//! quorums. [`Reporter`] reports each change once. The rules are keepalived's (`keepalived/check/`
+//! of its source), except where noted.
 
 mod answer;
 mod checker;
@@ -29,7 +29,7 @@ pub use standing::{Effective, Standing};
 pub use suspend::{served, suspended};
 pub use view::Health;
 
-/// A virtual server, as the configuration tells it from others.
+/// The key that identifies a virtual server in the configuration.
 pub type Name = ServerKey;
 
 /// What a check, or all checks of one real server, say.

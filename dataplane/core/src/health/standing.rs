@@ -1,4 +1,4 @@
-//! What counts of a real server: the operator's word over checks over the configuration.
+//! A real server's effective state: overrides outrank checks, which outrank the configuration.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ pub enum Standing {
     Unproven,
     /// A check of it fails.
     Failed,
-    /// Its checks pass, but it came and went too often, and is kept down for a while.
+    /// Its checks pass, but it flapped too often and is held down for a while.
     Held,
     /// An operator took it out.
     Disabled,
@@ -49,7 +49,7 @@ impl Standing {
     }
 }
 
-/// What the kernel's table is made of.
+/// A real server's state and weight, from which the kernel's table is built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effective {
     pub standing: Standing,
@@ -58,11 +58,10 @@ pub struct Effective {
 }
 
 impl Effective {
-    /// `Disable` takes it out whatever its checks say. `Drain` and `Weight` say how much it gets
-    /// while it is up: what fails its checks is down, so that nobody is kept on a dead machine by
-    /// a word that was said of a living one.
+    /// `Disable` takes the server out whatever its checks say. `Drain` and `Weight` only set its
+    /// weight while it is up, so that an override never keeps clients on a server that has failed.
     ///
-    /// `up` is what its checks say; `held`, that it is kept down for all that.
+    /// `up` is the checks' verdict, `held` the flap damper's, and `said` the operator's override.
     pub(super) fn of(
         real: &RealServer,
         finding: Finding,
@@ -91,7 +90,7 @@ impl Effective {
     }
 }
 
-/// What an operator said of it.
+/// The operator's override for this real server, if any.
 pub(super) fn said(
     overrides: &Overrides,
     server: &VirtualServer,

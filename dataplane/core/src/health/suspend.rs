@@ -6,8 +6,8 @@ use leasehold_model::{Config, Entrance, GroupId, VirtualServer};
 
 use super::Name;
 
-/// Virtual servers of which an entrance, at least, is open here. `groups` are the groups of
-/// instances, by name.
+/// Virtual servers with at least one address or mark whose lease is open here. `groups` maps
+/// instance names to groups.
 #[must_use]
 pub fn served(
     config: &Config,

@@ -8,20 +8,19 @@ use leasehold_model::{BootNanos, Config, Keyed, Overrides, RealServer, Sorted, V
 use super::standing::said;
 use super::{Damper, Effective, Finding, Findings, Name, Verdict, has_alpha};
 
-/// What is known of every real server of the configuration. What was never checked is up, as with
-/// keepalived, unless it is to prove itself first (`alpha`), or is on trial.
+/// The health of every configured real server. An unchecked server is up, as in keepalived, unless
+/// it must pass a check first (`alpha`) or is on trial.
 ///
-/// On trial is who was added to a virtual server that others serve, real servers or the sorry
-/// server: they go on alone until each check of the new one was made and none failed. Where nobody
-/// serves, at the first start say, nobody is on trial: a real server that may be there is better
-/// than none.
+/// A real server is on trial if it was added while other real servers, or the sorry server, were
+/// serving. It gets no traffic until each of its checks has run and none has failed. If no server
+/// is serving, as at the first start, there is no trial: an unchecked server is better than none.
 ///
-/// A quorum has memory (hysteresis), and so have dampers: all else follows from the arguments, of
-/// which the kernel's table may have newer ones.
+/// Quorums (hysteresis) and dampers keep state. All else follows from the arguments, which may be
+/// newer when the kernel's table is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     pub(super) servers: Sorted<View>,
-    /// When real servers that are held are held no more.
+    /// When the hold of each damped real server ends.
     pub(super) holds: BTreeSet<(BootNanos, Name, SocketAddr)>,
 }
 
@@ -31,7 +30,7 @@ pub(super) struct View {
     name: Name,
     /// Boxed, because even a map of one has room for eleven.
     pub(super) real: BTreeMap<SocketAddr, Box<Known>>,
-    /// The sum of what real servers count for.
+    /// The sum of the real servers' effective weights.
     live: u64,
     /// The sum of the configured weights of those who are not on trial.
     total: u64,
@@ -43,11 +42,11 @@ pub(super) struct View {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Known {
     finding: Finding,
-    /// What its checks say, and before they say anything: the configuration.
+    /// The checks' verdict, or the configured initial state until there is one.
     up: bool,
     /// Others serve until it has passed its checks.
     on_trial: bool,
-    /// Absent: comings and goings are not counted.
+    /// `None`: no flap damping is configured.
     pub(super) damper: Option<Damper>,
     /// What it adds to `live`.
     counted: u64,
@@ -68,8 +67,8 @@ impl Known {
         Self { finding: Finding::default(), up, on_trial, damper: None, counted: 0 }
     }
 
-    /// Where its checks say nothing, because they are others than before, one that was up has
-    /// proven itself (`migrate_checkers` of `ipwrapper.c`).
+    /// Records `finding`. If replaced checks have no verdict yet, a server that was up stays up
+    /// (`migrate_checkers` of `ipwrapper.c`).
     fn find(&mut self, server: &VirtualServer, real: &RealServer, finding: Finding) {
         self.finding = finding;
         self.on_trial &= !finding.complete && finding.verdict != Some(Verdict::Down);
@@ -94,8 +93,8 @@ impl Known {
 }
 
 impl View {
-    /// Within the band of the hysteresis a new one has its quorum: unlike with keepalived, whose
-    /// restart may put the sorry server before real servers that all other directors serve.
+    /// Within the hysteresis band, a new virtual server starts with its quorum met. keepalived
+    /// differs: after a restart it may use the sorry server while other directors use real servers.
     fn new(
         server: &VirtualServer,
         before: Option<bool>,
@@ -123,7 +122,7 @@ impl View {
         self.settle(server, overrides);
     }
 
-    /// One real server counts for something else.
+    /// Updates `live` and the quorum for one real server's new effective weight.
     fn count(
         &mut self,
         server: &VirtualServer,
@@ -139,7 +138,7 @@ impl View {
         self.settle(server, overrides);
     }
 
-    /// Ends all trials where those who served serve no more, and no sorry server takes their place.
+    /// Ends all trials if no real server serves and there is no sorry server. Updates the quorum.
     fn settle(&mut self, server: &VirtualServer, overrides: &Overrides) {
         if self.trials == 0 || self.live > 0 || server.sorry_server.is_some() {
             self.judge_quorum(server);
@@ -171,7 +170,7 @@ impl View {
         }
     }
 
-    /// Whether somebody serves `server` who did so before: nobody has to wait for new ones.
+    /// Whether an existing real server or the sorry server serves `server`, so new ones can wait.
     fn is_served(&self, server: &VirtualServer) -> bool {
         let sorry = server.sorry_server.is_some() && !self.quorum;
         let counts =
@@ -225,7 +224,7 @@ impl Health {
         }
     }
 
-    /// Operators said something else. Counts the quorums of `config` again.
+    /// Recounts the quorums of `config` after the overrides changed.
     pub fn handle_overrides(&mut self, config: &Config, overrides: &Overrides) {
         for server in &config.virtual_servers {
             if let Some(view) = self.servers.get_mut(&server.key()) {
@@ -234,8 +233,8 @@ impl Health {
         }
     }
 
-    /// Takes in what the checks of a real server say. True where it stands elsewhere than before,
-    /// also if only by its checks, it has another weight, or the quorum is another.
+    /// Records the results of a real server's checks. Returns true if its standing, its weight or
+    /// the quorum changed, or if its health changed while an override hides that.
     pub fn handle_finding(
         &mut self,
         server: &VirtualServer,
@@ -274,13 +273,13 @@ impl Health {
         changed
     }
 
-    /// When a real server that is held is held no more.
+    /// When the next hold of a damped real server ends.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
         self.holds.first().map(|(until, ..)| *until)
     }
 
-    /// Lets go of those whose time it is, and names the virtual servers that they belong to.
+    /// Ends the holds that have expired, and returns the virtual servers affected.
     pub fn handle_timeout(
         &mut self,
         config: &Config,
@@ -308,7 +307,7 @@ impl Health {
         names
     }
 
-    /// Where a real server stands, and what it gets.
+    /// A real server's effective standing and weight.
     #[must_use]
     pub fn effective(
         &self,
@@ -320,7 +319,7 @@ impl Health {
         if let Some(known) = view.and_then(|view| view.real.get(&real.address)) {
             return effective(server, real, known, overrides);
         }
-        // The configuration is newer than what is known: it is already what it will be at first.
+        // The configuration is newer than this view: use the state that the server will start in.
         let others_serve = view.is_some_and(|view| view.is_served(server));
         effective(server, real, &Known::new(server, real, others_serve), overrides)
     }
@@ -331,7 +330,7 @@ impl Health {
         self.effective(server, real, &Overrides::new()).standing.is_up()
     }
 
-    /// Whether the sorry server, if there is one, serves alone.
+    /// Whether the quorum is met. If not, the sorry server, if there is one, serves alone.
     #[must_use]
     pub fn has_quorum(&self, server: &VirtualServer) -> bool {
         self.servers.get(&server.key()).is_none_or(|view| view.quorum)
@@ -348,7 +347,7 @@ fn effective(
     Effective::of(real, known.finding, known.up, known.is_held(), said)
 }
 
-/// The damper that it had, told of the finding, or a new one.
+/// The server's existing damper, or a new one, updated with its current state.
 fn damper(server: &VirtualServer, known: &Known, now: BootNanos) -> Option<Damper> {
     let damping = server.damping?;
     let mut damper = known.damper.clone().unwrap_or_else(|| Damper::new(damping, known.up));

@@ -20,7 +20,7 @@ pub struct Binding {
     pub group: GroupId,
 }
 
-/// An address as the kernel has it, whoever bound it.
+/// An address in the kernel, whichever program bound it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bound {
     pub address: IpAddr,
@@ -33,7 +33,7 @@ pub struct Bound {
     pub scope: u8,
     /// IPv4 only: another address of its subnet stands before it.
     pub secondary: bool,
-    /// It has no lifetime such as VIPs are bound with: somebody else gave it to this machine.
+    /// The machine's own address: it lacks the lifetime that VIPs are bound with.
     pub own: bool,
 }
 
@@ -63,7 +63,7 @@ impl Bound {
 }
 
 impl Binding {
-    /// What tells it from others.
+    /// The key that identifies this VIP.
     #[must_use]
     pub fn vip(&self) -> Zoned {
         Zoned::new(self.address, &self.interface)
@@ -96,10 +96,9 @@ impl Binding {
 
 /// The requests that make `actual` what `desired` says, for the VIPs in `owned` or in `desired`.
 ///
-/// An address that is neither is someone else's, and is not touched; nor is one that is a VIP and
-/// the machine's own as well: where it is wanted, it serves as it is. One that is ours and differs
-/// in anything is unbound and bound again. What goes, goes before anything comes: a VIP that
-/// moves between interfaces is never on both.
+/// Other addresses are left alone. So is a VIP that is also the machine's own address: if it is
+/// desired, it serves as it is. A VIP of ours that differs in any attribute is unbound and bound
+/// again. All unbinds precede all binds, so a VIP that moves is never on two interfaces.
 #[must_use]
 pub fn diff(desired: &[Binding], actual: &[Bound], owned: &BTreeSet<Zoned>) -> Vec<AddressOp> {
     let wanted = by_vip(desired);
@@ -132,8 +131,8 @@ pub fn missing(desired: &[Binding], actual: &[Bound]) -> Vec<Binding> {
     desired.iter().filter(|one| !there.contains(&one.vip())).cloned().collect()
 }
 
-/// The VIPs that only an address of the machine's own stands for. To renew one of these would give
-/// that address our lifetime, and it would go with the lease.
+/// The VIPs that are present only as the machine's own addresses. Renewing one would give that
+/// address our lifetime, and it would expire with the lease.
 #[must_use]
 pub fn lent(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
     let wanted = by_vip(desired);
@@ -152,11 +151,10 @@ pub fn lent(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
 /// The VIPs that stand before an address of the machine's own, and have to be bound anew to stand
 /// behind it. `actual` is in the kernel's order.
 ///
-/// The kernel speaks from the first address of a subnet, and from the first of an interface where
-/// no subnet fits. A host's address that is flushed and added again, as managers of networks do,
-/// comes behind the VIPs that were there: checks of real servers, and connections to peers, would
-/// begin at a VIP and break with the lease. IPv6 has no such order, and there a VIP is never
-/// preferred.
+/// As source address the kernel picks the first of a subnet, or the first of an interface if no
+/// subnet fits. A host address that a network manager flushes and adds again lands behind the VIPs:
+/// health checks and connections to peers would then start from a VIP and break when the lease
+/// ends. IPv6 has no such order, and never prefers a VIP.
 #[must_use]
 pub fn ahead_of_own(
     desired: &[Binding],
@@ -164,8 +162,8 @@ pub fn ahead_of_own(
     owned: &BTreeSet<Zoned>,
 ) -> Vec<(Bound, Binding)> {
     let wanted = by_vip(desired);
-    // From the last to the first: the interfaces, and the subnets there, of the machine's own
-    // addresses that stand behind the one that is looked at.
+    // Walk the addresses backwards. `behind` and `beside` hold the interfaces and the subnets that
+    // have one of the machine's own addresses after the current address.
     let (mut behind, mut beside) = (BTreeSet::new(), BTreeSet::new());
     let (mut ours, mut ahead) = (Vec::new(), BTreeSet::new());
     for bound in actual.iter().rev().filter(|one| one.address.is_ipv4() && one.scope == 0) {
@@ -175,7 +173,7 @@ pub fn ahead_of_own(
         );
         // A VIP that somebody added by hand is no better a source than ours.
         if binding.is_none() && !owned.contains(&bound.vip()) {
-            // One that is secondary stands behind all that are first, whatever their subnet.
+            // A secondary address is listed after all primaries, whatever their subnet.
             if !bound.secondary {
                 behind.insert(&bound.interface);
             }
@@ -188,12 +186,12 @@ pub fn ahead_of_own(
             ours.push((bound, *binding, place));
         }
     }
-    // The others of that subnet with it: each would become its first as the one before it goes.
+    // Rebind all VIPs of such a subnet: each would become primary when the one before is unbound.
     let moved = ours.into_iter().rev().filter(|(_, _, place)| ahead.contains(place));
     moved.map(|(bound, binding, _)| (bound.clone(), binding.clone())).collect()
 }
 
-/// A VIP is wanted in one place: the first that asks for it.
+/// Indexes `desired` by VIP. If a VIP is listed twice, the first binding wins.
 fn by_vip(desired: &[Binding]) -> BTreeMap<Zoned, &Binding> {
     desired.iter().rev().map(|binding| (binding.vip(), binding)).collect()
 }

@@ -18,13 +18,13 @@ const REPEATS: [Duration; 4] = [
 /// RFC 4861, 7.2.6 allows three unsolicited neighbour advertisements, at least a second apart.
 const REPEATS_IPV6: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(2)];
 
-/// keepalived's, where one of its words is given and the others are not.
+/// keepalived's defaults, used when only some of its `garp_*` options are set.
 const MASTER_DELAY_S: u32 = 5;
 const MASTER_REPEAT: u32 = 5;
 const MASTER_REFRESH_REPEAT: u32 = 1;
 
-/// Those that are due later than this were due when nobody could send them; others may hold the
-/// address by now.
+/// Announcements overdue by more than this are dropped: the sender was stalled, and another
+/// director may hold the address by now.
 const TOO_LATE: Duration = Duration::from_secs(1);
 
 /// When, and how many announcements then.
@@ -70,7 +70,8 @@ impl Announcements {
         }
     }
 
-    /// Neighbours may believe another: a link came back, or a rival was heard.
+    /// Announces again, as neighbours may cache another MAC: a link came back, or a rival was
+    /// heard.
     pub fn handle_doubt(&mut self, doubted: &[Announced<'_>], now: BootNanos) {
         self.schedule(doubted, now, doubt);
     }
@@ -118,7 +119,7 @@ impl Announcements {
     }
 }
 
-/// After the first, which goes out with the takeover itself.
+/// The bursts after a takeover, less the first announcement, which the takeover itself sends.
 fn takeover(garp: &Garp, usual: &[Duration]) -> Bursts {
     let mut plan = bursts(garp.master_repeat, garp.master_delay_s, usual);
     plan[0].1 = plan[0].1.saturating_sub(1);

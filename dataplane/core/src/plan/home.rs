@@ -14,10 +14,10 @@ use super::route::MAIN;
 use super::way::beside;
 use super::{Binding, Bound, KernelRoute, Way, scope_number};
 
-/// Behind every route that somebody else may make: theirs is taken as soon as it is there.
+/// Higher than any other route's metric, so that another program's route takes precedence.
 const METRIC: u32 = 0xffff_ff00;
 
-/// One such network, on one interface.
+/// A network that a VIP shares with one of this machine's own addresses, on one interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Home {
     pub network: Network,
@@ -60,7 +60,7 @@ impl Home {
     }
 }
 
-/// The networks of those of `actual` that are not VIPs and have VIPs beside them.
+/// The networks of the non-VIP addresses in `actual` that contain a VIP on the same interface.
 #[must_use]
 pub fn homes(vips: &[Binding], actual: &[Bound]) -> Vec<Home> {
     let ours: BTreeSet<IpAddr> = vips.iter().map(|one| one.address).collect();

@@ -1,4 +1,4 @@
-//! Interfaces with a virtual router's MAC address (RFC 9568, 7.3): what should be there, and what is.
+//! Macvlan interfaces with a virtual router's MAC address (RFC 9568, 7.3).
 
 use leasehold_model::{Family, Instance};
 
@@ -8,7 +8,7 @@ use crate::frame::Mac;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Macvlan {
     pub name: String,
-    /// The interface below.
+    /// The parent interface.
     pub parent: String,
     pub mac: Mac,
 }
@@ -36,7 +36,7 @@ impl Macvlan {
         matches!(mac.0, [0, 0, 0x5e, 0, 1 | 2, _])
     }
 
-    /// Where an address belongs that the configuration has on `interface`.
+    /// The interface to bind on: the macvlan if `interface` is its parent, else `interface`.
     #[must_use]
     pub fn or<'a>(this: Option<&'a Self>, interface: &'a str) -> &'a str {
         let own = this.filter(|one| one.parent == interface);

@@ -1,7 +1,7 @@
-//! From what should be bound to the requests that bind it.
+//! Computes the kernel requests that reconcile actual addresses and routes with desired ones.
 //!
-//! Level-triggered: two sets go in, a difference comes out, and nothing remembers how either came
-//! to be. What is not ours never appears in it.
+//! Level-triggered: the difference depends only on the desired and actual sets, not on their
+//! history. It never includes entries that other programs own.
 
 mod address;
 mod announce;

@@ -1,4 +1,4 @@
-//! The routes and rules of instances: what should be there, what is, and the difference.
+//! The routes and rules of instances: desired, actual, and the difference.
 //!
 //! The kernel fills in what a configuration leaves out. Here it is filled in beforehand, so that
 //! what is read back can be compared.
@@ -15,10 +15,10 @@ pub(super) const MAIN: u32 = 254;
 /// What the kernel makes of an IPv6 route without a metric (`IP6_RT_PRIO_USER`).
 const METRIC_V6: u32 = 1024;
 
-/// What an instance wants of the kernel's routing; what of it is there, too.
+/// A set of routes and rules, either desired or actual.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routing {
-    /// In the order of the configuration: the way to a gateway comes before what leads over it.
+    /// In configuration order: the route to a gateway comes before the routes through it.
     pub routes: Vec<KernelRoute>,
     pub rules: Vec<KernelRule>,
 }
@@ -31,7 +31,7 @@ pub struct KernelRoute {
     pub to: Option<Network>,
     pub kind: RouteKind,
     pub via: Option<IpAddr>,
-    /// Absent in a wish: the interface that `via` is on.
+    /// `None` in a desired route: the interface that `via` is on.
     pub dev: Option<String>,
     pub src: Option<IpAddr>,
     pub table: u32,
@@ -51,12 +51,12 @@ pub struct KernelRule {
     pub iif: Option<String>,
     pub oif: Option<String>,
     pub fwmark: Option<u32>,
-    /// Absent in a wish: whichever the kernel picks.
+    /// `None` in a desired rule: the kernel picks the priority.
     pub priority: Option<u32>,
     pub table: u32,
 }
 
-/// Two lists of requests: what goes, and what comes. Everything that goes, goes first.
+/// The routes and rules to remove and to add. All removals come first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoutingOps {
     pub remove: Routing,
@@ -121,7 +121,7 @@ impl KernelRoute {
         }
     }
 
-    /// The kernel has one route of each place.
+    /// The route's key: the kernel holds one route per key.
     #[must_use]
     pub fn place(&self) -> (Family, Option<Network>, u32, u32) {
         (self.family, self.to, self.table, self.metric)
@@ -162,7 +162,7 @@ impl KernelRule {
 #[must_use]
 pub fn routing_diff(desired: &Routing, actual: &Routing) -> RoutingOps {
     let mut places = BTreeSet::new();
-    // A place has one route: the first that asks for it.
+    // Of several routes with the same key, the first wins.
     let wanted = desired.routes.iter().filter(|one| places.insert(one.place()));
     let (gone, new) = parted(wanted, &actual.routes, KernelRoute::is);
     let mut rules = BTreeSet::new();
@@ -174,7 +174,7 @@ pub fn routing_diff(desired: &Routing, actual: &Routing) -> RoutingOps {
     }
 }
 
-/// Those of `actual` that nobody wants, and those wanted that are not there.
+/// Returns the entries of `actual` that are not wanted, and the wanted entries that are missing.
 fn parted<'a, T: Clone + 'a>(
     wanted: impl Iterator<Item = &'a T>,
     actual: &[T],
@@ -184,7 +184,7 @@ fn parted<'a, T: Clone + 'a>(
     let mut new = Vec::new();
     for one in wanted {
         match left.iter().position(|there| is(one, there)) {
-            // One that is there is one wish's.
+            // Each existing entry matches at most one wanted entry.
             Some(index) => drop(left.remove(index)),
             None => new.push(one.clone()),
         }
@@ -251,7 +251,7 @@ mod tests {
         let desired = Routing { routes: vec![route.clone()], rules: vec![rule] };
         let actual = Routing { routes: vec![there.clone()], rules: vec![ruled.clone()] };
         assert_eq!(routing_diff(&desired, &actual), RoutingOps::default());
-        // Twice the same by another's hand: one is too many.
+        // Another program added the same rule again: the duplicate is removed.
         let twice = KernelRule { priority: Some(9), ..ruled.clone() };
         let doubled = Routing { rules: vec![ruled, twice.clone()], ..actual.clone() };
         assert_eq!(routing_diff(&desired, &doubled).remove.rules, [twice]);

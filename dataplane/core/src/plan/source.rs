@@ -59,7 +59,7 @@ impl SourceTable {
                 (Network::of(one.address, one.prefix), one.interface == *interface);
             [network.contains(to), network.contains(picked), here && one.prefix == 32, here]
         };
-        // Of equals, the first.
+        // On a tie, the first address wins.
         match self.own.iter().rev().max_by_key(rank) {
             Some(best) if rank(&best)[..3].contains(&true) => SourceChoice::Own(best.address),
             best => SourceChoice::OnlyVip { elsewhere: best.map(|one| one.address) },

@@ -1,4 +1,4 @@
-//! The difference is what it says: it converges, and it leaves strangers alone.
+//! The address diff converges, and leaves other programs' addresses alone.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -119,7 +119,7 @@ fn vips_that_came_before_the_hosts_address_step_behind_it() {
     let nobody = Vec::<IpAddr>::new();
     assert_eq!(names(vec![host.clone(), first.clone(), second.clone()]), nobody);
     assert_eq!(names(vec![other.clone(), host.clone(), first.clone()]), [other.address]);
-    // Where the host has a second address there, that one stands behind all that are first.
+    // A secondary host address is listed after all primaries, so it causes no rebind.
     assert_eq!(names(vec![host.clone(), other.clone(), own("10.0.0.12")]), nobody);
     let alone = vec![first.clone(), other, second.clone()];
     assert_eq!(names(alone), nobody, "nobody's is behind them");

@@ -8,11 +8,11 @@ use leasehold_model::Network;
 /// The route that the kernel takes to some address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Way {
-    /// Of what the route is for; 0: the default route.
+    /// The route's prefix length; 0 for the default route.
     pub prefix: u8,
-    /// The number of the interface that it leaves by, where it is only one.
+    /// The index of the outgoing interface, if there is exactly one.
     pub interface: Option<u32>,
-    /// Leasehold has laid it for a lease.
+    /// Leasehold installed the route for a lease.
     pub ours: bool,
 }
 
@@ -21,8 +21,7 @@ pub struct Way {
 pub enum Shortfall {
     /// There is no default route: clients behind routers get no answer.
     NoDefault,
-    /// The default route leaves by another interface, and the kernel drops what comes from where
-    /// it would not answer (`rp_filter`).
+    /// The default route leaves by another interface, so strict `rp_filter` drops client packets.
     Filtered,
     /// Only the VIP itself brings a route to its network.
     Borrowed,
@@ -32,16 +31,16 @@ pub enum Shortfall {
     Nothing,
 }
 
-/// What there is at one director for the clients of a VIP on the interface number `index`.
+/// One director's routes to the clients of a VIP on the interface with index `index`.
 #[derive(Clone, Copy, Debug)]
 pub struct Ways {
     pub index: u32,
     /// An address of the machine's own is in the VIP's network there. Should the route to that
     /// network be missing, it is put back while the VIP is here ([`super::homes`]).
     pub at_home: bool,
-    /// The VIP comes without a network of its own.
+    /// The VIP brings no subnet route of its own.
     pub alone: bool,
-    /// The VIP is here, and nothing was missing before it came: what came with it is no fault.
+    /// The VIP is held here and nothing was missing before, so routes that came with it count.
     pub here: bool,
     /// The route to an address beside the VIP.
     pub near: Option<Way>,
@@ -54,7 +53,7 @@ pub struct Ways {
 impl Ways {
     #[must_use]
     pub fn shortfall(&self) -> Option<Shortfall> {
-        // One that a lease brought goes with it.
+        // Ignore routes installed for a lease, which vanish with it, unless the VIP is held here.
         let [near, far] = [self.near, self.far].map(|way| way.filter(|way| self.here || !way.ours));
         let leaves_here = |way: Way| way.interface.is_none_or(|index| index == self.index);
         if !self.at_home && !near.is_some_and(|way| self.here || leaves_here(way)) {
@@ -96,10 +95,10 @@ impl Shortfall {
     }
 }
 
-/// An address of `network` near `vip` that is not among those. Absent where all are.
+/// An address of `network` near `vip` that is not in `taken`. `None` if none is found.
 #[must_use]
 pub fn beside(vip: IpAddr, network: Network, taken: &BTreeSet<IpAddr>) -> Option<IpAddr> {
-    /// More than one network has VIPs.
+    /// How many addresses to try: more than any one network has VIPs.
     const TRIED: u32 = 1 << 13;
     let nth = |n: u32| -> IpAddr {
         match vip {

@@ -1,4 +1,4 @@
-//! What the kernel should have: configuration, leases and health, and nothing else.
+//! The desired kernel table, derived only from configuration, leases and health.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ pub fn desired(
     for server in &config.virtual_servers {
         let servers = servers(server, health, overrides);
         let serving: BTreeSet<_> = servers.iter().map(|one| one.address).collect();
-        // One that has to pass its checks first may have connections of an earlier time here.
+        // An unproven server is not failed: it may still have connections from earlier.
         let failed = server.real_servers.iter().filter(|one| {
             !serving.contains(&one.address)
                 && health.effective(server, one, overrides).standing != Standing::Unproven
@@ -70,12 +70,12 @@ fn settings(server: &VirtualServer, family: Family) -> Settings {
     }
 }
 
-/// Those that are up; the sorry server instead where too few are. keepalived's `ipvs_cmd` of
-/// `ipvswrapper.c`: what goes is taken out, or with `inhibit_on_failure` given weight 0; and that
-/// is so of real servers that make room for the sorry server, and with `sorry_server_inhibit` of
-/// the sorry server itself.
+/// The real servers that are up, or the sorry server if the quorum is lost. As in keepalived's
+/// `ipvs_cmd` of `ipvswrapper.c`, a server that does not serve is removed, or gets weight 0 with
+/// `inhibit_on_failure`. That also applies to real servers that the sorry server replaces, and with
+/// `sorry_server_inhibit` to the sorry server itself.
 ///
-/// One that is drained stays beside the sorry server too: its connections are to end in peace.
+/// A drained server also stays beside the sorry server, so that its connections can finish.
 fn servers(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Vec<Server> {
     let quorum = health.has_quorum(server);
     let replaced = server.sorry_server.is_some() && !quorum;
@@ -92,7 +92,7 @@ fn servers(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Ve
         })
         .collect();
     if let Some(SorryServer { address, lb_kind, inhibit }) = server.sorry_server {
-        // It may be one of the real servers: then it serves, and not twice.
+        // The sorry server may also be a real server: it gets only one entry.
         let twice = server.real_servers.iter().any(|one| one.address == address);
         if replaced {
             servers.retain(|one| one.address != address);

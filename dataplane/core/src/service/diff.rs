@@ -98,8 +98,7 @@ pub fn amend(desired: &Table, programmed: &Table) -> Option<Vec<Op>> {
     Some(ops)
 }
 
-/// What is new comes before what is taken away: a service is never without a real server that it
-/// could have.
+/// Additions precede removals, so that a service is never needlessly left without a real server.
 fn servers(
     key: Key,
     service: &Service,

@@ -50,16 +50,16 @@ impl Load {
 /// A connection that was being opened is established by then, or never.
 const OPENING: Duration = Duration::from_secs(3);
 
-/// Since when each real server that left the configuration takes nothing new.
+/// When each real server that left the configuration began to drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drains {
     since: BTreeMap<(Key, SocketAddr), BootNanos>,
-    /// Those that the pass under way has met.
+    /// The servers that the current pass found still draining.
     met: BTreeMap<(Key, SocketAddr), BootNanos>,
 }
 
 impl Drains {
-    /// Whether the real server can go: nobody uses it, or it had `at_most`.
+    /// Whether the real server can be removed: it is unused, or has drained for `at_most`.
     pub(super) fn is_over(
         &mut self,
         key: Key,
@@ -83,7 +83,7 @@ impl Drains {
         over
     }
 
-    /// Ends a pass: what it did not meet drains no more.
+    /// Ends a pass, and forgets the servers that it did not find draining.
     pub(super) fn finish_pass(&mut self) {
         self.since = std::mem::take(&mut self.met);
     }

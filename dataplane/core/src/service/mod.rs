@@ -1,4 +1,4 @@
-//! Virtual services: what the holder of a lease should have in its kernel, and the way there.
+//! Virtual services: a lease holder's desired kernel table, and the requests that reconcile it.
 //!
 //! [`desired`] reads the configuration, the leases and the health of real servers; [`diff`]
 //! compares with what the kernel has. Neither knows which of the kernel's balancers it is for.
@@ -26,7 +26,7 @@ pub use nft::{Unservable, refused, ruleset, unservable};
 pub use returning::{Returning, returning};
 pub use sync::{Sync, sync};
 
-/// What the kernel tells one service from another by.
+/// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     Address { protocol: Protocol, address: IpAddr, port: u16 },
@@ -36,7 +36,7 @@ pub enum Key {
 /// How a service chooses among its real servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The kernel's name; one that no configuration can hold may stand in the kernel.
+    /// The kernel's name for it. An actual service may use a scheduler that cannot be configured.
     pub scheduler: String,
     pub flags: SchedulerFlags,
     pub one_packet: bool,

@@ -15,7 +15,7 @@ use super::{Key, Server, Service, Settings, Table};
 /// Every director hashes alike.
 const SEED: &str = "0x1ea5e401";
 
-/// Weights whose sum is above this one are drawn by lot instead of dealt out in turn.
+/// If the weights add up to more than this, servers are picked at random instead of in turn.
 const DEALT: u32 = 1024;
 
 /// Why a service can't be served by translating addresses.
@@ -54,8 +54,8 @@ pub fn unservable(key: &Key, service: &Service) -> Option<Unservable> {
     }
 }
 
-/// The services of `table` that are refused, where it is refused as a whole, and why; what is
-/// left of it without them is taken.
+/// For a `table` that was refused as a whole, bisects to find the refused services and the reasons.
+/// The remaining services are accepted.
 ///
 /// `refusal` is asked `tries` times at most. What could not be tried then counts as refused.
 ///
@@ -76,7 +76,7 @@ pub fn refused<E>(
     let mut rest: Vec<Key> = table.keys().copied().collect();
     let mut bad = BTreeMap::new();
     while !rest.is_empty() {
-        // `rest` begins with what is good and ends where it is known to be bad.
+        // Bisect `rest` for its first refused service.
         let with = |good: &Table, keys: &[Key]| {
             let more = keys.iter().filter_map(|key| Some((*key, table.get(key)?.clone())));
             good.clone().into_iter().chain(more).collect::<Table>()
@@ -113,7 +113,7 @@ pub fn ruleset(name: &str, table: &Table) -> String {
     for (index, (key, service)) in served().enumerate() {
         let Key::Address { protocol, address, port } = *key else { continue };
         let open: Vec<&Server> = service.servers.iter().filter(|one| one.weight > 0).collect();
-        // Without an entrance, this machine itself refuses the connection.
+        // Without a map entry, this machine itself refuses the connection.
         if open.is_empty() {
             continue;
         }
@@ -139,7 +139,7 @@ pub fn ruleset(name: &str, table: &Table) -> String {
     text
 }
 
-/// One look each, however many services there are.
+/// One lookup per map, however many services there are.
 const LOOKUPS: &str = "\t\tmeta l4proto . ip daddr . th dport vmap @v4\n\
                        \t\tmeta l4proto . ip daddr vmap @v4-all\n\
                        \t\tmeta l4proto . ip6 daddr . th dport vmap @v6\n\
@@ -183,7 +183,7 @@ fn choice(settings: &Settings, vip: IpAddr, index: usize, open: &[&Server]) -> S
     format!("{number} vmap {{ {} }}", elements.join(", "))
 }
 
-/// Without their common divisor; all alike where weights do not count.
+/// The weights divided by their greatest common divisor; all 1 unless `weighted`.
 fn reduced(open: &[&Server], weighted: bool) -> Vec<u32> {
     if !weighted {
         return vec![1; open.len()];
@@ -227,7 +227,7 @@ fn dealt(weights: &[u32]) -> Vec<(String, usize)> {
     all
 }
 
-/// What leads to which service.
+/// The elements of the verdict maps from protocol, address and port to a service's chain.
 #[derive(Default)]
 struct Entrances {
     v4: Vec<String>,

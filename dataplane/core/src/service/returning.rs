@@ -1,9 +1,8 @@
 //! Clients that come back to a real server that is to take nothing new.
 //!
-//! With persistence, the kernel sends a client where it sent it before, also to a real server of
-//! weight 0: one that is drained, or that failed and is inhibited. Unless a setting says otherwise,
-//! which counts for every service of the network namespace: so it is for us to change only where
-//! nobody else's service is touched by it.
+//! With persistence, the kernel sends a client to its previous real server even at weight 0
+//! (drained, or failed and inhibited). A sysctl turns that off, but for every service of the
+//! network namespace, so Leasehold changes it only if no other program's service is affected.
 
 use super::Table;
 
@@ -14,7 +13,7 @@ pub enum Returning {
     Leave,
     /// Have the kernel choose anew for clients of a real server of weight 0.
     Choose,
-    /// What was changed for services of ours has to be as it was.
+    /// Restore the setting, which Leasehold changed for its own services.
     GiveBack,
     /// It would be changed, were there no persistent services of others.
     Shared,
@@ -26,7 +25,7 @@ pub enum Returning {
 pub fn returning(table: &Table, others: bool, is_on: bool, ours: bool) -> Returning {
     let needed = table.values().any(|one| one.settings.persistence.is_some());
     if ours {
-        // Whoever switched it off since then knows why.
+        // If someone has switched it off since, assume that was deliberate.
         return if needed && !others { Returning::Leave } else { Returning::GiveBack };
     }
     match (needed && !is_on, others) {

@@ -1,4 +1,4 @@
-//! Who copies its connections to whom.
+//! Which directors send and which receive IPVS connection sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ pub struct Sync {
     pub backup: bool,
 }
 
-/// Whoever holds sends, and whoever does not hold everything listens; absent where the
-/// configuration has no sync daemon.
+/// A director sends if it holds any lease, and listens unless it holds all; if the sync daemon
+/// names an instance, only that lease counts. `None` if no sync daemon is configured.
 #[must_use]
 pub fn sync(
     config: &Config,

@@ -46,7 +46,7 @@ pub(super) fn value(key: [u8; 8], ip: &[u8], header: &[u8], payload: &[u8]) -> [
     std::array::from_fn(|at| whole[at])
 }
 
-/// Compares two values without telling by its time how many bytes are right.
+/// Compares two values in constant time.
 pub(super) fn same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
@@ -61,7 +61,7 @@ pub struct Sequence {
 }
 
 impl Sequence {
-    /// Another's number that was heard, and authentic.
+    /// Records an authenticated sequence number from another sender.
     pub fn hear(&mut self, sequence: u32) {
         self.highest = self.highest.max(sequence);
     }

@@ -64,7 +64,7 @@ impl Received {
         })
     }
 
-    /// What followed an IPv6 header, and what that said.
+    /// An IPv6 payload, with the addresses and hop limit from its header.
     #[must_use]
     pub fn ipv6(source: Ipv6Addr, destination: Ipv6Addr, hop_limit: u8, bytes: Vec<u8>) -> Self {
         Self {
@@ -97,7 +97,7 @@ impl Received {
         &self.bytes
     }
 
-    /// The virtual router that it names, before anything of it is checked: to find who expects it.
+    /// The packet's VRID, before any validation: used to find the instance that it is for.
     #[must_use]
     pub fn vrid(&self) -> Option<u8> {
         let header = if self.authenticated { ah::HEADER } else { 0 };

@@ -13,7 +13,7 @@ const CENTISECOND_MS: u32 = 10;
 /// The interval field of version 3 has twelve bits.
 const LONGEST_V3_CS: u32 = 0xfff;
 
-/// What is around an advert.
+/// The IP header fields and checksum variant of an advert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Envelope {
     pub source: IpAddr,
@@ -27,7 +27,7 @@ pub struct Envelope {
     pub checksum_as_v2: bool,
 }
 
-/// Why an advert has no form on the wire.
+/// Why an advert cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unspeakable {
     #[error("the addresses and both ends of an advert must be of one family")]
@@ -144,7 +144,7 @@ fn datagram(
         Auth::None | Auth::Pass(_) => None,
     };
     let (protocol, extra, id) = match protected {
-        // The kernel would fill in a 0 after it was authenticated.
+        // The kernel would replace an ID of 0, which would invalidate the HMAC.
         Some(_) => (PROTOCOL_AH, ah::HEADER, envelope.id.max(1)),
         None => (PROTOCOL, 0, envelope.id),
     };

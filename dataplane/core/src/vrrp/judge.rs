@@ -1,4 +1,4 @@
-//! What an instance makes of a packet: another master's advert, or nothing, for one reason.
+//! Validates a packet for an instance: it is accepted as an advert, or dropped with one reason.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ pub struct Expected {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Audience {
     Group(IpAddr),
-    /// Adverts of others do not count.
+    /// Unicast peers. Adverts from other sources are dropped.
     Peers(BTreeSet<IpAddr>),
 }
 
@@ -58,7 +58,7 @@ pub enum Reason {
     Checksum,
     /// An advert of version 3 without addresses.
     AddressCount,
-    /// Of a virtual router that nobody here has.
+    /// No instance here has this VRID.
     VridUnknown,
     /// To a group where peers are configured, to one host where a group is, or to another group.
     Destination,

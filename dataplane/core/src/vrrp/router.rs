@@ -1,9 +1,9 @@
-//! One virtual router at one director: it speaks while its lease is held, and judges who else
-//! speaks.
+//! One virtual router at one director: it sends adverts while its lease is held, and evaluates the
+//! adverts of other routers.
 //!
-//! The lease decides who holds. What is heard matters in two ways: a master from outside the
-//! cluster is told of, and with `foreign_master = "yield"` it is stood back from, as a VRRP
-//! backup does. Who of the cluster holds is never learnt from adverts.
+//! The lease alone decides which director is the holder; adverts never do. Received adverts serve
+//! to report a master outside the cluster and, with `foreign_master = "yield"`, to yield to it as a
+//! VRRP backup does.
 //!
 //! Pure: instants and events come in, [`Command`]s and the next wake-up go out.
 
@@ -15,23 +15,23 @@ use leasehold_model::{BootNanos, ForeignMaster};
 
 use super::{Expected, Heard, Reason, Received, judge, master_down, skew};
 
-/// Anybody on the link can make adverts: answering them must not be a way to keep us busy.
+/// Rate limit on replies to adverts, which any host on the link can forge to keep us busy.
 const ANSWER_APART: Duration = Duration::from_millis(500);
 
-/// Other routers that are remembered; anybody on the link can make up more.
+/// The most routers that are remembered, since any host on the link can forge sources.
 pub(super) const SOURCES: usize = 16;
 
 /// Whose lease it is, as far as this director knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Without a leader this director's log may be old: whoever speaks may hold by a newer one.
+    /// There is no leader, so the local log may be stale: an advert may come from a newer holder.
     Unknown,
     Nobody,
-    /// Another director's: it speaks, and it judges.
+    /// Another director holds the lease. It sends the adverts and watches for foreign masters.
     Another,
-    /// This one's by the log; no traffic passes yet.
+    /// The log grants the lease to this director, but no traffic passes yet.
     Granted,
-    /// This one's, and its traffic passes.
+    /// This director holds the lease, and its traffic passes.
     Open,
 }
 
@@ -40,13 +40,13 @@ pub enum Standing {
 pub enum Command {
     /// Send an advert of this priority.
     Advertise(u8),
-    /// A master of lower priority spoke: neighbours may believe it.
+    /// A lower-priority master advertised: announce the VIPs, as neighbours may have its MAC.
     Announce,
-    /// A master of higher priority spoke: let the lease go.
+    /// A higher-priority master advertised: release the lease.
     Yield,
 }
 
-/// A router of our number that is none of the cluster's.
+/// A router outside the cluster that uses our VRID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Foreign {
     pub source: IpAddr,
@@ -56,13 +56,13 @@ pub struct Foreign {
     down: BootNanos,
 }
 
-/// What it speaks and expects.
+/// What the router sends and expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub expected: Expected,
     /// 1 to 255.
     pub priority: u8,
-    /// Absent: there is no address to speak from.
+    /// The source address of adverts. `None` if the director has none.
     pub source: Option<IpAddr>,
     pub policy: ForeignMaster,
 }
@@ -81,17 +81,17 @@ pub struct Router {
     standing: Standing,
     next_advert: Option<BootNanos>,
     pub(super) foreign: BTreeMap<IpAddr, Foreign>,
-    /// Sources that spoke while another director held. What one of them sent before it stopped
-    /// may arrive after it: it is not judged by its next advert, but by those that follow.
+    /// Sources heard while another director held the lease. That holder's last advert may arrive
+    /// after the handover, so the next advert from each of these sources is ignored.
     fellows: BTreeSet<IpAddr>,
-    /// Until when it only listens: a master that is there has been heard by then.
+    /// The end of the initial listening period, by which any existing master has advertised.
     listens_until: Option<BootNanos>,
     spoke: bool,
     /// Another program of this machine serves the addresses.
     claimed: bool,
     /// When a lower master was last answered.
     answered: Option<BootNanos>,
-    /// When one that stopped was.
+    /// When an advert of priority 0 was last answered.
     relieved: Option<BootNanos>,
     commands: VecDeque<Command>,
     pub counters: Counters,
@@ -118,7 +118,7 @@ impl Router {
         one
     }
 
-    /// A master that is there speaks before this is over.
+    /// With the `yield` policy, starts a listening period long enough to hear any existing master.
     fn listen(&mut self, now: BootNanos) {
         self.listens_until = match self.settings.policy {
             ForeignMaster::Warn => None,
@@ -133,7 +133,7 @@ impl Router {
         &self.settings
     }
 
-    /// Other settings, by which the next advert goes.
+    /// Replaces the settings, from the next advert on.
     pub fn handle_settings(&mut self, settings: Settings, now: BootNanos) {
         let faster = settings.expected.interval_ms < self.settings.expected.interval_ms;
         self.settings = settings;
@@ -149,7 +149,7 @@ impl Router {
         }
         match standing {
             Standing::Another => {
-                // Its holder judges from now on.
+                // The holder watches for foreign masters from now on.
                 self.foreign.clear();
                 self.fellows.clear();
                 self.listens_until = None;
@@ -162,9 +162,9 @@ impl Router {
                 }
             }
             Standing::Unknown => self.fall_silent(),
-            // It ran out, and may be renewed yet.
+            // The lease expired, but may still be renewed.
             Standing::Granted if before == Standing::Open => self.fall_silent(),
-            // A foreign master that hears of us now has stopped when traffic passes.
+            // Advertise now, so that the foreign master has stopped by the time traffic passes.
             Standing::Granted if self.foreign_master(now).is_some() => self.advertise(now),
             Standing::Granted => {}
             Standing::Open => {
@@ -174,14 +174,14 @@ impl Router {
         }
     }
 
-    /// Whether another program of this machine serves the addresses. What it sends is not heard
-    /// here, so others judge it, and this director is none to take over from it.
+    /// Sets whether another program on this machine serves the addresses. Its adverts are not
+    /// received here, so other directors evaluate them, and this director must not take over.
     pub fn handle_claimed(&mut self, claimed: bool, now: BootNanos) {
         self.claimed = claimed;
         self.yield_to_claim(now);
     }
 
-    /// It hears what this router sends: it took over as the fitter one.
+    /// That program receives our adverts and still took over, so treat it as a higher priority.
     fn yield_to_claim(&mut self, now: BootNanos) {
         if let Some(source) = self.settings.source
             && self.claimed
@@ -192,9 +192,9 @@ impl Router {
         }
     }
 
-    /// A packet with our number came in by our interface.
+    /// Handles a packet with our VRID that arrived on our interface.
     pub fn handle_packet(&mut self, received: &Received, now: BootNanos) {
-        // One of ours, for another program of this machine.
+        // Our own advert, looped back for another program on this machine.
         if self.settings.source == Some(received.source()) {
             return;
         }
@@ -218,7 +218,7 @@ impl Router {
                 self.fellows.insert(source);
             }
             Standing::Another => {}
-            // Who was foreign still is; of others it can't be told.
+            // A known foreign master stays foreign, but a new source might be one of our directors.
             Standing::Unknown if !self.foreign.contains_key(&source) => {}
             Standing::Unknown => {
                 let interval = Duration::from_millis(advert.interval_ms.into());
@@ -235,7 +235,8 @@ impl Router {
 
     fn hear(&mut self, source: IpAddr, priority: u8, interval: Duration, now: BootNanos) {
         if priority == 0 {
-            // It has stopped: whoever is fittest takes over first (RFC 9568, 6.4.2).
+            // The sender resigned: the backup with the highest priority goes first (RFC 9568,
+            // 6.4.2).
             let wait = skew(self.settings.expected.version, self.settings.priority, interval);
             if let Some(one) = self.foreign.get_mut(&source) {
                 one.down = one.down.min(now.after(wait));
@@ -275,25 +276,26 @@ impl Router {
         self.listens_until = self.listens_until.filter(|until| *until > now);
         if self.next_advert.is_some_and(|next| next <= now) {
             self.advertise(now);
-            // Where the word for it was lost, it is said again.
+            // Repeat the yield, in case the earlier command was lost.
             self.yield_to_claim(now);
         }
     }
 
-    /// Whether it would yield, and does not know yet that there is nobody to yield to.
+    /// Whether the router must hold back: it is still listening for a master to yield to, or
+    /// another local program serves the addresses.
     #[must_use]
     pub fn listens(&self, now: BootNanos) -> bool {
         self.claimed || self.listens_until.is_some_and(|until| until > now)
     }
 
-    /// The fittest master that is not of the cluster.
+    /// The live master outside the cluster with the highest priority.
     #[must_use]
     pub fn foreign_master(&self, now: BootNanos) -> Option<Foreign> {
         let alive = self.foreign.values().filter(|one| one.down > now);
         alive.max_by_key(|one| (one.priority, one.source)).copied()
     }
 
-    /// Whether a master from outside the cluster is stood back from.
+    /// Whether the policy is to yield to a master outside the cluster.
     #[must_use]
     pub fn would_yield(&self) -> bool {
         self.settings.policy == ForeignMaster::Yield
@@ -336,7 +338,8 @@ impl Router {
         self.next_advert = match self.standing {
             Standing::Open => {
                 let every = interval(&self.settings);
-                // By the beat, not by when this one got its turn; and never in a burst.
+                // Count from the due time, so that adverts do not drift, but never catch up in a
+                // burst.
                 let beat = self.next_advert.filter(|due| *due <= now).map(|due| due.after(every));
                 Some(beat.filter(|next| *next > now).unwrap_or_else(|| now.after(every)))
             }

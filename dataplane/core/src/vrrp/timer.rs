@@ -7,8 +7,7 @@ use super::VrrpVersion;
 /// Adverts that must be missed; keepalived's `vrrp_down_timer_adverts` changes it.
 pub const DOWN_ADVERTS: u32 = 3;
 
-/// What a router of this priority waits longer than one of priority 256 would: the highest is
-/// first.
+/// The skew time: the lower the priority, the longer a backup waits, so the highest goes first.
 #[must_use]
 pub fn skew(version: VrrpVersion, priority: u8, interval: Duration) -> Duration {
     let unit = match version {

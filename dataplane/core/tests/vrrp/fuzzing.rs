@@ -71,9 +71,9 @@ pub(crate) fn instances() -> Vec<Expected> {
     ]
 }
 
-/// What each instance would like to hear, and what it has heard before: where the changes begin.
+/// Seeds for mutation: a valid advert and a replayed advert for each instance.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    // Chance finds no packet that this key has authenticated.
+    // Random mutation cannot produce a valid HMAC, so replayed adverts must be seeds.
     let again = instances().into_iter().map(|instance| seed(instance, 0));
     instances().into_iter().map(|instance| seed(instance, 1)).chain(again).collect()
 }

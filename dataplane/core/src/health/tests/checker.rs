@@ -1,4 +1,4 @@
-//! When a checker asks, and what it makes of the answers.
+//! When a checker probes, and how it counts the results.
 
 use leasehold_model::HttpCheck;
 
@@ -12,7 +12,7 @@ fn checker(check: &Check) -> Checker {
     Checker::new(check, false, 0, seconds(0))
 }
 
-/// One that has passed.
+/// A checker that has passed once.
 fn proven(check: &Check) -> Checker {
     let mut one = checker(check);
     assert!(one.handle_answer(Answer::PASSED, seconds(0)));

@@ -1,7 +1,7 @@
 //! A day of two hundred targets that come and go, each asked every second.
 //!
-//! What is told is compared with an account that is kept beside it in the plainest way: counters,
-//! and the list of all falls. Nothing may grow.
+//! The reported events are compared with a simple reference model: counters and a list of all
+//! falls. Memory use must stay bounded.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -25,7 +25,7 @@ impl Dice {
     }
 }
 
-/// One real server as it is, and the plain account of what should be told of it.
+/// One simulated real server, and the reference model of its events.
 struct Target {
     checker: Checker,
     answers: bool,
@@ -62,7 +62,7 @@ impl Target {
         }
     }
 
-    /// The plain account. `check` and `damping` as configured.
+    /// Updates the reference model. `check` and `damping` are as configured.
     fn account(&mut self, passed: bool, check: &Check, damping: Option<Damping>, now: u64) {
         self.let_go(now);
         self.run = if passed == self.up { 0 } else { self.run + 1 };
@@ -120,7 +120,7 @@ struct Day {
     reporter: Reporter,
     overrides: Overrides,
     targets: Vec<Target>,
-    /// By virtual server: what its quorum was seen to be, and what was told of it.
+    /// Per virtual server: the observed quorum states, and the reported ones.
     quorums: Vec<(Vec<bool>, Vec<bool>)>,
 }
 
@@ -222,7 +222,7 @@ impl Day {
         }
     }
 
-    /// What is kept, counted piece by piece, is no more than what the configuration asks for.
+    /// Asserts that no collection is larger than the configuration requires.
     fn is_bounded(&self) {
         assert!(self.reporter.queue.is_empty());
         assert_eq!(self.reporter.told.len(), SERVERS);

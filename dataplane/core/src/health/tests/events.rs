@@ -1,10 +1,10 @@
-//! What is told, in which order and words.
+//! Which events are reported, in which order and wording.
 
 use leasehold_model::{Family, Fwmark, Script};
 
 use super::*;
 
-/// A world that is listened to.
+/// A `World` with a `Reporter` attached.
 struct Told {
     world: World,
     served: BTreeSet<Name>,

@@ -1,4 +1,4 @@
-//! Health: what is counted, what follows for the kernel, and what is told.
+//! Health tests: verdicts, the resulting kernel table, and events.
 
 mod answer;
 mod checker;
@@ -28,7 +28,7 @@ fn millis(count: u64) -> BootNanos {
     BootNanos::default().after(Duration::from_millis(count))
 }
 
-/// Four of weight 1.
+/// One virtual server with four real servers of weight 1.
 fn four() -> Config {
     let real = ["10.1.0.1:80", "10.1.0.2:80", "10.1.0.3:80", "10.1.0.4:80"];
     config(vec![server("10.0.0.1:80", &real)])

@@ -1,4 +1,4 @@
-//! The operator's word over checks over the configuration.
+//! Overrides outrank checks, which outrank the configuration.
 
 use super::*;
 
@@ -67,7 +67,7 @@ fn a_quorum_counts_what_operators_leave() {
     assert!(world.quorum(), "3 and 1");
 }
 
-/// To drain the only one there is must not cut its connections off.
+/// Draining the only real server must not cut its connections.
 #[test]
 fn one_that_is_drained_stays_beside_the_sorry_server() {
     let mut config = four();
@@ -93,7 +93,7 @@ fn a_word_is_for_one_virtual_server() {
     assert_eq!(world.overrides.keys().collect::<Vec<_>>(), [&name("10.1.0.1:80")]);
 }
 
-/// The kernel's table follows an override that the quorum has not been counted by yet.
+/// The kernel's table follows an override even before the quorum is recounted.
 #[test]
 fn a_word_counts_in_the_table_before_the_quorum_is_counted() {
     let mut world = World::new(four());

@@ -1,4 +1,4 @@
-//! What holds whatever comes.
+//! Invariants of health under arbitrary sequences of events.
 
 use proptest::prelude::*;
 
@@ -12,7 +12,7 @@ enum Step {
     Say(usize, Option<Override>),
     /// Seconds go by.
     Wait(u64),
-    /// The same configuration once more, and nothing known by its checks.
+    /// Reloads the same configuration, without any check results.
     Begin,
 }
 
@@ -68,7 +68,7 @@ fn configs() -> impl Strategy<Value = Config> {
 }
 
 impl World {
-    /// True where nothing but one real server and what it counts for can have changed.
+    /// Applies `step`. Returns a real server's index if the step concerns that server alone.
     fn step(&mut self, step: &Step) -> Option<usize> {
         match step {
             Step::Find(index, finding) => {
@@ -98,7 +98,8 @@ impl World {
     }
 }
 
-/// Lost below, gained at: from keepalived's words, and not from the code.
+/// The weights below which quorum is lost and at which it is gained, from keepalived's description
+/// rather than the code under test.
 fn band(server: &VirtualServer) -> (u64, u64) {
     let total: u64 = server.real_servers.iter().map(|one| u64::from(one.weight)).sum();
     let quorum = u64::from(server.quorum).min(total).max(1);
@@ -225,7 +226,7 @@ proptest! {
         }
     }
 
-    /// However seldom it looks, what was told last is how it is, and nothing is told twice.
+    /// However rarely the reporter runs, its last event matches the state, and none is repeated.
     #[test]
     fn whoever_looks_seldom_hears_how_it_is(
         config in configs(),

@@ -163,7 +163,7 @@ fn what_the_checks_have_not_heard_of_is_on_trial_too() {
     assert_eq!(world.table(), [(1, 1), (2, 1), (3, 1)], "nothing is known of anybody");
 }
 
-/// One that left and comes back may have connections yet, and is not taken from them.
+/// A re-added real server may still have connections, which must not be cut.
 #[test]
 fn a_new_one_is_no_failed_one() {
     let mut world = World::new(one());

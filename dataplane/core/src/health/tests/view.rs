@@ -1,4 +1,4 @@
-//! Who is up, whether they are enough, and what the kernel has of it.
+//! Which real servers are up, whether they make a quorum, and the resulting kernel table.
 
 use super::*;
 
@@ -59,7 +59,7 @@ fn weights_of_nothing_are_no_quorum() {
     assert!(!World::new(config).quorum());
 }
 
-/// Within the band it has its quorum if it had it, or if nobody knows.
+/// Within the hysteresis band the quorum keeps its state, and is initially met.
 #[test]
 fn within_its_band_a_quorum_stays_what_it_was() {
     let mut config = four();

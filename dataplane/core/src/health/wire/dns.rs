@@ -1,6 +1,6 @@
-//! One question to a name server, and what in its message answers it (RFC 1035, 4.1).
+//! Builds a DNS query and recognises its response (RFC 1035, 4.1).
 //!
-//! Only the header and the question are read: whether the server answers is asked, not what.
+//! Only the header and the question are read: the check ignores the returned records.
 //!
 //! ```text
 //!  0       2       4         6         8         10        12
@@ -73,7 +73,7 @@ impl Query {
     pub fn new(name: &str, record: RecordType) -> Result<Self, NameError> {
         let mut bytes = Vec::new();
         let labels = name.strip_suffix('.').unwrap_or(name);
-        // Nothing is left of the root.
+        // The root name has no labels.
         for label in labels.split('.').filter(|_| !labels.is_empty()) {
             match u8::try_from(label.len()) {
                 Ok(0) => return Err(NameError::EmptyLabel(name.to_owned())),
@@ -104,8 +104,7 @@ impl Query {
 
     /// What `message` says to the question that was asked with `id`.
     ///
-    /// An answer repeats the question, in any case of its letters. One that was not understood
-    /// may come without.
+    /// A response repeats the question, ignoring case. An error response may omit it.
     #[must_use]
     pub fn judge(&self, id: u16, message: &[u8]) -> Heard {
         let Some((header, rest)) = message.split_at_checked(HEADER) else {
@@ -262,7 +261,7 @@ mod tests {
 
         #[test]
         fn noise_is_no_answer(bytes in prop::collection::vec(any::<u8>(), 0..600), id: u16) {
-            // An error without a question is one; noise of that shape is left out.
+            // An error response without a question is valid, so skip noise of that shape.
             prop_assume!(bytes.get(4..6) != Some(&[0, 0]));
             prop_assert_eq!(question().judge(id, &bytes), Heard::Unrelated);
         }

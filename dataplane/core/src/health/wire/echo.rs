@@ -1,4 +1,4 @@
-//! ICMP echoes of both families (RFC 792, RFC 4443): asked, and known again.
+//! Builds ICMP echo requests and matches their replies, for both families (RFC 792, RFC 4443).
 //!
 //! ```text
 //!  0      1      2          4            6          8
@@ -100,7 +100,7 @@ mod tests {
         Echo { family, identifier: Some(0x1234), sequence: 7, nonce: [0xa5; NONCE] }
     }
 
-    /// The reply as a good neighbour makes it.
+    /// The reply that a well-behaved host sends.
     fn reply(echo: &Echo) -> Vec<u8> {
         let mut bytes = echo.request();
         bytes[0] = echo.family.types().1;

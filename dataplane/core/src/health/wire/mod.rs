@@ -1,4 +1,4 @@
-//! What checks of real servers say and hear on the wire, as bytes and without a socket.
+//! The wire formats of health checks, without any socket.
 
 pub mod dns;
 pub mod echo;

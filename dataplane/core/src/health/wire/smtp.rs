@@ -37,8 +37,8 @@ pub enum Malformed {
 }
 
 impl Reply {
-    /// Takes in what came. None: there is more to come. What comes after a whole reply is not
-    /// looked at: nobody asked yet.
+    /// Parses received bytes. `None`: the reply is incomplete. Bytes after a complete reply are
+    /// ignored, since no further command has been sent.
     ///
     /// # Errors
     /// Where it can't become a reply any more.
@@ -103,7 +103,7 @@ fn head(line: &[u8]) -> Option<(u16, bool)> {
     }
 }
 
-/// A server's words in a log: not too many, and none that move the cursor.
+/// Server text made safe for a log: truncated, with control characters escaped.
 fn shown(bytes: &[u8]) -> String {
     const SHOWN_MAX: usize = 80;
     String::from_utf8_lossy(bytes).chars().take(SHOWN_MAX).flat_map(char::escape_debug).collect()

@@ -10,20 +10,20 @@ fn the_setting_is_changed_for_services_of_ours_alone() {
     let persistence = Some(Stickiness { timeout_s: 360, prefix: 32, engine: None });
     sticky.values_mut().for_each(|one| one.settings.persistence.clone_from(&persistence));
     let cases = [
-        // Nobody depends on it.
+        // None of our services is persistent.
         (&plain, false, false, false, Returning::Leave),
         (&plain, true, false, false, Returning::Leave),
-        // We do.
+        // One of our services is persistent.
         (&sticky, false, false, false, Returning::Choose),
         (&sticky, false, true, true, Returning::Leave),
         (&sticky, false, true, false, Returning::Leave),
         // Somebody switched off what we switched on.
         (&sticky, false, false, true, Returning::Leave),
-        // Others do, too.
+        // Another program has persistent services too.
         (&sticky, true, false, false, Returning::Shared),
         (&sticky, true, true, false, Returning::Leave),
         (&sticky, true, true, true, Returning::GiveBack),
-        // We did.
+        // Our persistent services are gone.
         (&plain, false, true, true, Returning::GiveBack),
         (&plain, true, true, true, Returning::GiveBack),
     ];

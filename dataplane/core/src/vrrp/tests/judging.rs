@@ -227,7 +227,7 @@ fn authentication_by_header() {
     }
 }
 
-/// The index is authentic, and another's address: keepalived refuses it, and so do we.
+/// The HMAC is valid but the SPI is not the sender's address: keepalived rejects that too.
 #[test]
 fn an_index_of_another() {
     let ours = advert(V2, Auth::Ah { key: KEY, sequence: 10 }, VIP);

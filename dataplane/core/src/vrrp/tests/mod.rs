@@ -1,4 +1,4 @@
-//! Adverts by hand, by keepalived, by chance, and in every way broken.
+//! Tests with adverts derived from the RFCs, captured from keepalived, random and malformed.
 
 mod golden;
 mod judging;

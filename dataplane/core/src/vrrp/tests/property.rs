@@ -1,5 +1,5 @@
-//! Every advert that can be said is read as it was said; broken in any one place it is refused,
-//! or means the same.
+//! Every encodable advert decodes unchanged. With any single corruption, it is rejected or keeps
+//! its meaning.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -137,8 +137,8 @@ proptest! {
         for bit in 0..whole.len() * 8 {
             let mut wrong = whole.clone();
             wrong[bit / 8] ^= 0x80 >> (bit % 8);
-            // Where either checksum counts, a packet of the one may with a wrong bit be one of the
-            // other: the pseudo-header then adds up to just this bit.
+            // If both checksum variants are accepted, one flipped bit can turn one into the other:
+            // the pseudo-header then sums to exactly that bit.
             let strict = Envelope { checksum_as_v2: false, ..envelope };
             let of_the_other =
                 envelope.checksum_as_v2 && read(wrong.clone(), &advert, &strict).is_ok();
