@@ -1,4 +1,4 @@
-//! `leasehold-jepsen bench`: its words, and the tables that it prints.
+//! `leasehold-jepsen bench`: its arguments, and the tables that it prints.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `leasehold-jepsen run`: its words, its interruption, and what it prints.
+//! `leasehold-jepsen run`: its arguments, signal handling and output.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(super) struct Chaos {
     keep: Option<PathBuf>,
 }
 
-/// What was found.
+/// Runs the chaos test, and returns the overall verdict.
 pub(super) fn run(asked: Chaos) -> Result<Sum, LabError> {
     let few = asked.as_a_pair || asked.keepalived.is_some();
     let all: &[Kind] = if few { &OF_A_PAIR } else { Kind::all() };
@@ -77,13 +77,13 @@ pub(super) fn run(asked: Chaos) -> Result<Sum, LabError> {
     print!("{report}");
     let sum = report.sum();
     if sum == Sum::Good && asked.keep.is_none() {
-        // What can't be removed is small, and lies among temporary files.
+        // A failed removal is harmless: the folder is small and in the temporary directory.
         let _ = std::fs::remove_dir_all(&report.folder);
     }
     Ok(sum)
 }
 
-/// The first interruption ends the breaking: what is broken is healed and judged.
+/// The first SIGINT or SIGTERM ends fault injection; the run is still healed and judged.
 fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), LabError> {
     use tokio::signal::unix::{SignalKind, signal};
     let failed = |error: std::io::Error| LabError::Argument(format!("signals: {error}"));

@@ -1,4 +1,4 @@
-//! The court: what judges Leasehold without trusting it.
+//! Black-box tests, model checks and benchmarks that verify Leasehold's guarantees.
 
 pub mod bench;
 pub mod check;

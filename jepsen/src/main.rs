@@ -1,4 +1,4 @@
-//! `leasehold-jepsen`: runs the court's cases by name.
+//! `leasehold-jepsen`: the command line for chaos runs, model checks and benchmarks.
 #![expect(clippy::print_stdout, reason = "a case's report is its output")]
 
 mod benches;

@@ -19,19 +19,19 @@ use super::usage::{Meter, tree_rss_mib};
 
 const ADVERT_INT: Duration = Duration::from_secs(1);
 
-/// An interface has room for so many virtual routers of one family.
+/// The maximum number of virtual routers of one address family on an interface.
 const PER_INTERFACE: usize = 255;
 
-/// More would need more networks than the plan of addresses has.
+/// More instances would need more subnets than the addressing plan has.
 const INSTANCES_MAX: usize = 10 * PER_INTERFACE;
 
-/// Until a holder has all of them. A busy machine takes its time to bind so many.
+/// Timeout for one director to hold every instance. Binding so many is slow on a busy machine.
 const ALL_HELD: Duration = Duration::from_secs(120);
 
 /// Announcements after a takeover, five seconds later by default, are over after this.
 const SETTLED: Duration = Duration::from_secs(10);
 
-/// The host that is to hold everything is the first of each network, as is its peer the second.
+/// The client's host number on each network. The intended holder is 1, and its peer is 2.
 const CLIENT: u16 = 50;
 
 /// What was measured of one system.
@@ -59,7 +59,7 @@ impl Row {
         off by, p50 / p99 / max ms | longest gap ms | lost | by others | lease thread late, p99 / max ms |\n\
         | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
-    /// Whether the witness missed nothing, and one director alone spoke.
+    /// Whether the observer lost no frames, and only the holder sent adverts.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.frames_lost == 0 && self.measured.jitter.strange == 0
@@ -89,7 +89,7 @@ impl std::fmt::Display for Row {
 /// Measures keepalived, then Leasehold, each without and with a script that all instances track.
 ///
 /// # Errors
-/// Where either does not come up, or does not come to hold all.
+/// If either system does not start, or one director does not get every instance in time.
 pub fn run(
     binary: PathBuf,
     instances: usize,
@@ -135,7 +135,7 @@ fn more_networks(instances: usize) -> Result<Vec<Lan>> {
     (1..interfaces(instances)).map(one).collect()
 }
 
-/// Plugs a host into all of those.
+/// Attaches a host to each of the extra networks.
 fn plug(more: &[Lan], host: &Host, nth: u16) -> Result<()> {
     for (lan, interface) in more.iter().zip(1..) {
         lan.attach(host, &format!("eth{interface}"), nth)?;
@@ -143,7 +143,7 @@ fn plug(more: &[Lan], host: &Host, nth: u16) -> Result<()> {
     Ok(())
 }
 
-/// Where nothing but the witness runs.
+/// Starts capturing adverts on the client host, where nothing else runs.
 fn witness(client: &Host, instances: usize) -> Result<AdvertWatch> {
     let names: Vec<String> = (0..interfaces(instances)).map(|nth| format!("eth{nth}")).collect();
     AdvertWatch::start(client, &names)
@@ -159,9 +159,9 @@ fn keepalived(instances: usize, script: bool, span: Duration) -> Result<Row> {
     }
     let watch = witness(&client, instances)?;
     let first = Keepalived::start(&master, &keepalived_config(instances, 200, script))?;
-    // Every network knows hosts by addresses of its own.
+    // A host has a different MAC address on each network.
     let macs = macs(lan.port(&master)?.mac, &more, &master)?;
-    // On a busy machine the pair would else begin with each master of some.
+    // Start the backup later: on a busy machine each would otherwise be master of some instances.
     all_heard(&watch, instances, &macs)?;
     let _second = Keepalived::start(&backup, &keepalived_config(instances, 100, script))?;
     settle(&watch, instances, &macs)?;
@@ -248,7 +248,7 @@ impl Leasehold {
         let measured = measure(&watch, self.instances, &macs, daemon, span)?;
         let renewals = self.counted()?.since(&before);
         let frames_lost = watch.stop()?.frames_lost;
-        // A leader has the others' renewals to confirm as well.
+        // Leading costs more, because the leader also confirms the other members' renewals.
         let system = match self.cluster.leader() {
             Some(0) => "leasehold, holder leads",
             Some(_) => "leasehold, another leads",
@@ -272,7 +272,7 @@ fn measure(
     let (meter, from_ns) = (Meter::start(process), now_ns());
     pass(span)?;
     let until_ns = now_ns();
-    // What arrived just before the end is collected meanwhile.
+    // The capture collects the last adverts during the pause below.
     let (cpu_percent, rss_mib) = (meter.cpu_percent(process), tree_rss_mib(process));
     pass(Duration::from_millis(100))?;
     let routers: BTreeSet<Router> = (0..instances).map(router).collect();
@@ -282,13 +282,13 @@ fn measure(
     Ok(Measured { cpu_percent, rss_mib, seconds: (until_ns - from_ns) as f64 / 1e9, jitter })
 }
 
-/// Waits until the holder has all, and what follows a takeover is over.
+/// Waits until the holder has every instance, and the takeover announcements are over.
 fn settle(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
     all_heard(watch, instances, macs)?;
     pass(SETTLED)
 }
 
-/// Waits until the holder has sent an advert of every router, and nobody else any, lately.
+/// Waits until the last two intervals have adverts of every router, all sent by the holder.
 fn all_heard(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
     let mut told = String::new();
     let lately = 2 * ADVERT_INT.as_nanos() as u64;

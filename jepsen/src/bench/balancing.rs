@@ -41,13 +41,13 @@ pub enum Change {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub requests: usize,
-    /// Nobody took the connection up, in time.
+    /// Connection attempts that got no reply in time.
     pub silent: usize,
-    /// Somebody refused it.
+    /// Connection attempts that were refused or reset.
     pub refused: usize,
-    /// It ended before the page was whole.
+    /// Connections that ended before the page was complete.
     pub cut: usize,
-    /// Between two answers, in milliseconds.
+    /// The longest time between two successful requests, in milliseconds.
     pub longest_gap_ms: f64,
     pub downloads: usize,
     pub survived: usize,
@@ -68,7 +68,7 @@ impl Site {
         } else {
             ""
         };
-        // What is measured is what ships.
+        // Measure the timing profile that ships as the default.
         let plan = Plan { profile: "default", ..plan(NatSite::SUBNET, "eth0")? };
         if kind == Kind::Nat {
             let site = NatSite::of(&plan)?;
@@ -108,14 +108,14 @@ impl Site {
         std::thread::scope(|scope| {
             for _ in 0..DOWNLOADS {
                 scope.spawn(|| {
-                    // The whole of it: a connection that was cut gives less than its length.
+                    // A download survives only if it is complete: a cut connection delivers less.
                     let whole = client.enter(|| request("/big", DOWNLOAD_WITHIN).is_ok());
                     if whole.is_ok_and(|whole| whole) {
                         survived.fetch_add(1, Ordering::Relaxed);
                     }
                 });
             }
-            // A thread that waits for its answer holds up no other: each asks once a second.
+            // Each thread sends one request a second, so a slow reply delays no other thread.
             let threads = per_second.max(1);
             let every = Duration::from_secs(1) * u32::try_from(threads).unwrap_or(1)
                 / u32::try_from(per_second).unwrap_or(1);
@@ -207,7 +207,7 @@ enum Failure {
     Cut,
 }
 
-/// Asks for a page, and wants all of it.
+/// Requests a page, and fails unless the whole body arrives.
 fn request(path: &str, within: Duration) -> std::result::Result<(), Failure> {
     let address: SocketAddr = ([192, 168, 1, 100], 80).into();
     let stream = TcpStream::connect_timeout(&address, CONNECT_WITHIN);

@@ -1,7 +1,7 @@
 //! Thousands of checks a second by one director: how late they come, and what they cost.
 //!
-//! Beside Debian's keepalived with the same real servers in the same run. The questions are dated
-//! by the kernel where they arrive.
+//! Debian's keepalived checks the same real servers in the same run. The receiving kernel
+//! timestamps the probes.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -26,7 +26,7 @@ const PER_VIRTUAL_SERVER: usize = 100;
 /// As many as the network of real servers has addresses, with room to spare.
 const CHECKS_MAX: usize = 50_000;
 
-/// Where real servers are, behind the host that is all of them.
+/// The real servers' subnet. One host answers for all of its addresses.
 const REAL_SERVERS: &str = "10.200.0.0/16";
 
 /// The network between that host and the director.
@@ -36,10 +36,10 @@ const VIP: [u8; 4] = [10, 90, 0, 100];
 const OTHER_VIP: [u8; 4] = [10, 90, 0, 101];
 const PORT: u16 = 80;
 
-/// Until every real server is asked once an interval.
+/// Timeout for every real server to be probed regularly.
 const ALL_ASKED: Duration = Duration::from_secs(180);
 
-/// What follows a start is over after this.
+/// How long to wait for start-up work to finish.
 const SETTLED: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -52,10 +52,10 @@ pub enum Kind {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub kind: Kind,
-    /// Of real servers; each number is measured by itself.
+    /// Numbers of real servers; each number is a separate measurement.
     pub numbers: Vec<usize>,
     pub span: Duration,
-    /// Who is measured gets one processor, and all others get the rest.
+    /// Pins the system under test to one CPU, and the benchmark to the others.
     pub one_core: bool,
     /// The director also forwards to the real servers; keepalived always does, if it can.
     pub held: bool,
@@ -70,11 +70,11 @@ pub struct Row {
     lateness: Lateness,
     seconds: f64,
     cpu_percent: f64,
-    /// Before there was any check.
+    /// The CPU use before any check was configured.
     idle_percent: Option<f64>,
     rss_mib: f64,
     descriptors: usize,
-    /// Real servers that counted as down at the end: all are well.
+    /// Real servers marked down at the end, although all are healthy.
     down: usize,
     frames_lost: u64,
     renewals: Option<Renewals>,
@@ -86,7 +86,7 @@ impl Row {
         descriptors | lease thread late, p99 / max ms |\n\
         | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
-    /// Whether the witness missed nothing, and every real server was asked and is up.
+    /// Whether the observer lost no frames, and every real server was probed and is up.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.frames_lost == 0 && self.lateness.silent == 0 && self.down == 0
@@ -121,7 +121,7 @@ impl std::fmt::Display for Row {
 /// Measures keepalived and then Leasehold with each number of checks.
 ///
 /// # Errors
-/// Where either does not come up, or does not come to ask all.
+/// If either system does not start, or does not probe every real server in time.
 pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()> {
     let &Plan { kind, ref numbers, span, one_core, held } = plan;
     if let Some(wrong) = numbers.iter().find(|number| !(1..=CHECKS_MAX).contains(*number)) {
@@ -147,7 +147,7 @@ struct Load {
     held: bool,
 }
 
-/// The real servers, and who hears what they are asked.
+/// The real servers, and the capture of the probes that they receive.
 struct Target {
     watch: SynWatch,
     _many: Many,
@@ -155,7 +155,7 @@ struct Target {
 }
 
 impl Target {
-    /// Joins `lan`, and tells `askers` the way.
+    /// Joins `lan`, and gives `askers` a route to the real servers.
     fn start(lan: &Lan, kind: Kind, askers: &[&Host]) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", TARGET)?;
@@ -200,12 +200,12 @@ impl Load {
         let lease = instance("lease", 1, &[VIP.into()]);
         cluster.apply("toml", &lease)?;
         cluster.wait_for_holder("lease")?;
-        // The announcements of a takeover are no part of it.
+        // Wait out the takeover announcements, so that they do not count as idle cost.
         pass(2 * SETTLED)?;
         let meter = Meter::start(cluster.daemon(0)?);
         pass(self.span)?;
         let idle = meter.cpu_percent(cluster.daemon(0)?);
-        // Whoever has this interface would hold it: nobody has.
+        // No director has this interface, so no director holds this instance.
         let others = instance("web", 2, &[OTHER_VIP.into()]).replace("eth0", "absent0");
         let servers = self.leasehold_config(if self.held { "lease" } else { "web" });
         cluster.apply("toml", &(lease + &others + &servers))?;
@@ -218,7 +218,7 @@ impl Load {
         Ok(row)
     }
 
-    /// Waits until all are asked, and what follows a start is over.
+    /// Waits until every real server is probed, and the start-up work is over.
     fn settle(self, target: &Target, process: &Process) -> Result<()> {
         let mut asked = 0;
         until("every real server to be asked", ALL_ASKED, || {
@@ -233,7 +233,7 @@ impl Load {
         pass(SETTLED)
     }
 
-    /// What starts later starts where its parent is.
+    /// With `one_core`, pins `process` to CPU 0. Children started later inherit the affinity.
     fn confine(self, process: &Process) -> Result<()> {
         if !self.one_core {
             return Ok(());
@@ -259,7 +259,7 @@ impl Load {
         }
         let until_ns = now_ns();
         let (cpu_percent, rss_mib) = (meter.cpu_percent(process), tree_rss_mib(process));
-        // What arrived just before the end is collected meanwhile.
+        // Let the capture collect the last probes.
         pass(Duration::from_millis(100))?;
         let heard = target.watch.stop()?;
         let span = Span { from_ns, until_ns, interval_ns: INTERVAL.as_nanos() as u64 };
@@ -337,7 +337,7 @@ impl Load {
     }
 }
 
-/// The `nth` address of a network of 16 bits.
+/// The `nth` address in 10.`network`.0.0/16.
 fn spot(network: u8, nth: usize) -> String {
     format!("10.{network}.{}.{}", nth / 250, nth % 250 + 1)
 }

@@ -21,13 +21,13 @@ const WITHIN: Duration = Duration::from_millis(2000);
 pub struct Round {
     /// From the change to the kill.
     pub killed_after: Duration,
-    /// Lines of the table at the restart that were neither of the old configuration nor new.
+    /// IPVS table lines at the restart that belong to neither the old nor the new configuration.
     pub left: usize,
     /// From the start of the next daemon to the right table.
     pub converged_after: Duration,
 }
 
-/// So many rounds; each must end with exactly what is configured, and what is not ours.
+/// Runs the rounds. Each must end with exactly the configured services plus the foreign one.
 pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Result<()> {
     let plan = Plan { directors: 1, ..Plan::new(binary) };
     let mut cluster = Cluster::start(&plan)?;
@@ -62,7 +62,7 @@ pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Resul
     Ok(())
 }
 
-/// Xorshift: a bench needs no better chance.
+/// A random number of nanoseconds below `limit`. Xorshift is good enough for a benchmark.
 fn below(state: &mut u64, limit: Duration) -> u64 {
     *state ^= *state << 13;
     *state ^= *state >> 7;
@@ -70,7 +70,7 @@ fn below(state: &mut u64, limit: Duration) -> u64 {
     *state % nanos(limit)
 }
 
-/// Another half of the ports, and other weights, each time.
+/// The ports and weights of a round. Each round replaces half of the ports and every weight.
 fn services(round: usize) -> impl Iterator<Item = (u16, usize)> {
     let shift = if round.is_multiple_of(2) { 0 } else { SERVICES / 2 };
     (0..SERVICES).map(move |nth| (1000 + shift + nth, 1 + round % 7))

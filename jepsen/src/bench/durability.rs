@@ -1,4 +1,4 @@
-//! Acknowledged is durable: all daemons killed at a random instant while changes pour in.
+//! Checks that acknowledged changes survive when all daemons are killed amid a stream of writes.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub fn run(
             let cluster = &cluster;
             let (told, killed) = std::sync::mpsc::channel::<()>();
             let killer = scope.spawn(move || -> Result<()> {
-                // The kill comes between two acknowledgements, wherever the next one stands.
+                // The kill comes after an acknowledgement, at any stage of the next write.
                 let _ = killed.recv_timeout(Duration::from_secs(120));
                 (0..3).try_for_each(|index| cluster.daemon(index)?.kill_tree())
             });
@@ -92,7 +92,7 @@ pub fn run(
     Ok(tally)
 }
 
-/// A configuration that tells its number: the interface is nobody's, so that nothing is bound.
+/// A configuration that encodes `number`. No host has its interface, so no VIP is bound.
 fn configuration(number: usize) -> String {
     format!(
         "[instance.n{number}]\nvirtual_router_id = 1\ninterface = \"none\"\n\

@@ -106,7 +106,7 @@ fn pair() -> Result<Pair> {
     Ok(Pair { lan, master, backup, client, port })
 }
 
-/// The outage in ms, and how many answers came from two at a time within four seconds.
+/// The outage in ms, and the number of duplicate replies in the four seconds after the fault.
 fn keepalived_once(version: u8, advert_int: f64, fault: PeerFault) -> Result<(f64, f64)> {
     let vip = vip()?;
     let Pair { lan, master, backup, client, port } = pair()?;

@@ -1,10 +1,10 @@
-//! How even adverts come: what their arrival times say of each virtual router's clock.
+//! Advert jitter: how evenly each virtual router's adverts arrive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_lab::{Advert, Mac};
 
-/// What was heard of many virtual routers in one span of time.
+/// Statistics of the adverts of many virtual routers in one span of time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Jitter {
     pub(super) adverts: usize,
@@ -31,7 +31,7 @@ pub(super) struct Span {
 }
 
 impl Jitter {
-    /// The figures of these routers' adverts by one holder, known by its address on each interface.
+    /// Computes the statistics of `routers`. `holder` has the holder's MAC on each interface.
     pub(super) fn of(
         adverts: &[Advert],
         routers: &BTreeSet<Router>,
@@ -83,7 +83,7 @@ fn lost(times: &[u64], span: Span) -> u64 {
     between + within(first - span.from_ns) + within(span.until_ns - last)
 }
 
-/// The smallest value that so large a share of all does not exceed.
+/// The nearest-rank percentile; `share` is between 0 and 1.
 pub(super) fn percentile(sorted: &[u64], share: f64) -> u64 {
     let rank = (share * sorted.len() as f64).ceil() as usize;
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or(0)

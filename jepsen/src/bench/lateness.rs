@@ -1,4 +1,4 @@
-//! How late checks come: what the arrival of their questions says of each check's clock.
+//! Health check lateness, computed from the arrival times of the probes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
@@ -7,24 +7,23 @@ use leasehold_lab::Syn;
 
 use super::jitter::percentile;
 
-/// What was asked of many real servers in one span of time.
+/// Statistics of the probes to many real servers in one span of time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Lateness {
     pub(super) questions: usize,
-    /// What lay between two questions in a row to one real server, less the interval; an early
-    /// one is 0 late.
+    /// The gap between consecutive probes of one real server, minus the interval; 0 if early.
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) max_ms: f64,
-    /// Questions that were due and did not come: one gap of nearly two intervals is one.
+    /// Probes that were due and did not come. A gap of nearly two intervals counts as one.
     pub(super) missed: u64,
-    /// Questions that had to be asked again for want of an answer to their first packet.
+    /// Retransmitted SYNs: the probe's first packet got no reply.
     pub(super) repeated: usize,
-    /// Real servers that nobody asked.
+    /// Real servers that were never probed.
     pub(super) silent: usize,
 }
 
-/// The span in which questions were counted, and how often each real server was to be asked.
+/// The span in which probes were counted, and the configured check interval.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) from_ns: u64,
@@ -33,7 +32,7 @@ pub(super) struct Span {
 }
 
 impl Lateness {
-    /// The figures of the questions to `servers` real servers.
+    /// Computes the statistics of the probes to `servers` real servers.
     pub(super) fn of(questions: &[Syn], servers: usize, span: Span) -> Lateness {
         let Span { from_ns, until_ns, interval_ns } = span;
         let mut asked: BTreeMap<SocketAddrV4, Vec<(u64, u16)>> = BTreeMap::new();
@@ -46,7 +45,7 @@ impl Lateness {
         for times in asked.values_mut() {
             times.sort_unstable();
             let all = times.len();
-            // The same port at once again: the same packet again.
+            // Consecutive SYNs from the same source port are retransmissions.
             times.dedup_by_key(|one| one.1);
             lateness.repeated += all - times.len();
             lateness.questions += times.len();

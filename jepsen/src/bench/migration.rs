@@ -20,13 +20,13 @@ const VRID: u8 = 51;
 /// As long as a takeover or a first lease may take on a busy machine.
 const SOON: Duration = Duration::from_secs(30);
 
-/// How long is watched after each step: some adverts, and every announcement.
+/// How long to observe after each step: several adverts, and every announcement.
 const AFTERMATH: Duration = Duration::from_secs(4);
 
-/// Some questions, and less than a lease takes to pass to another director and back.
+/// A few probe intervals, but less than a lease takes to move to another director and back.
 const SETTLED_NS: u64 = 6_000_000;
 
-/// The priorities: keepalived's pair, and the directors in order. All of theirs are below.
+/// The priorities of the keepalived pair, then of the directors, which are all lower.
 const MASTER: u8 = 150;
 const BACKUP: u8 = 100;
 const DIRECTORS: [u8; 3] = [90, 80, 70];
@@ -62,9 +62,9 @@ impl Step {
 pub struct Seen {
     /// The longest time without an answer from anybody.
     pub outage_ms: f64,
-    /// The longest time in it in which nobody was asked: what it may owe to the observer.
+    /// The outage's longest time without a probe: the part that the observer may have caused.
     pub unasked_ms: f64,
-    /// Questions that two directors of the cluster answered, or one that had lost the VIP did.
+    /// Probes answered by two directors of the cluster, or by a director that had lost the VIP.
     pub duplicates: usize,
     /// How often the answers passed from one director of the cluster to another.
     pub moves: usize,
@@ -75,8 +75,8 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Whether the cluster kept its promise: one answerer of its own, and none beside
-    /// keepalived.
+    /// Whether only one director answered throughout, and none while keepalived was to answer
+    /// alone.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.duplicates == 0 && self.moves == 0 && self.intruders == 0
@@ -86,15 +86,15 @@ impl Seen {
 /// From the old answerer to the new.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Handover {
-    /// From the old one's last answer to the new one's first; 0 if both answered for a time.
+    /// From the old holder's last reply to the new holder's first; 0 if they overlapped.
     pub silence_ms: f64,
-    /// From the new one's first answer to the old one's last; 0 if nobody answered between.
+    /// From the new holder's first reply to the old holder's last; 0 if they did not overlap.
     pub both_ms: f64,
-    /// Questions that both answered.
+    /// Probes that both answered.
     pub both: usize,
     /// Announcements between the last answer of one and the first of the other.
     pub claims_between: usize,
-    /// Announcements by the old one after the new one's first answer.
+    /// Announcements by the old holder after the new holder's first reply.
     pub claims_late: usize,
 }
 
@@ -197,12 +197,12 @@ impl Site {
         pass(AFTERMATH)
     }
 
-    /// Takes everything away again.
+    /// Removes the cluster's instance and the keepalived pair.
     fn clear(&mut self) -> Result<()> {
         self.cluster.apply_with("toml", "", &["--allow-empty"])?;
         let observer = self.observe()?;
         (self.master, self.backup) = (None, None);
-        // Killed, it left its address behind.
+        // A killed keepalived leaves its VIP bound.
         for (host, _) in &self.hosts {
             host.ip(&format!("addr flush to {VIP}/32 dev eth0"))?;
         }
@@ -267,7 +267,7 @@ impl Site {
     }
 }
 
-/// Ends one of the pair as an operator does, and waits until it has ended.
+/// Stops a keepalived with SIGTERM, and waits for it to exit.
 fn stop(one: &mut Option<Keepalived>) -> Result<()> {
     signal(one.as_ref())?;
     if let Some(one) = one.take() {
@@ -281,8 +281,7 @@ fn signal(one: Option<&Keepalived>) -> Result<()> {
     one.ok_or_else(down)?.process().kill(Signal::SIGTERM)
 }
 
-/// The duplicates among these alone, and the changes from one to another, whatever others
-/// answered.
+/// Counts duplicate replies and holder changes among the MACs in `ours`, ignoring other hosts.
 fn within(seen: &Observation, vip: IpAddr, ours: &BTreeSet<Mac>) -> (usize, usize) {
     let mut only = seen.clone();
     for record in only.records.values_mut() {
@@ -293,7 +292,8 @@ fn within(seen: &Observation, vip: IpAddr, ours: &BTreeSet<Mac>) -> (usize, usiz
     (duplicates, only.reigns(vip).len().saturating_sub(1))
 }
 
-/// How the answers passed from those that `is_old` names to the others; `None` if they did not.
+/// Measures the handover from the MACs that `is_old` accepts to the others; `None` if none
+/// occurred.
 fn handover(seen: &Observation, vip: IpAddr, is_old: impl Fn(Mac) -> bool) -> Option<Handover> {
     let record = seen.records.get(&vip)?;
     let (old, new): (Vec<&Answer>, Vec<&Answer>) =

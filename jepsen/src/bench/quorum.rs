@@ -1,4 +1,4 @@
-//! Two of three directors lost, one back; and a witness's worth.
+//! Kills two of three directors and restarts one: when the VIP goes silent, and when it returns.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,26 +1,26 @@
-//! How late the thread that renews leases woke up in a span: what a director's own histogram
-//! gained.
+//! How late the lease renewal thread woke up in a span, from the difference between two readings of
+//! the director's own histogram.
 
 use std::fmt;
 
 use leasehold_lab::{LabError, Result};
 use serde_json::Value;
 
-/// What a director's status says at one moment, of all its wake-ups since it started.
+/// One reading of a director's histogram, which covers all wake-ups since it started.
 #[derive(Clone, Debug)]
 pub(super) struct Counted {
     max_ns: u64,
     count: u64,
-    /// How many were at most so many microseconds late.
+    /// Cumulative buckets: an upper bound in microseconds, and the wake-ups at most that late.
     up_to: Vec<(u64, u64)>,
 }
 
-/// Of the wake-ups in between. The histogram has classes: what is known is the end of one.
+/// The lateness of wake-ups between two readings, known only as a bucket's upper bound.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Renewals {
     p99_ms: f64,
     max_ms: f64,
-    /// The greatest came before the span, and the greatest in it was at most that of its class.
+    /// `max_ms` is only an upper bound, because the exact maximum dates from before the span.
     at_most: bool,
 }
 
@@ -39,14 +39,14 @@ impl Counted {
         read().ok_or_else(|| LabError::Argument(format!("no lateness is told by {late}")))
     }
 
-    /// Of the wake-ups since `before`; nothing where there were none.
+    /// The lateness of the wake-ups since `before`; `None` if there were none.
     pub(super) fn since(&self, before: &Counted) -> Option<Renewals> {
         let all = self.count - before.count;
         let pairs = self.up_to.iter().zip(&before.up_to);
         let gained = pairs.map(|((end, after), (_, before))| (*end, after - before));
         let gained: Vec<(u64, u64)> = gained.collect();
         let max_ms = self.max_ns as f64 / 1e6;
-        // Those above all classes are known by the greatest of all alone.
+        // Above the last bucket, the only known bound is the overall maximum.
         let end_of = |share: u64| {
             let class = gained.iter().find(|(_, count)| *count >= share);
             class.map_or(max_ms, |(end, _)| *end as f64 / 1e3)
@@ -67,7 +67,7 @@ impl fmt::Display for Renewals {
     }
 }
 
-/// For a row: nothing was measured of keepalived.
+/// Formats a table cell: a dash for keepalived, which has no such figure.
 pub(super) fn shown(renewals: Option<Renewals>) -> String {
     renewals.map_or_else(|| "-".to_owned(), |one| one.to_string())
 }

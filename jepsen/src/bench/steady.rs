@@ -53,7 +53,7 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
     cluster.apply("toml", &text)?;
     let holder = 0;
     let mac = cluster.nodes()[holder].port.mac;
-    // Some of many stand for all: asking for each every 2 ms would measure the asking.
+    // Probe only a sample: probing every VIP every 2 ms would measure the observer's own load.
     let step = addresses.len().div_ceil(16);
     let mut asked: Vec<IpAddr> = addresses.iter().copied().step_by(step).collect();
     asked.extend(addresses.last().filter(|last| !asked.contains(last)));

@@ -16,7 +16,7 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn start(process: &Process) -> Meter {
-        // The search takes longer than the reading.
+        // Take the time after listing the processes, which is slower than reading their counters.
         let (tree, at_ns) = (process.tree(), now_ns());
         // A process that ends meanwhile is in its parent's account from then on.
         let one = |pid| Some((pid, ticks_with_ended(pid).ok()?));
@@ -29,7 +29,7 @@ impl Meter {
         100.0 * self.seconds_until(&now) / ((now.at_ns - self.at_ns) as f64 / 1e9)
     }
 
-    /// Of CPU time since the start, likewise.
+    /// Seconds of CPU time since the start, including children that have exited.
     pub(super) fn cpu_seconds(&self, process: &Process) -> f64 {
         self.seconds_until(&Meter::start(process))
     }

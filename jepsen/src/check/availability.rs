@@ -1,8 +1,8 @@
 //! How long nobody answered for a VIP after each fault and after each heal.
 //!
-//! What a client feels is the time between two answers. What is proven is less: from the first
-//! question that stayed unanswered to the last. A limit is broken only by the latter, so that an
-//! observer that was held up accuses nobody.
+//! A client sees the time between two replies. The proven outage is shorter: from the first
+//! unanswered probe to the last. Only the proven outage can violate a limit, so a delayed observer
+//! causes no false violation.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use crate::history::{Limits, Nanos};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub at_ns: Nanos,
-    /// The fault's.
+    /// The kind of the fault.
     pub kind: String,
     pub is_heal: bool,
     /// No other fault is, or may be, in force.
@@ -29,7 +29,7 @@ pub struct Event {
 pub struct Outage {
     pub event: Event,
     pub vip: IpAddr,
-    /// Of the observer.
+    /// The observer's name.
     pub witness: String,
     /// The answer before it, or the event.
     pub from_ns: Nanos,
@@ -37,14 +37,14 @@ pub struct Outage {
     pub until_ns: Nanos,
     /// Whether an answer ended it.
     pub ended: bool,
-    /// From the event to the next one: what was silent for longer was not seen.
+    /// The time from this event to the next, which bounds the outage that can be measured.
     pub window_ns: Nanos,
-    /// Between the first and the last question in it that nobody answered.
+    /// The time between the first and the last unanswered probe of the outage.
     pub proven_ns: Nanos,
 }
 
 impl Event {
-    /// Which limit it is under, if any.
+    /// The outage limit that applies after this event, if any.
     fn limit_ns(&self, limits: &Limits) -> Option<Nanos> {
         match (self.alone, self.is_heal) {
             (false, true | false) => None,
@@ -103,8 +103,8 @@ pub(super) fn judge(run: &Run) -> Judged {
     Judged::by(violations, &doubts, table)
 }
 
-/// One row for each event, VIP and observer: of those that send echoes as clients do, if there are
-/// any, else of those that ask for hardware addresses.
+/// One row for each event, VIP and observer. Uses the echo observers if there are any, and
+/// otherwise the ARP and neighbour discovery observers.
 #[must_use]
 pub fn outages(run: &Run) -> Vec<Outage> {
     let seen = &run.observations;
@@ -170,11 +170,10 @@ fn longest(record: &Record, from_ns: Nanos, until_ns: Nanos) -> Option<(Nanos, N
     gaps.max_by_key(|(from, until, _)| until.saturating_sub(*from))
 }
 
-/// How much of a gap the unanswered questions in it span.
+/// The time from the first to the last unanswered probe in a gap.
 fn proven(seen: &Observation, record: &Record, from_ns: Nanos, until_ns: Nanos) -> Nanos {
     let ending = record.answers.iter().find(|answer| answer.received_ns == until_ns);
-    // The question whose answer ended the gap did not stay unanswered; nor can one that was sent
-    // just before the observation ended be said to.
+    // Leave out the probe whose reply ended the gap, and probes sent after the observation ended.
     let before_ns = ending.map_or(until_ns.min(seen.ended_ns), |answer| answer.sent_ns);
     let first = record.sent_ns.partition_point(|at| *at < from_ns);
     let last = record.sent_ns.partition_point(|at| *at < before_ns);

@@ -13,13 +13,13 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// What is known of it in the end: the completion's word, else what was asked.
+    /// The operation as its completion recorded it, or as invoked if it never completed.
     #[must_use]
     pub fn f(&self) -> &'a F {
         self.completed.map_or(&self.invoked.f, |op| &op.f)
     }
 
-    /// How it ended; what did not end is in doubt.
+    /// How the call ended. A call that never completed is in doubt.
     #[must_use]
     pub fn kind(&self) -> Kind {
         self.completed.map_or(Kind::Info, |op| op.kind)
@@ -44,8 +44,8 @@ impl<'a> Call<'a> {
 /// The operations of all clients, by the order of invocation.
 ///
 /// # Errors
-/// Says what is no history: a process that begins two operations at once, or goes on after one
-/// in doubt, or completes what it did not begin.
+/// If the history is malformed: a process has two operations open, continues after one in doubt, or
+/// completes an operation that it did not invoke.
 pub fn calls(history: &[Op]) -> Result<Vec<Call<'_>>, String> {
     let mut calls: Vec<Call<'_>> = Vec::new();
     let mut open: BTreeMap<Process, usize> = BTreeMap::new();

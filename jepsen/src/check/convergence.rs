@@ -1,7 +1,7 @@
 //! The kernels end as planned: addresses, fence and IPVS table.
 //!
-//! Judged once, after the last heal and a quiet time that the caller grants. Each kernel was looked
-//! at on its own, so an address that moves meanwhile looks wrong: look again before you accuse.
+//! Judged once, after the last heal and a quiet time chosen by the caller. The kernels are read one
+//! by one, so a VIP that moves meanwhile looks wrong: the caller should retry on a violation.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,16 +1,16 @@
 //! What was acknowledged is in the history of every member, at the end.
 //!
-//! Whoever was answered with a revision, be it a write or a read, has proof of it; so has every
-//! `cas` of the revision that it named. Each such revision must be kept by every member, in the
-//! form that was written, or be among those that a member says it has dropped, which are all older
-//! than what it keeps. And nothing may be in a history that nobody wrote.
+//! A revision is proven to exist if a read or write returned it, or a successful `cas` named it.
+//! Every member must keep each such revision with the value that was written, or report it as
+//! dropped; dropped revisions are all older than kept ones. A member's history must not contain a
+//! value that no client wrote.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Call, Judged, Run, Violation, calls};
 use crate::history::{Cas, F, Kind, Member, Nanos, Read, Revision, Setup, Version};
 
-/// A revision that somebody was told of, and when.
+/// Evidence that a client saw a revision, and when.
 #[derive(Clone, Copy, Debug)]
 struct Proof {
     value: Option<u64>,
@@ -104,7 +104,7 @@ fn proofs(calls: &[Call<'_>]) -> BTreeMap<Revision, Proof> {
     proofs
 }
 
-/// What anybody ever tried to write, but for what certainly failed.
+/// Every value that a client tried to write, except in writes that certainly failed.
 fn attempts(calls: &[Call<'_>]) -> BTreeSet<u64> {
     let tried = calls.iter().filter(|call| call.kind() != Kind::Fail);
     tried

@@ -1,10 +1,10 @@
 //! Epochs of a group strictly increase, and each has one holder.
 //!
-//! Members learn of grants one after the other, so what two of them say at one time may differ.
-//! What must hold: an epoch has one holder wherever it is told of; one channel of one run of a
-//! daemon never goes back; and since a holder serves only while nobody else does, the instants at
-//! which epochs began to be served are in the order of the epochs, over all members. Those are
-//! dated by who serves; two closer than the stated error are in no order.
+//! Members learn of a grant at different times, so their reports may differ at any instant. Three
+//! things must hold. All reports of an epoch name the same holder. Epochs never decrease within one
+//! channel of one run of a daemon. Since holders never overlap, epochs begin to be served in order
+//! across all members. The holder timestamps that beginning; two timestamps closer than the stated
+//! error count as unordered.
 
 use std::collections::BTreeMap;
 

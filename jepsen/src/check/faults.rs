@@ -1,6 +1,6 @@
 //! When each fault certainly held, and when it may have.
 //!
-//! Who accuses uses the first, who excuses the second.
+//! Checkers use the certain interval to prove a violation, and the possible one to excuse it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use crate::history::{F, Fault, Kind, Nanos, Op, Process};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     pub fault: Fault,
-    /// It was in effect: from when it was seen to be, until its heal began. `None`: never, for sure.
+    /// From its confirmed injection until its heal began. `None` if it was never confirmed.
     pub certain: Option<Range<Nanos>>,
     /// It may have been: from when it was begun, until it was seen to be healed.
     pub possible: Range<Nanos>,

@@ -1,12 +1,12 @@
 //! Configurations are linearizable, by stateright's search.
 //!
-//! `LinearizabilityTester` is written and kept by others, and knows nothing of version orders: it
-//! tries every order that real time allows. That takes time exponential in what overlaps, and it
-//! can't be stopped, so it is given windows: cut where no answered operation is under way, of
-//! bounded length. A window after the first begins with a configuration that is not known, but
-//! for being at least as new as all that was told of before; so it may let pass what spans
-//! windows, which [`versions`](super::versions) does not, and accuses nobody falsely. Operations
-//! in doubt are open in every later window whose revisions they may explain.
+//! `LinearizabilityTester` is independent code that knows nothing of version orders: it tries every
+//! order that real time allows. That takes time exponential in the number of overlapping operations
+//! and can't be interrupted, so the history is cut into bounded windows at points where no answered
+//! operation is in flight. A later window starts from an unknown configuration, at least as new as
+//! every revision seen before. So this checker may miss a violation that spans windows, which
+//! [`versions`](super::versions) finds, but it reports no false ones. Operations in doubt are open
+//! in every later window whose revisions they may explain.
 
 mod register;
 #[cfg(test)]
@@ -20,11 +20,11 @@ use self::register::{Answer, Ask, Register};
 use super::{Call, Judged, Run, Violation, calls};
 use crate::history::{Cas, F, Kind, Read, Revision, Version};
 
-/// Answered operations in a window. All at once, and with two in doubt, eight take the search up to
-/// a second, ten up to ten.
+/// The maximum number of answered operations in a window. If all overlap and two more are in doubt,
+/// the search takes up to 1 s for eight and up to 10 s for ten.
 const WINDOW: usize = 8;
 
-/// Operations in doubt beside them: each may come anywhere, or not at all.
+/// The maximum number of operations in doubt per window: each may take effect anywhere, or never.
 const DOUBTS: usize = 2;
 
 /// An operation as the tester takes it.
@@ -86,7 +86,7 @@ pub(super) fn judge(run: &Run) -> Judged {
     Judged::by(violations, &[], vec![note])
 }
 
-/// Cut where nothing answered is under way, and as long as may be.
+/// Splits into windows as long as allowed, cutting only where no answered operation is in flight.
 fn windows(answered: &[Step]) -> Vec<&[Step]> {
     let mut windows = Vec::new();
     let (mut start, mut last_cut, mut busy_until) = (0, 0, 0);
@@ -132,7 +132,7 @@ fn is_linearizable(start: Register, answered: &[Step], doubtful: &[Step]) -> boo
     tester.is_consistent()
 }
 
-/// Documents by revision, as far as anybody was told.
+/// The value of each revision, as far as replies revealed it.
 fn values(answered: &[Step]) -> BTreeMap<Revision, u64> {
     let told = answered.iter().filter_map(|step| match (step.ask, step.answer?) {
         (Ask::Read, Answer::Read(version)) => Some((version.revision, version.value)),
@@ -145,8 +145,8 @@ fn values(answered: &[Step]) -> BTreeMap<Revision, u64> {
     told.collect()
 }
 
-/// The operations in doubt that may have made a revision which the window speaks of: what nobody
-/// saw never helps an explanation.
+/// The operations in doubt that may have made a revision which the window mentions. A write that no
+/// client saw is never needed to explain the window.
 fn relevant(doubtful: &[Step], window: &[Step], values: &BTreeMap<Revision, u64>) -> Vec<Step> {
     let spoken: BTreeSet<Revision> = window.iter().flat_map(Step::revisions).collect();
     let told: BTreeSet<Option<u64>> = spoken.iter().map(|it| values.get(it).copied()).collect();
@@ -154,7 +154,7 @@ fn relevant(doubtful: &[Step], window: &[Step], values: &BTreeMap<Revision, u64>
     let begun = doubtful.iter().filter(|step| step.after < last);
     let explains = |step: &&Step| told.contains(&None) || told.contains(&step.ask.value());
     let some: Vec<Step> = begun.clone().filter(explains).cloned().collect();
-    // A `cas` on what nobody was told of may follow any other.
+    // A `cas` on a revision whose value is unknown may follow any other operation in doubt.
     let follows_another = some.iter().any(|step| match step.ask {
         Ask::Cas { if_revision, .. } => !values.contains_key(&if_revision),
         Ask::Read | Ask::Write { .. } => false,
@@ -163,7 +163,7 @@ fn relevant(doubtful: &[Step], window: &[Step], values: &BTreeMap<Revision, u64>
 }
 
 impl Step {
-    /// Of an operation on the configuration in force, of which anything is known.
+    /// Converts a call on the cluster's configuration; `None` if the call gives no information.
     fn of(call: &Call<'_>) -> Option<Step> {
         let (ask, answer) = match (call.f(), call.kind()) {
             (F::Read(Read { local: None, found: Some(found) }), Kind::Ok) => {
@@ -192,7 +192,7 @@ impl Step {
                 Kind::Ok | Kind::Fail | Kind::Info | Kind::Invoke,
             ) => return None,
         };
-        // An answer in doubt is none.
+        // An operation in doubt counts as unanswered.
         let answer = answer.filter(|_| call.kind() != Kind::Info);
         let before = answer.and(Some(call.before()));
         let at_ns = call.invoked.time_ns;

@@ -1,4 +1,4 @@
-//! Histories made by hand, for the judges' own trials.
+//! Builders of synthetic histories for the checkers' unit tests.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ impl Made {
         self.ops.clone()
     }
 
-    /// The next are at this instant.
+    /// Sets the time of the next operations.
     pub(super) fn at(&mut self, now_ns: Nanos) -> &mut Made {
         self.now_ns = now_ns;
         self
@@ -162,7 +162,7 @@ pub(super) fn setup() -> Setup {
     }
 }
 
-/// Answers for the one VIP: asked at, received at, by which director.
+/// Replies for the test VIP, each as (probe sent, reply received, director).
 pub(super) fn seen(answers: &[(Nanos, Nanos, u8)]) -> Observations {
     let record = Record {
         sent_ns: answers.iter().map(|answer| answer.0).collect(),

@@ -1,9 +1,9 @@
-//! The judges: pure functions of what a run wrote down, one invariant a file.
+//! The checkers: pure functions of a run's records, one invariant per file.
 //!
-//! Each accuses only of what is proven: where the record leaves a lawful explanation, within the
-//! observer's stated error, there is no violation; where the explanation would need what the
-//! record does not have, the verdict is `unknown`, never `valid`. A judge that found nothing to
-//! judge says so too, since a run in which nothing happens proves nothing.
+//! A checker reports only proven violations. If the records allow a correct explanation within the
+//! observer's stated error, there is no violation. If the explanation needs data that the records
+//! lack, the verdict is `unknown`, never `valid`. A checker also reports when it had nothing to
+//! check, since a run in which nothing happens proves nothing.
 
 mod availability;
 mod calls;
@@ -36,7 +36,7 @@ pub struct Run {
     pub setup: Setup,
     pub history: Vec<Op>,
     pub observations: Observations,
-    /// `None` where the run ended before it was taken.
+    /// The final state; `None` if the run ended before it was read.
     pub end: Option<Final>,
 }
 
@@ -52,9 +52,9 @@ pub enum Verdict {
 /// Why there is no verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The run had nothing of the kind in it.
+    /// The run contained nothing that this checker examines.
     NothingToJudge(String),
-    /// It had, and the record does not suffice.
+    /// The records are not sufficient for a verdict.
     Unclear(String),
 }
 
@@ -78,7 +78,7 @@ pub struct Judged {
 #[derive(Clone, Copy)]
 pub struct Checker {
     pub name: &'static str,
-    /// What it holds the product to, and where that is promised.
+    /// The guarantee that it checks.
     pub promise: &'static str,
     pub judge: fn(&Run) -> Judged,
 }
@@ -128,7 +128,7 @@ pub const CHECKERS: [Checker; 8] = [
 ];
 
 impl Run {
-    /// A kept run.
+    /// Reads a saved run.
     ///
     /// # Errors
     /// Where a file of the folder can't be read.
@@ -149,7 +149,7 @@ pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
 }
 
 fn one(checker: &Checker, run: &Run) -> Judged {
-    // A judge that stumbles has no verdict, which must not pass for a good one.
+    // A checker that panics has no verdict, and must not count as valid.
     let mut judged = catch_unwind(AssertUnwindSafe(|| (checker.judge)(run)))
         .unwrap_or_else(|_| Judged::unclear("the checker itself failed: see its message above"));
     let refused = run.setup.refused;
@@ -169,7 +169,7 @@ impl Judged {
         Judged { verdict: Verdict::Unknown(Doubt::NothingToJudge(why.into())), notes: Vec::new() }
     }
 
-    /// Violations outweigh doubts, and doubts the lack of both.
+    /// Invalid if there are violations, otherwise unknown if there are doubts, otherwise valid.
     fn by(mut violations: Vec<Violation>, doubts: &[String], notes: Vec<String>) -> Judged {
         violations.sort_by_key(|violation| violation.at_ns);
         let verdict = if !violations.is_empty() {

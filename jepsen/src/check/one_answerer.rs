@@ -1,8 +1,8 @@
 //! At most one director answers for a VIP at any instant.
 //!
-//! An answer was given somewhere between the sending of its question and its arrival, so an
-//! answer *certainly precedes* another only if it had arrived, the dating's error included, before
-//! the other was asked for. Three proofs follow:
+//! A reply was sent at some time between the sending of its probe and its own arrival. So a reply
+//! *certainly precedes* another only if it arrived, timestamp error included, before the other's
+//! probe was sent. There are three proofs of a violation:
 //! 1. one question answered by two directors;
 //! 2. an answer that no grant explains: answers in certain order must fall to epochs in order, and
 //!    after a newer epoch was known to anybody, or its holder's own end of it was said, nobody
@@ -31,7 +31,7 @@ use self::incident::Incident;
 use super::{Judged, Run, Span, Violation, ms, spans};
 use crate::history::{Nanos, Setup};
 
-/// An answer, by whoever can be told apart.
+/// A reply whose MAC address identifies its sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Answer {
     sent_ns: Nanos,
@@ -127,7 +127,7 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
     found
 }
 
-/// Answers of all observers, by the instant of the question.
+/// The replies seen by all observers, sorted by when the probe was sent.
 fn answers_of(run: &Run, vip: IpAddr) -> Vec<Answer> {
     let witnesses = run.observations.neighbours.values();
     let records = witnesses.filter_map(|seen| seen.records.get(&vip));
@@ -144,8 +144,7 @@ fn answers_of(run: &Run, vip: IpAddr) -> Vec<Answer> {
     answers
 }
 
-/// Every time in which one question of a VIP after the other was answered by two: proof 1 alone,
-/// in figures.
+/// The periods in which two directors answered the same probes for a VIP (proof 1 only).
 #[must_use]
 pub fn doubled(run: &Run) -> Vec<Doubled> {
     let faults = spans(&run.history);
@@ -162,8 +161,8 @@ pub fn doubled(run: &Run) -> Vec<Doubled> {
     found
 }
 
-/// Proof 1, and its kin: two that hide behind one virtual MAC show as one question answered twice.
-/// And how many might be, but for a fault.
+/// Proof 1, including two directors behind one virtual MAC, which show as a probe answered twice.
+/// Also returns how many double replies a delay fault may explain.
 fn same_question(
     setup: &Setup,
     seen: &Observation,
@@ -189,7 +188,7 @@ fn same_question(
                     .any(|span| span.possible.start <= received_ns && sent_ns <= span.possible.end)
             };
             let excused = if one == other {
-                // Its own second answer is no second answerer, but for a MAC that all share.
+                // A second reply from one director is harmless, unless the MAC is a shared one.
                 !is_shared(mac) || may(|span| span.fault.effect.duplicates)
             } else {
                 may(|span| span.fault.effect.delay_ns > 0)
@@ -215,8 +214,8 @@ fn name(setup: &Setup, mac: Mac) -> String {
     setup.director(mac).map_or_else(|| mac.to_string(), str::to_owned)
 }
 
-/// The kernel dates arrivals by the wall clock, so a step of that may put an answer before its
-/// question; such a date orders nothing.
+/// The kernel timestamps arrivals by the wall clock, so a clock step may put a reply before its
+/// probe. Such a timestamp can't be used for ordering.
 fn is_misdated(answer: &Dated) -> bool {
     answer.received_ns < answer.sent_ns
 }
@@ -226,7 +225,7 @@ fn is_shared(mac: Mac) -> bool {
     matches!(mac.0, [0, 0, 0x5e, 0, 1 | 2, _])
 }
 
-/// How finely an observer looked.
+/// Describes how often an observer probed, which limits the overlaps that it can detect.
 fn grain(name: &str, seen: &Observation) -> String {
     let asked = seen.records.iter().map(|(vip, record)| {
         let mut steps: Vec<Nanos> =

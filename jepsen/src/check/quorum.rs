@@ -1,10 +1,10 @@
 //! Nobody answers for long without a quorum.
 //!
 //! A lease ends `ttl` after its renewal was sent, on the holder's clock, and a renewal needs a
-//! leader that the holder reaches and that reaches a majority. So a director that no living voter
-//! with a majority exchanges packets with, from an instant on, answers no more after
-//! `ttl * (1 + drift)`, plus the observer's error. Only faults that were seen to be in effect
-//! count, and only answers that were asked for after that and had arrived before the heal began.
+//! leader that the holder reaches and that reaches a majority. So a director cut off from every
+//! possible leader must stop answering within `ttl * (1 + drift)`, plus the observer's error. Only
+//! confirmed faults count, and only replies whose probe was sent after that limit and that arrived
+//! before the heal began.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -79,7 +79,7 @@ fn bound_ns(setup: &Setup) -> Nanos {
     u64::try_from(ttl).unwrap_or(Nanos::MAX).saturating_add(setup.error_bound_ns)
 }
 
-/// Who may have voted: from each instant on, every set of voters that may be in force.
+/// For each instant of change, every set of voters that may be in force from then on.
 fn electorates(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> {
     let mut now = vec![setup.voters.clone()];
     let mut all = vec![(0, now.clone())];
@@ -87,7 +87,7 @@ fn electorates(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> 
         match (&op.f, op.kind) {
             (F::Voters(to), Kind::Invoke) => now.push(to.voters.clone()),
             (F::Voters(to), Kind::Ok) => now = vec![to.voters.clone()],
-            // Whatever was asked for may be in force, or come to be.
+            // After a failed or doubtful change, either set may be in force, now or later.
             (F::Voters(_), Kind::Fail | Kind::Info) => continue,
             (
                 F::Read(_)

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::{Checker, Doubt, Judged, Verdict};
 
-/// More violations of one judge say nothing new.
+/// The maximum number of violations printed for one checker.
 const VIOLATIONS_MAX: usize = 20;
 
 /// All verdicts together.
@@ -30,8 +30,8 @@ impl Sum {
     }
 }
 
-/// The worst of all verdicts. A judge that had nothing to judge is no obstacle; one alone can't
-/// tell whether the run was meant to have it.
+/// The worst of all verdicts. A checker with nothing to check counts as good, since it can't tell
+/// whether the run was meant to exercise it.
 #[must_use]
 pub fn sum(judged: &[(Checker, Judged)]) -> Sum {
     let each = judged.iter().map(|(_, judged)| match &judged.verdict {

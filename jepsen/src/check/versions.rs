@@ -3,8 +3,8 @@
 //! Every change has a revision, unique and totally ordered, so the order in which changes took
 //! effect needs no search. Let `p(r)` be the instant at which revision `r` came into force; these
 //! instants must increase with `r`, and
-//! - whoever made `r` was under way at `p(r)`;
-//! - whoever was answered with `r` was under way at some instant from `p(r)` to before `p(next)`,
+//! - the write that made `r` was in flight at `p(r)`;
+//! - a call that returned `r` was in flight at some instant from `p(r)` to before `p(next)`,
 //!   which, all else given, is: it ended after `p(r)` and began before `p(next)`;
 //! - a `cas` that succeeded on `r` was answered with `r`, and its own revision is the next known.
 //!
@@ -25,16 +25,16 @@ use self::makers::Doubtful;
 use super::{Call, Judged, Run, Violation, calls};
 use crate::history::{Cas, F, Kind, Op, Read, Revision, Version};
 
-/// What a call says of a revision.
+/// How a call relates to a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
-    /// It made it.
+    /// The call created the revision.
     Made,
-    /// It applied the document that this is, and so made it or found it.
+    /// The call applied this revision's document, so it either created or found the revision.
     Applied,
-    /// It found it in force.
+    /// The call found the revision in force.
     Saw,
-    /// A member had it, and may have been behind.
+    /// A local read found the revision on a member that may have been behind.
     SawLocally,
 }
 
@@ -43,7 +43,7 @@ enum Part {
 struct Known<'a> {
     value: Option<(u64, &'a Op)>,
     said: Vec<(Part, Call<'a>)>,
-    /// That of a `cas` which made it.
+    /// The revision named by the `cas` that created this one.
     predecessor: Option<Revision>,
 }
 
@@ -130,7 +130,7 @@ impl<'a> Order<'a> {
         self.say(cas.if_revision, Part::Saw, call);
         self.value(revision, cas.value, call);
         if revision == cas.if_revision {
-            // The document in force already makes no revision.
+            // Applying the document that is already in force makes no new revision.
             return;
         }
         if revision < cas.if_revision {
@@ -182,8 +182,8 @@ impl<'a> Order<'a> {
         accusations.into_iter().for_each(|(call, what)| self.accuse(call, what));
     }
 
-    /// For each revision but the first, whose end is the latest at which it can have come into
-    /// force; of the revision that it knows.
+    /// For each revision but the first: the earliest-ending call that knows it or a newer revision,
+    /// and the revision that call knows. The revision was in force by the end of that call.
     fn latest(&self) -> BTreeMap<Revision, (Call<'a>, Revision)> {
         let mut latest = BTreeMap::new();
         let mut least: Option<(Call<'a>, Revision)> = None;
@@ -197,7 +197,7 @@ impl<'a> Order<'a> {
         latest
     }
 
-    /// Whoever found a revision in force, though it began after a newer one was known.
+    /// Calls that found a revision in force although they began after a newer one was known.
     fn out_of_order(
         &self,
         latest: &BTreeMap<Revision, (Call<'a>, Revision)>,
@@ -225,7 +225,7 @@ impl<'a> Order<'a> {
         found
     }
 
-    /// Whatever came between a `cas` and the revision that it named.
+    /// Successful `cas` calls whose new revision does not directly follow the one that they named.
     fn interlopers(&self) -> Vec<(Call<'a>, String)> {
         let mut found = Vec::new();
         let mut previous: Option<Revision> = None;

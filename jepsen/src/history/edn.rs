@@ -58,7 +58,7 @@ fn value(f: &F) -> String {
     }
 }
 
-/// What Jepsen has no place for in a value.
+/// Extra map keys for the fields that do not fit into Jepsen's `:value`.
 fn extras(f: &F) -> Vec<(&'static str, String)> {
     match f {
         F::Read(read) => read.local.iter().map(|node| ("local", text(node))).collect(),

@@ -1,4 +1,4 @@
-//! A fault as checkers need it: not how it was done, but what it took away, and whether it held.
+//! A fault as checkers see it: its effect, and whether that effect was confirmed.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,13 +9,13 @@ pub struct Fault {
     pub id: u64,
     /// The nemesis's name for it: `partition-halves`, `kill-daemon`, `clock-rate`.
     pub kind: String,
-    /// Whom it befell.
+    /// The affected nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
     /// What it takes away while it lasts; a stop need not repeat it.
     #[serde(default, skip_serializing_if = "Effect::is_none")]
     pub effect: Effect,
-    /// Of the completion only.
+    /// Set only in the completion, not in the invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
     /// Whatever a reader of the timeline should know: lengths, rates, arguments.
@@ -27,13 +27,13 @@ pub struct Fault {
 /// the completion of the start, if that says `installed`, to the invocation of the stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effect {
-    /// Between whom no packet passes, and which way.
+    /// The directed paths on which all packets are dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut: Vec<Way>,
-    /// Whose daemon does not run: killed and kept down, or stopped.
+    /// Nodes whose daemon does not run: killed and kept down, or stopped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down: Vec<String>,
-    /// Who can't be reached by clients, though it runs.
+    /// Nodes that run, but that clients can't reach.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
     /// The longest that a packet of the service network may be held back, so that an answer tells
@@ -56,7 +56,7 @@ pub struct Way {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// It was seen to be in effect; of a stop: to be healed.
+    /// The fault was confirmed to be in effect or, for a stop, to be healed.
     Installed,
     /// Nothing was done.
     Skipped { reason: String },

@@ -13,7 +13,7 @@ use super::{Final, LineError, Observations, Op, Setup, from_lines, to_edn, to_li
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folder(PathBuf);
 
-/// What stands between a folder and its run.
+/// An error in reading or writing a run's folder.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     #[error("{}: {error}: is it the folder of a run?", path.display())]
@@ -99,10 +99,10 @@ impl Folder {
         Observations::from_lines(&text).map_err(|error| FolderError::Line { path, error })
     }
 
-    /// `None` where the run ended before it was taken.
+    /// Reads the final state; `None` if the run ended before it was saved.
     ///
     /// # Errors
-    /// Where it is there and can't be read.
+    /// If the file exists and can't be read.
     pub fn end(&self) -> Result<Option<Final>, FolderError> {
         match self.read_json("final.json") {
             Ok(end) => Ok(Some(end)),

@@ -1,4 +1,4 @@
-//! What happened in a run, as its clients, its nemesis and its witness wrote it down.
+//! The record of a run, as written by its clients, its nemesis and its observer.
 //!
 //! A history is a list of [`Op`]s in the order of one clock: every host of a run is a namespace of
 //! one kernel, so CLOCK_BOOTTIME is one clock for all. An operation is an `invoke` and at most one
@@ -6,7 +6,7 @@
 //! or at any later instant: a process whose operation ends so is given up, and its client goes on
 //! under [a fresh number](Recorder::fresh_process). When in doubt, `info` is always true.
 //!
-//! Beside it lie what the witness saw on the wire and what members told of leases
+//! It comes with what the observer saw on the wire and what members reported of leases
 //! ([`Observations`]), what was under test ([`Setup`]), and what was found at the end ([`Final`]).
 
 mod edn;
@@ -53,13 +53,13 @@ pub struct Op {
     pub error: Option<String>,
 }
 
-/// Who does one thing after the other.
+/// A sequential actor in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "ProcessText", try_from = "ProcessText")]
 pub enum Process {
     /// A client, by a number that is never used again after an operation in doubt.
     Client(u64),
-    /// Whoever breaks and heals. Its faults overlap; each is known by its number.
+    /// The fault injector. Its faults may overlap; each is identified by its number.
     Nemesis,
 }
 
@@ -73,7 +73,7 @@ pub enum Kind {
     Ok,
     /// It certainly did not happen and never will.
     Fail,
-    /// It may have happened, or may yet. Of the nemesis: it is done, with what outcome it says.
+    /// It may have happened, or may yet. For the nemesis: finished, with the outcome in the fault.
     Info,
 }
 
@@ -84,13 +84,13 @@ pub enum Kind {
 pub enum F {
     /// `export --json`.
     Read(Read),
-    /// `apply`, whoever else applied meanwhile.
+    /// An unconditional `apply`.
     Write(Write),
     /// `apply --if-revision`.
     Cas(Cas),
     /// One request through a VIP.
     Get(Get),
-    /// An operator's word that is neither: `move`, `drain`, `member promote`.
+    /// An operator command that is no read or write: `move`, `drain`, `member promote`.
     Command(Command),
     /// A fault begins.
     Start(Fault),
@@ -100,8 +100,8 @@ pub enum F {
     Voters(Voters),
 }
 
-/// The configuration in force. What it says is told by one number, which the workload writes into
-/// the document; 0 is the document before the first.
+/// The configuration in force. One number, which the workload writes into the document, identifies
+/// its content; 0 is the document before the first write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     pub revision: Revision,
@@ -131,7 +131,7 @@ pub struct Write {
 pub struct Cas {
     pub if_revision: Revision,
     pub value: u64,
-    /// The answer: of `ok` the revision made, of `fail` the one that was in force instead.
+    /// The reply: for `ok` the new revision, for `fail` the revision that was in force instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<Revision>,
 }
@@ -147,12 +147,12 @@ pub struct Get {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     pub words: Vec<String>,
-    /// Whom it was said to.
+    /// The member that the command was sent to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
 }
 
-/// Of the nemesis: `invoke` before the change is asked for, `ok` when it is known to be in force.
+/// A change of voters: `invoke` before it is requested, `ok` once it is known to be in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voters {
     pub voters: Vec<String>,

@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use super::setup::mac_text;
 use super::{LineError, Nanos};
 
-/// So many instants stand in one line of the file.
+/// The maximum number of timestamps in one line of the file.
 const INSTANTS_PER_LINE: usize = 256;
 
-/// All of a run.
+/// All observations of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
-    /// Who asked whose hardware address a VIP has, by the observer's name.
+    /// The results of ARP and neighbour discovery probes, by the observer's name.
     pub neighbours: BTreeMap<String, Observation>,
-    /// Who sent echoes to a VIP, as a client would; their answers name no director.
+    /// The results of echo probes, sent as a client would. Their replies identify no director.
     pub echoes: BTreeMap<String, Observation>,
     /// What members said, in the order in which it was read.
     pub told: Vec<Told>,
@@ -27,7 +27,7 @@ pub struct Observations {
 /// What a member said of a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    /// When it was said, or, where that is not known, read.
+    /// When the member reported it or, if that is unknown, when the report was read.
     pub seen_ns: Nanos,
     pub source: Source,
     pub word: Word,
@@ -50,9 +50,9 @@ pub struct Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Word {
-    /// The group is granted so, by a member that has applied it. Repeated at will.
+    /// A member that has applied the grant reports it. May be repeated.
     Holds,
-    /// The holder itself serves since this instant: its first confirmed renewal. Once an epoch.
+    /// The holder began to serve, at its first confirmed renewal. Reported once per epoch.
     Serves,
     /// The holder itself serves no more.
     Ended,
@@ -81,7 +81,7 @@ impl Observations {
     /// What [`to_lines`](Self::to_lines) wrote.
     ///
     /// # Errors
-    /// Names the first line that is none, and why.
+    /// Names the first line that can't be parsed, and why.
     pub fn from_lines(text: &str) -> Result<Observations, LineError> {
         let mut read = Observations::default();
         for (number, line) in (1..).zip(text.lines()) {
@@ -133,8 +133,8 @@ enum Medium {
     Echoes,
 }
 
-/// A line of the file. Instants of one kind by one director stand together, since every
-/// millisecond has some.
+/// A line of the file. Timestamps of one kind and director are batched, since there are some every
+/// millisecond.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "lowercase")]
 enum Line {
@@ -184,7 +184,7 @@ fn lines_of(by: &str, medium: Medium, seen: &Observation) -> Vec<Line> {
             sent_ns: some.to_vec(),
         }));
         if record.sent_ns.is_empty() {
-            // An address that was never asked for is an address that was to be.
+            // An empty entry keeps a VIP that was never probed in the record.
             lines.push(Line::Asked { by: by(), medium, vip, sent_ns: Vec::new() });
         }
         for run in record.answers.chunk_by(|one, next| one.mac == next.mac) {

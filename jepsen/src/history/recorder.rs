@@ -1,4 +1,4 @@
-//! Where all processes of a run write what they do, each at any time, in one order.
+//! Records the operations of all concurrent processes of a run in one order.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -28,7 +28,7 @@ pub struct Refused {
 }
 
 impl Recorder {
-    /// Takes so many lines at most, dated by `clock`: `leasehold_lab::now_ns` in a run.
+    /// Records at most `limit` lines, timestamped by `clock`: `leasehold_lab::now_ns` in a run.
     #[must_use]
     pub fn new(limit: usize, clock: fn() -> Nanos) -> Recorder {
         Recorder { limit, clock, book: Mutex::default() }

@@ -20,7 +20,7 @@ pub struct Setup {
     pub ttl_ns: Nanos,
     /// Of the settings: by how much clocks may differ in rate, in millionths.
     pub drift_ppm: u64,
-    /// By how much an instant of the observer's may be wrong: its dating, not its ticks.
+    /// The maximum error of the observer's timestamps; this is not its probe interval.
     pub error_bound_ns: Nanos,
     /// Who can hold a VIP.
     pub directors: Vec<Director>,
@@ -29,10 +29,10 @@ pub struct Setup {
     /// Which group holds each VIP.
     pub vips: BTreeMap<IpAddr, String>,
     /// That [`Observations::told`](super::Observations::told) misses no grant, so that an answer
-    /// which none explains is proof and not a gap of the record.
+    /// that no grant explains proves a violation, not a gap in the record.
     #[serde(default)]
     pub grants_complete: bool,
-    /// Where grants are not told: the quickest that an address can move away and back.
+    /// The least time in which a VIP can move away and back. Used if grant reports are incomplete.
     #[serde(default)]
     pub quickest_return_ns: Nanos,
     /// The configuration when the run begins.
@@ -44,8 +44,8 @@ pub struct Setup {
     pub refused: u64,
 }
 
-/// A director by its name and its addresses on the wire; with virtual MACs, those of VRRP are
-/// everybody's and belong to none.
+/// A director's name and MAC addresses. VRRP's virtual MACs are shared by all directors, so they
+/// are not listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Director {
     pub name: String,
@@ -77,7 +77,7 @@ pub struct Final {
 pub struct Member {
     pub name: String,
     pub in_force: Version,
-    /// All that it keeps, in any order.
+    /// The revisions that the member keeps, in any order.
     pub history: Vec<Config>,
     /// Revisions up to this one are not kept; 0: all are.
     #[serde(default)]
@@ -123,7 +123,7 @@ pub struct Planned {
 }
 
 impl Setup {
-    /// Whose address this is.
+    /// The name of the director that has this MAC address.
     #[must_use]
     pub fn director(&self, mac: Mac) -> Option<&str> {
         let whose = self.directors.iter().find(|director| director.macs.contains(&mac));
@@ -145,7 +145,7 @@ pub(super) mod mac_text {
     }
 }
 
-/// Several of them.
+/// A list of Ethernet addresses as text.
 mod macs_text {
     use leasehold_lab::Mac;
     use serde::{Deserialize, Deserializer, Serializer};

@@ -14,7 +14,7 @@ use leasehold_raft_core::state::{Cause, Command, Entry, FIRST, Member, Retiring,
 use super::{Fault, Lease, Scope};
 
 pub(super) const TTL: u64 = 2;
-/// One clock loses an instant of every three: 2 on it are 3 on the others.
+/// The slow clock loses one tick in every three: 2 ticks on it are 3 on the others.
 const SLOW_EVERY: u64 = 3;
 /// Where clocks stand when the model begins, so that "a ttl ago" exists.
 const BEGIN: u64 = 16;
@@ -64,7 +64,7 @@ pub(super) enum Message {
     Started { node: usize, incarnation: u64 },
 }
 
-/// One instant of the whole.
+/// The state of the whole cluster at one instant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Cluster {
     /// True time.
@@ -79,8 +79,8 @@ pub struct Cluster {
     pub(super) moves: u8,
     pub(super) copies: u8,
     pub(super) renewals: u8,
-    /// The last term in which a quorum confirmed its leader. It then had that leader's first
-    /// entry, so what leaders of terms before had not committed is gone.
+    /// The last term in which a quorum confirmed its leader. That quorum had the leader's first
+    /// entry, so the uncommitted entries of earlier leaders are gone.
     pub(super) settled: u64,
     /// When a quorum last confirmed a leader.
     pub(super) last_quorum: u64,
@@ -91,9 +91,9 @@ pub(super) struct Node {
     /// The greatest term it voted in or acknowledged: on disk.
     pub(super) promise: u64,
     pub(super) incarnation: u64,
-    /// How much of the log its machines follow.
+    /// How many log entries its state machines have applied.
     pub(super) applied: usize,
-    /// How much of the log its kernel follows.
+    /// How many log entries are programmed into its kernel.
     pub(super) programmed: usize,
     pub(super) fence: BTreeMap<GroupId, BootNanos>,
     pub(super) process: Option<Process>,
@@ -193,8 +193,8 @@ fn command(item: &Item) -> Command {
 }
 
 impl Lease {
-    /// A holds web and C, which leads, was just elected; nothing is open. Where A returns, it has
-    /// yet to hear that B had web meanwhile, and has an address of it now.
+    /// A holds web, C was just elected, and no fence is open. In `Returns`, A has not yet learned
+    /// that B held web meanwhile, and that one address of web has moved to B.
     pub(super) fn initial(&self) -> Cluster {
         let grant = |group, to, replaces| Item::Grant { group, to, replaces: Epoch(replaces) };
         let mut log = vec![grant(WEB, A, 0)];
@@ -237,7 +237,7 @@ impl Lease {
         cluster
     }
 
-    /// Who lets which addresses pass.
+    /// The addresses that the fence of `node` lets pass.
     fn answers(&self, cluster: &Cluster, node: usize) -> BTreeSet<IpAddr> {
         let now = clock(node, cluster.time);
         let one = &cluster.nodes[node];

@@ -1,5 +1,5 @@
-//! Each rule of the protocol taken away in its turn: how soon the model finds a counterexample, and
-//! how short it is.
+//! Removes each rule of the protocol in turn, and measures how soon the model finds a
+//! counterexample and how short it is.
 
 use std::fmt;
 
@@ -38,7 +38,7 @@ pub const REMOVED: [Removed; 16] = [
     removed(Fault::ReportApplied, Scope::Moves, 2),
 ];
 
-/// What came of it.
+/// The result of a search with one rule removed.
 #[derive(Debug)]
 pub struct Found {
     removed: Removed,

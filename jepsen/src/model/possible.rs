@@ -7,9 +7,9 @@ use super::cluster::{A, B, Cluster, Item, Message, NODES, Process, WEB, clock, i
 use super::steps::Action;
 use super::{Fault, Lease, Scope};
 
-/// No grant makes the log longer than this: one that is given to and fro shows nothing new.
+/// No grant is proposed once the log is this long: more grants back and forth show nothing new.
 const LOG_MAX: usize = 4;
-/// As many where the log begins long.
+/// The same limit for `Returns`, whose initial log is longer.
 const LOG_MAX_OF_RETURNS: usize = 6;
 
 impl Lease {
@@ -59,7 +59,7 @@ impl Lease {
         };
         let now = clock(node, cluster.time);
         let timer = process.holder.poll_timeout();
-        // A renewal that asks for nothing is no news.
+        // Skip a renewal that names no lease: it changes nothing.
         let spent = cluster.renewals >= budget.renewals;
         if process.holder.leases().next().is_some()
             && !spent
@@ -81,7 +81,7 @@ impl Lease {
         // Which voter it is matters to later elections only.
         let choice = if budget.elections == 0 { 1 } else { NODES };
         for voter in alive.take(choice) {
-            // The holder as a leader too adds little but states.
+            // Electing the holder as leader would add many states and little coverage.
             if cluster.elections < budget.elections && node != A {
                 actions.push(Action::Elect { node, voter, found: false });
                 if cluster.left_behind().is_some() {

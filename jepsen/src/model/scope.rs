@@ -10,9 +10,9 @@ pub enum Scope {
     Silence,
     /// One election, and the whole of the wait after it.
     Election,
-    /// Two elections, also of a leader that led before, and what the voters' answers save.
+    /// Two elections, perhaps of a former leader, and the wait that the voters' replies shorten.
     Elections,
-    /// The holder's process is killed, its guard speaks, it starts again.
+    /// The holder's daemon is killed, its guard releases the leases, and the daemon restarts.
     Crashes,
     /// A leader or a voter is killed and starts again, and there is an election.
     Restarts,
@@ -20,7 +20,7 @@ pub enum Scope {
     Handover,
     /// An address moves from a group to another, which another node holds.
     Moves,
-    /// A node whose kernel knows the log of old is granted what it held then.
+    /// A node whose kernel state is stale is granted a group that it held before.
     Returns,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Budget {
     pub(super) handovers: u8,
     pub(super) moves: u8,
     pub(super) copies: u8,
-    /// Those that ask for a lease; beyond them, they are lost.
+    /// Renewals that name a lease; any beyond this budget are dropped.
     pub(super) renewals: u8,
 }
 
@@ -50,9 +50,9 @@ pub enum Fault {
     NoQuorum,
     /// The leader takes all clocks for equal.
     NoDrift,
-    /// The guard speaks before it closes the fence.
+    /// The guard releases the leases before it closes the fence.
     GuardSpeaksFirst,
-    /// The guard closes and speaks, and the daemon that it took for hung goes on.
+    /// The guard closes the fence and releases the leases, but does not kill the hung daemon.
     GuardLetsLive,
     /// The kernel knows no deadline: what was opened stays open until somebody closes it.
     NoFence,
@@ -86,7 +86,7 @@ impl Scope {
         Self::Returns,
     ];
 
-    /// As far as a check takes minutes, not hours.
+    /// The largest horizon at which a check takes minutes, not hours.
     #[must_use]
     pub fn horizon(self) -> u64 {
         match self {

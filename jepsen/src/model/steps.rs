@@ -34,8 +34,8 @@ pub enum Action {
     },
     /// The leader learns that its round was confirmed.
     Finish(usize),
-    /// `node` is elected with the vote of `voter`. `found`: what the leader before it had not
-    /// committed is in its log.
+    /// `node` is elected with the vote of `voter`. `found`: its log has the previous leader's
+    /// uncommitted entry.
     Elect {
         node: usize,
         voter: usize,
@@ -65,7 +65,7 @@ pub enum Action {
     },
     /// A node's machines follow the log by one entry.
     Apply(usize),
-    /// Its kernel follows as far as the machines do.
+    /// A node's kernel catches up with the entries that the node has applied.
     Program(usize),
     Kill(usize),
     Guard(usize),
@@ -135,7 +135,7 @@ impl Lease {
         }
     }
 
-    /// What can no longer buy its holder anything might as well be lost.
+    /// Drops renewals and replies that are too old to extend a lease.
     fn forget_worthless(&self, cluster: &mut Cluster) {
         if self.fault == Fault::DeadlineFromReceipt {
             return;
@@ -331,7 +331,7 @@ impl Lease {
         process.holder.handle_programmed(index(one.programmed));
     }
 
-    /// The machines are told what the state says now.
+    /// Passes the node's applied state to its grantor and its holder.
     fn follow(&self, cluster: &mut Cluster, node: usize) {
         let one = &mut cluster.nodes[node];
         let state = self.state(&cluster.log[..one.applied]);
@@ -423,7 +423,7 @@ impl Lease {
     fn kill(&self, cluster: &mut Cluster, node: usize) {
         cluster.crashes += 1;
         let one = &mut cluster.nodes[node];
-        // To a guard, one that hangs is as good as dead.
+        // The guard treats a hung daemon like a dead one.
         let lives = self.fault == Fault::GuardLetsLive;
         let gone = if lives { one.process.clone() } else { one.process.take() };
         if let Some(process) = gone {
@@ -431,7 +431,7 @@ impl Lease {
         }
     }
 
-    /// It closes, and then speaks.
+    /// The guard closes the fence, and then releases the dead daemon's leases.
     fn guard(&self, cluster: &mut Cluster, node: usize) {
         let one = &mut cluster.nodes[node];
         if self.fault != Fault::GuardSpeaksFirst {

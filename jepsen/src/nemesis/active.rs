@@ -5,7 +5,7 @@ use leasehold_lab::{LabError, nanos, now_ns};
 use super::{Broken, Kind, Package, Planned, World};
 use crate::history::{F, Fault, Outcome, Process};
 
-/// One that was tried, for the run's own table.
+/// A fault that was attempted, for the run's report.
 #[derive(Clone, Debug)]
 pub struct Noted {
     pub id: u64,
@@ -23,8 +23,8 @@ pub struct Noted {
 pub struct Active {
     lasting: Vec<Lasting>,
     pub noted: Vec<Noted>,
-    /// By how much a thread of no priority once woke late, in ns: what clients and daemons had to
-    /// bear from the machine itself.
+    /// The worst wake-up delay of a normal-priority thread, in ns: the scheduling delay that the
+    /// test machine itself imposed on clients and daemons.
     pub late_ns: u64,
 }
 
@@ -65,7 +65,7 @@ impl Active {
         write(world.recorder.done(F::Start(told)))
     }
 
-    /// Does what is due.
+    /// Heals the faults whose time is up, and runs the periodic work that is due.
     ///
     /// # Errors
     /// Where something can't be undone.
@@ -90,7 +90,7 @@ impl Active {
         self.lasting.is_empty()
     }
 
-    /// Undoes all of it, whatever fails; all that failed.
+    /// Heals every fault, continuing after errors, and returns the errors.
     pub fn heal_all(&mut self, world: &mut World) -> Vec<LabError> {
         let mut failed = Vec::new();
         while let Some(last) = self.lasting.len().checked_sub(1) {
@@ -104,7 +104,7 @@ impl Active {
         one.fault.effect = crate::history::Effect::default();
         let begun = world.recorder.invoke(Process::Nemesis, F::Stop(one.fault.clone()));
         let healed = one.package.heal(world);
-        // Whether it was healed is one thing; whether it had come about is told to people.
+        // The history records whether the heal worked; the report, whether the fault took effect.
         let (stopped, outcome) = match &healed {
             Ok(outcome) => (Outcome::Installed, outcome.clone()),
             Err(error) => {
@@ -114,7 +114,7 @@ impl Active {
         };
         if let Some(noted) = self.noted.iter_mut().find(|noted| noted.id == one.fault.id) {
             noted.until_ns = now_ns();
-            // What was asked for shows at the end whether it came about.
+            // Some faults show only at their heal whether they took effect.
             if noted.outcome == Outcome::Installed && outcome != Outcome::Installed {
                 noted.outcome = outcome;
             }

@@ -57,7 +57,7 @@ enum Ill {
 }
 
 impl Ill {
-    /// Falls ill; of failing syncs, how many had failed before.
+    /// Injects the disk fault. For failing syncs, returns the count of failed syncs so far.
     fn befall(self, disk: &Disk) -> Result<u64, LabError> {
         match self {
             Ill::Full => disk.fill()?,
@@ -69,7 +69,7 @@ impl Ill {
         Ok(0)
     }
 
-    /// Is well again; of failing syncs, how many had failed by then.
+    /// Clears the disk fault. For failing syncs, returns the count of failed syncs so far.
     fn leave(self, disk: &Disk) -> Result<u64, LabError> {
         match self {
             Ill::Full => disk.free()?,
@@ -95,7 +95,7 @@ struct IllDisk {
     ill: Ill,
     target: Target,
     member: Option<usize>,
-    /// Syncs, before.
+    /// The count of failed syncs before the injection.
     failed: u64,
 }
 
@@ -133,8 +133,8 @@ impl Package for IllDisk {
     }
 }
 
-/// kill -9 of all processes of a member amid a sync, and what was not synced is lost or torn. Of a
-/// machine that loses its power also what its kernel knew: addresses, and the fence.
+/// kill -9 of all of a member's processes amid a sync; unsynced data is lost or torn. With
+/// `machine`, a power loss: the kernel also loses its addresses and the fence.
 #[derive(Debug)]
 struct Cut {
     unsynced: Unsynced,

@@ -1,4 +1,4 @@
-//! What another's hand does to a director's kernel.
+//! Faults in which another program changes a director's kernel state.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ impl Package for AddressRemoved {
     }
 
     fn heal(&mut self, _: &mut World) -> Result<Outcome, LabError> {
-        // To put it back is the director's own part.
+        // The director must restore the address itself.
         Ok(Outcome::Installed)
     }
 }
@@ -82,7 +82,7 @@ impl Package for FenceDetached {
     }
 }
 
-/// Links to interfaces: pins named by number and side.
+/// Finds the pinned BPF links, which are named by interface number and direction.
 fn links(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {

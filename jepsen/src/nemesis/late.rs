@@ -1,7 +1,7 @@
-//! Answers that are still under way when whoever waits for them is cut off, or stopped.
+//! Delays the replies to a holder, then cuts it off or stops it while they are in flight.
 //!
-//! A lease counts from the sending of its renewal. Where it counted from the answer, nothing would
-//! show as long as answers take a millisecond: they have to be slow, and the last.
+//! A lease counts from the sending of its renewal. A bug that counted from the reply would not show
+//! while replies take a millisecond: the holder's last replies have to be slow.
 
 use std::time::Duration;
 
@@ -37,20 +37,20 @@ pub(super) fn answers(random: &mut Random, site: &Site) -> Box<dyn Package> {
 /// What becomes of the holder while the last answers are under way.
 #[derive(Clone, Copy, Debug)]
 enum Then {
-    /// It is heard by nobody any more.
+    /// All its packets to its peers are dropped.
     CutOff,
     StopDaemon,
-    /// And its guard.
+    /// Its daemon and its guard are both stopped.
     StopAll,
 }
 
-/// What members say to a holder comes late; then the holder falls silent.
+/// Delays the members' packets to a holder; then the holder falls silent.
 #[derive(Debug)]
 struct LateAnswers {
     target: Target,
     late: Duration,
     then: Then,
-    /// How long answers are late before that.
+    /// How long replies are delayed before the holder falls silent.
     after: Duration,
     seed: u64,
     member: Option<usize>,
@@ -106,7 +106,7 @@ impl Package for LateAnswers {
             Then::StopAll => daemon.tree(),
         };
         if !pids.is_empty() {
-            // What can't be stopped has ended, and is started again when this is healed.
+            // A process that can't be stopped has exited, and the heal restarts it.
             let _ = daemon.freeze_some(&pids);
             world.hold(member);
         }

@@ -1,4 +1,4 @@
-//! A machine that has too little of something, or whose clock is set.
+//! Faults that limit a member's CPU or memory, or step its wall clock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,9 +32,9 @@ pub(super) fn clock_jump(random: &mut Random, site: &Site) -> Box<dyn Package> {
 
 #[derive(Clone, Copy, Debug)]
 enum What {
-    /// So much of one processor, of each tenth of a second.
+    /// The share of one CPU, enforced in periods of 100 ms.
     Cpu { percent: usize },
-    /// Beyond what it has already; more ends it.
+    /// A limit on further allocations; exceeding it gets a process killed.
     Memory { mib: usize },
 }
 
@@ -46,7 +46,7 @@ impl What {
         }
     }
 
-    /// What to write where: of the first version of cgroups, then of the second.
+    /// The file and value that set the limit: for cgroup v1, then for cgroup v2.
     fn limits(self) -> [(&'static str, String); 2] {
         match self {
             What::Cpu { percent } => [
@@ -148,12 +148,12 @@ impl Drop for Cage {
             // It may have ended meanwhile.
             let _ = fs::write(self.outside.join("cgroup.procs"), pid);
         }
-        // One that is dying keeps the group for a moment; an empty one costs nothing.
+        // A dying process can make the removal fail; a leftover empty cgroup is harmless.
         let _ = fs::remove_dir(&self.inside);
     }
 }
 
-/// The time of day, as some members see it, and back.
+/// Steps the wall clock of one member or of all; the heal steps it back.
 #[derive(Debug)]
 struct ClockJump {
     by: Duration,
@@ -184,7 +184,7 @@ impl Package for ClockJump {
                 return Err(Skipped::because("nobody has a time of day of its own"));
             };
             let daemon = world.cluster.daemon(*member).ok().map(Process::pid);
-            // One that is down comes up to it.
+            // A daemon that is down gets the shifted clock when it starts.
             if daemon.is_some_and(|pid| world.cluster.is_up(*member) && !clock.is_of(pid)) {
                 return Err(Skipped::because("a daemon does not load the library of its clock"));
             }

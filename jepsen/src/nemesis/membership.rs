@@ -1,4 +1,4 @@
-//! Members that go and come back, and votes taken and given. In a cluster that is whole.
+//! Faults that remove and rejoin, or demote and promote, a member of a healthy cluster.
 
 use leasehold_lab::LabError;
 
@@ -40,7 +40,7 @@ impl Package for Member {
         let member = world.resolve(self.target)?;
         let others = world.others(member);
         let name = world.name(member);
-        // What a removed one does before it ends is its own affair; nobody starts it again.
+        // A removed daemon may exit at any time, and must not be restarted before the heal.
         self.gone = Some(member);
         if self.removed {
             world.hold(member);
@@ -66,10 +66,10 @@ impl Package for Member {
         for nth in 0..TRIES_MAX {
             let through = others[nth % others.len()];
             let back = if self.removed {
-                // Where it is not known whether it was removed: that must be settled first.
+                // The first removal may be in doubt, so repeat it before rejoining.
                 let _ = world.cluster.cli(through, &["member", "remove", &name]);
                 let role = if member < world.site.directors { "director" } else { "witness" };
-                // What the old daemon says must not pass for the new one's.
+                // Kill the old daemon, so that its reports are not attributed to the new one.
                 if let Ok(daemon) = world.cluster.daemon(member) {
                     daemon.kill_tree()?;
                 }
@@ -98,7 +98,7 @@ impl Package for Member {
     }
 }
 
-/// Who votes; the run ends by itself where the history is full.
+/// Records the set of voters. Errors are ignored: a full history ends the run elsewhere.
 fn voters(world: &World, members: &[usize], in_force: bool) {
     let voters = F::Voters(Voters { voters: world.names(members) });
     let _ = if in_force {

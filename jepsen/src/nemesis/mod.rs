@@ -1,5 +1,5 @@
-//! Who breaks things: faults as packages, each with what it does, how it is undone, how long it
-//! lasts and what it is called.
+//! The nemesis injects faults. Each fault is a package with a name, a duration, an injection and a
+//! heal.
 //!
 //! A [`Kind`] draws a [`Package`] from a seed: with all its choices made, but for what only the
 //! running cluster knows, such as who holds an address. The end of a run undoes all of them.
@@ -94,11 +94,11 @@ impl Kind {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// Whether nothing else may be broken meanwhile. Members come and go only in a cluster that is
-    /// whole, as an operator would see to; and who takes the fence away *and* stops those who
-    /// would put it back has taken away the only thing that was promised. And a relay carries its
-    /// frames past whatever else is cut. And an address moves in time only where little else does.
-    /// The silence under a firewall is judged only while no other fault could explain it.
+    /// Whether this fault must not overlap with others. An operator changes membership only in a
+    /// healthy cluster. Detaching the fence *and* stopping the processes that would restore it
+    /// leaves no guarantee to test. A relay's frames bypass other partitions. An address moves in
+    /// time only in a quiet cluster. The silence under a firewall is judged only while no other
+    /// fault could explain it.
     #[must_use]
     pub fn stands_alone(self) -> bool {
         match self {
@@ -153,7 +153,7 @@ impl Kind {
         let ttl = site.ttl;
         let seconds = Duration::from_secs;
         let (least, most) = match self {
-            // Around the instants at which a lease ends, is given on, and a guard loses patience.
+            // Around the times at which a lease expires, is granted anew, and a guard times out.
             Kind::StopDaemon | Kind::StopGuard | Kind::StopBoth | Kind::StopAll => {
                 (ttl / 5, ttl * 3)
             }
@@ -255,7 +255,7 @@ impl Kind {
 /// What a schedule has to know of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Site {
-    /// The first of its members.
+    /// The number of directors, which come first in the list of members.
     pub directors: usize,
     /// Directors and witness.
     pub members: usize,
@@ -263,11 +263,11 @@ pub struct Site {
     pub ttl: Duration,
 }
 
-/// What an attempt to break came to.
+/// The result of an attempt to inject a fault.
 #[derive(Clone, Debug)]
 pub struct Broken {
     pub outcome: Outcome,
-    /// Whom it befell.
+    /// The affected nodes.
     pub nodes: Vec<String>,
     /// What is certainly gone until it is healed.
     pub effect: Effect,
@@ -278,7 +278,7 @@ impl Broken {
         Broken { outcome: Outcome::Installed, nodes, effect }
     }
 
-    /// By what did it: where that failed on the way, nobody knows.
+    /// Installed if the injection succeeded; in doubt if it failed partway.
     fn by(done: Result<(), impl ToString>, nodes: Vec<String>) -> Broken {
         match done {
             Ok(()) => Broken::installed(nodes, Effect::default()),
@@ -331,7 +331,7 @@ pub trait Package: Debug {
         None
     }
 
-    /// Does that.
+    /// Does the fault's periodic work.
     fn tick(&mut self, _world: &mut World) {}
 
     /// Undoes it. Called once, also where it is not known whether it was done.

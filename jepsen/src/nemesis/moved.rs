@@ -1,8 +1,8 @@
 //! An address that goes to another group while its old group's holder is cut off.
 //!
-//! Whoever has it now must wait for that one: it answers for the address until its lease is over,
-//! and hears of nothing. Where both change hands among members that reach each other, nothing of
-//! that shows for longer than two of them take to apply one entry.
+//! The new group's holder must wait for the old one, which does not learn of the move and answers
+//! for the address until its lease expires. Without the partition, a missing wait would show only
+//! for as long as the two holders take to apply one entry.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::history::{Effect, Outcome};
 use crate::random::Random;
 use crate::workload::document::{Change, Order};
 
-/// How often it is looked whether the address is where it is to be taken from.
+/// How often to poll whether the address has reached the source instance.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 pub(super) fn address(random: &mut Random, site: &Site) -> Box<dyn Package> {
@@ -22,12 +22,12 @@ pub(super) fn address(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(Moved { from, to, serve_for: site.ttl, phase: Phase::Begun })
 }
 
-/// The wanderer to one instance; then that one's holder is cut off, and it goes to the other.
+/// Puts the wandering VIP in instance `from`, cuts off its holder, then moves the VIP to `to`.
 #[derive(Debug)]
 struct Moved {
     from: usize,
     to: usize,
-    /// How long its first holder is to answer for it before that.
+    /// How long the first holder serves the address before it is cut off.
     serve_for: Duration,
     phase: Phase,
 }
@@ -37,12 +37,12 @@ enum Phase {
     Begun,
     Ordered(Order),
     Served(Instant),
-    /// From its peers, as far as that could be done.
+    /// The holder was cut off from its peers; `order` is the queued move, or an error.
     CutOff {
         ways: Vec<(usize, usize)>,
         order: Result<Order, String>,
     },
-    /// Why it came to nothing.
+    /// Why the fault could not be injected.
     Failed(String),
 }
 

@@ -1,4 +1,4 @@
-//! Networks that part, lose, delay and repeat; links that come and go.
+//! Network faults: partitions, loss, delay, duplication and link flaps.
 
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ pub(super) fn loss(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(Loss { target: Target::draw(random, site), percent, member: None })
 }
 
-/// A line that is too narrow: what does not fit into its queue is lost.
+/// A rate-limited link, which drops the frames that overflow its queue.
 pub(super) fn narrow(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    // From what heartbeats alone fill to what a large configuration does.
+    // From a rate that heartbeats alone saturate to one that takes a large configuration to fill.
     let bytes_per_s = 4_000 << random.below(8);
     relayed(Manners { bytes_per_s, ..Manners::default() }, random, site)
 }
 
-/// Nothing is lost for long, and then much at once.
+/// Bursts of frame loss between long lossless periods.
 pub(super) fn bursts(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let burst_permille = u16::try_from(1 + random.below(60)).unwrap_or(30);
     let burst_frames = u16::try_from(2 + random.below(100)).unwrap_or(30);
@@ -40,7 +40,7 @@ fn relayed(manners: Manners, random: &mut Random, site: &Site) -> Box<dyn Packag
     Box::new(Slow { target, manners, seed: random.word(), relays: Vec::new() })
 }
 
-/// Late and out of order; so many of a hundred frames twice.
+/// Delays and reorders frames, and duplicates `repeated_percent` of them.
 pub(super) fn slow(repeated_percent: u8, random: &mut Random, site: &Site) -> Box<dyn Package> {
     let manners = Manners {
         delay: random.between(Duration::ZERO, site.ttl / 8),
@@ -80,7 +80,7 @@ fn partition(shape: Shape, flaps: Option<Duration>) -> Box<dyn Package> {
     Box::new(Partition { shape, flaps, ways: Vec::new(), is_cut: false })
 }
 
-/// All ways between one and its peers.
+/// All directed paths between the target and its peers.
 pub(super) fn ways_of(target: Target, world: &World) -> Result<Vec<(usize, usize)>, String> {
     Shape::Alone(target).ways(world)
 }
@@ -91,16 +91,16 @@ fn order(random: &mut Random, site: &Site) -> Vec<usize> {
     order
 }
 
-/// Who hears whom no more. Clients hear all.
+/// The shape of a partition between members. Clients still reach every member.
 #[derive(Clone, Debug)]
 enum Shape {
-    /// The first half of these and the others.
+    /// Separates the first half of these members from the rest.
     Halves(Vec<usize>),
-    /// What it says is not heard by its peers.
+    /// The target's packets to its peers are dropped.
     Out(Target),
-    /// It hears nothing from its peers.
+    /// The peers' packets to the target are dropped.
     In(Target),
-    /// The first reaches all; the others part into two who hear the first alone.
+    /// The first member reaches all; the others split into two sides that can't reach each other.
     Bridge(Vec<usize>),
     Alone(Target),
 }
@@ -140,7 +140,7 @@ impl Shape {
 #[derive(Debug)]
 struct Partition {
     shape: Shape,
-    /// Comes and goes so often.
+    /// The interval at which the partition toggles.
     flaps: Option<Duration>,
     ways: Vec<(usize, usize)>,
     is_cut: bool,
@@ -177,7 +177,7 @@ impl Package for Partition {
     }
 
     fn tick(&mut self, world: &mut World) {
-        // What fails now is seen when it is healed.
+        // Errors are ignored here; a lasting one shows at the heal.
         if self.is_cut {
             let _ = world.mend(&self.ways);
         } else {
@@ -265,7 +265,7 @@ impl Package for Slow {
                 Err(error) => return Ok(Broken::in_doubt(names, &error)),
             }
         }
-        // Between members alone: what clients send and get is as quick as ever.
+        // Only traffic between members is affected, not that of clients.
         Ok(Broken::installed(names, Effect::default()))
     }
 

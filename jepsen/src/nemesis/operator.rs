@@ -62,7 +62,7 @@ pub(super) fn say(desk: &Desk, recorder: &Arc<Recorder>, node: String, words: &[
     })
 }
 
-/// What came of an errand that had all its time.
+/// The outcome of a background command, without waiting any longer for it.
 fn outcome(errand: Option<Errand>) -> Outcome {
     let reason = match errand.map(|errand| errand.answer(Duration::ZERO)) {
         Some(Some(Ok(_))) => return Outcome::Installed,
@@ -144,8 +144,7 @@ pub(super) fn undrain(world: &mut World, director: usize, word: u64, drain_answe
     }
 }
 
-/// The configuration changed by those who change it anyway: a worker takes the order up with its
-/// next change.
+/// A configuration change, queued for a workload client to include in its next write.
 #[derive(Debug)]
 struct Churn {
     first: Change,
@@ -173,7 +172,7 @@ impl Package for Churn {
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         if let (Some(orders), Some(then)) = (&world.orders, self.then.take()) {
-            // Where there is no room the address is put back at the end of the run.
+            // If the queue is full, the address is put back at the end of the run.
             self.orders.extend(orders.place(then));
         }
         let done = self.orders.first().is_some_and(Order::is_done);

@@ -68,7 +68,7 @@ pub(super) fn stop(part: Part, random: &mut Random, site: &Site) -> Box<dyn Pack
     Box::new(Stop { part, whom, stopped: Vec::new() })
 }
 
-/// Machines that share a host, which stands still.
+/// Freezes every member, as when the host of their virtual machines pauses.
 pub(super) fn stop_all() -> Box<dyn Package> {
     Box::new(Stop { part: Part::Both, whom: Whom::Everyone, stopped: Vec::new() })
 }
@@ -179,7 +179,7 @@ impl Package for Stop {
                 members.push(member);
             }
         }
-        // A guard may have killed it meanwhile.
+        // A guard may have killed its stopped daemon meanwhile.
         start_again(members, world)
     }
 }
@@ -208,7 +208,7 @@ impl Package for Restart {
         if self.down.is_empty() {
             return Err(Skipped::because("nothing of it runs"));
         }
-        // How long it takes is its own affair, so nothing is certain while it lasts.
+        // The shutdown takes an unknown time, so no effect is certain.
         Ok(Broken::installed(world.names(&self.down), Effect::default()))
     }
 
@@ -230,14 +230,14 @@ impl Package for Restart {
 #[derive(Debug)]
 struct Rolling {
     next: usize,
-    /// Looks at one that has not come back.
+    /// How many polls have waited for the restarted member to be up.
     waiting: usize,
     down: Option<usize>,
 }
 
 impl Rolling {
     const LOOK_EVERY: Duration = Duration::from_millis(100);
-    /// An operator would stop; a nemesis goes on.
+    /// After so many polls, the next member is restarted anyway; an operator would stop here.
     const LOOKS_MAX: usize = 80;
 }
 

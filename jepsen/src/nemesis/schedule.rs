@@ -1,4 +1,4 @@
-//! When what is broken: drawn from a seed, one step after the other, for as long as a run lasts.
+//! The fault schedule, drawn from a seed one step at a time for as long as a run lasts.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct Generator {
     random: Random,
     kinds: Vec<Kind>,
     site: Site,
-    /// A round of all kinds, so that none has to wait for its luck.
+    /// The rest of a shuffled round of all kinds, so that every kind comes up regularly.
     round: VecDeque<Kind>,
 }
 
@@ -47,7 +47,7 @@ impl Generator {
         let first = self.next_kind();
         let mut kinds = vec![first];
         if !first.stands_alone() {
-            // Alone as often as in company, and three at once now and then.
+            // Half of the steps have one fault, 40 % have two, and 10 % have three.
             let company = match self.random.below(10) {
                 0..=4 => 0,
                 5..=8 => 1,
@@ -71,7 +71,7 @@ impl Generator {
     fn plan(&mut self, nth: u32, kind: Kind) -> Planned {
         let after = match nth {
             0 => Duration::ZERO,
-            // Within the time in which the first is noticed.
+            // Start while the cluster is still detecting the first fault.
             _ => self.random.between(Duration::ZERO, self.site.ttl * 2),
         };
         let length = kind.length(&mut self.random, &self.site);

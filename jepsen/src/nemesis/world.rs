@@ -1,4 +1,4 @@
-//! What is broken: the cluster, and who of it is meant.
+//! The cluster that faults act on, and the selection of their targets.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,15 +24,15 @@ const GUARD_WITHIN: Duration = Duration::from_secs(3);
 /// Whom a fault is meant for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// Who holds this instance, by its place in the configuration.
+    /// The holder of the instance with this index in the configuration.
     Holder(usize),
     Leader,
-    /// A member by its place; a director where it is below their number.
+    /// A member by its index; directors come first.
     Member(usize),
 }
 
 impl Target {
-    /// Holders and the leader are where faults hurt, so they come more often than chance has it.
+    /// Picks a target, favouring holders and the leader, where faults matter most.
     pub(super) fn draw(random: &mut Random, site: &Site) -> Target {
         match random.below(4) {
             0 | 1 => Target::Holder(random.below(site.instances)),
@@ -57,7 +57,7 @@ pub struct Subject {
     pub vip: IpAddr,
 }
 
-/// The cluster under test, and who keeps what down.
+/// The cluster under test, and which members and paths the faults keep down.
 #[derive(Debug)]
 pub struct World {
     pub cluster: Cluster,
@@ -114,13 +114,13 @@ impl World {
         (0..self.site.members).filter(|other| *other != member).collect()
     }
 
-    /// Who runs, and is kept from nothing.
+    /// The members that run and that no fault holds down.
     pub(super) fn answering(&self) -> Vec<usize> {
         let all = 0..self.site.members;
         all.filter(|one| self.cluster.is_up(*one) && !self.held.contains_key(one)).collect()
     }
 
-    /// What the first member that answers in time says.
+    /// The status from the first member that replies in time.
     pub(super) fn status(&self) -> Option<Value> {
         if let Some(seen) = self.cluster.pair_status() {
             return Some(seen);
@@ -156,7 +156,7 @@ impl World {
         }
     }
 
-    /// A member to say something to: one that runs, the first of a shuffled order.
+    /// Picks a running member to send a command to, by the random number `word`.
     pub(super) fn desk(&self, word: u64) -> Result<(usize, Desk), String> {
         let up = self.answering();
         let one = up.get(usize::try_from(word).unwrap_or(0) % up.len().max(1));
@@ -169,7 +169,7 @@ impl World {
         *self.held.entry(member).or_default() += 1;
     }
 
-    /// Lets go of it, and starts it where it is down and nobody else keeps it so.
+    /// Releases one hold on a member, and restarts it if it is down and no other fault holds it.
     pub(super) fn let_go(&mut self, member: usize) -> Result<(), LabError> {
         let held = self.held.entry(member).or_default();
         *held = held.saturating_sub(1);
@@ -189,7 +189,7 @@ impl World {
             return Ok(());
         }
         if let Ok(daemon) = self.cluster.daemon(member) {
-            // Its guard is to finish what it began; one that is stuck is killed with the rest.
+            // Let the old guard finish its cleanup; a stuck guard is killed with the rest.
             let _ = until("the guard to finish", GUARD_WITHIN, || {
                 daemon.tree().is_empty().then_some(())
             });
@@ -199,12 +199,12 @@ impl World {
         self.cluster.launch_again(member)
     }
 
-    /// What its daemon says from now on is another run's.
+    /// Counts a daemon start, so that later reports are attributed to the new run.
     pub(super) fn note_start(&self, member: usize) {
         self.runs[member].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Stops everything on these ways, beside what others have stopped.
+    /// Drops all packets on these paths, in addition to those that other faults have cut.
     pub(super) fn cut(&mut self, ways: &[(usize, usize)]) -> Result<(), LabError> {
         for way in ways {
             *self.cuts.entry(*way).or_default() += 1;
@@ -212,7 +212,7 @@ impl World {
         self.cluster.lan.change_ways(&self.ends(ways), &[])
     }
 
-    /// Undoes that, but for the ways that others have stopped too.
+    /// Restores these paths, except those that another fault still cuts.
     pub(super) fn mend(&mut self, ways: &[(usize, usize)]) -> Result<(), LabError> {
         let mut free = Vec::new();
         for way in ways {

@@ -4,7 +4,7 @@ use super::svg::escape;
 use super::timeline;
 use crate::check::{Checker, Doubt, Judged, Outage, Run, Verdict, outages};
 
-/// More violations of one judge say nothing new.
+/// The maximum number of violations shown for one checker.
 const VIOLATIONS_MAX: usize = 50;
 
 /// Rows of the table of outages, the longest first.

@@ -54,7 +54,7 @@ impl Svg {
     }
 }
 
-/// Text as XML and HTML take it, also within quotes; without what XML 1.0 has no form for
+/// Escapes text for XML and HTML, also within quotes. Replaces the characters that XML 1.0 forbids
 /// (section 2.2).
 pub(super) fn escape(plain: &str) -> String {
     let mut out = String::with_capacity(plain.len());

@@ -16,7 +16,7 @@ const BAR: f64 = 12.0;
 const WIDTH_LEAST: f64 = 900.0;
 const WIDTH_MOST: f64 = 12_000.0;
 const PER_SECOND: f64 = 40.0;
-/// More would be slower to show than to read.
+/// Successful calls are sampled beyond this many, since more would render too slowly.
 const CALLS_MAX: usize = 20_000;
 const TICKS: u32 = 10;
 
@@ -26,7 +26,7 @@ const STYLE: &str = "text{font:11px sans-serif;fill:#333}.axis{stroke:#bbb}\
 .d0{fill:#2f6fb7}.d1{fill:#e07b29}.d2{fill:#3a9d5d}.d3{fill:#8a5fbf}.d4{fill:#b0893a}.stranger{fill:#111}\
 .silent{fill:#f3d9d9}";
 
-/// Time as places.
+/// Maps time to x coordinates.
 struct Scale {
     from_ns: Nanos,
     until_ns: Nanos,
@@ -171,7 +171,7 @@ fn clients(svg: &mut Svg, calls: &[Call<'_>], scale: &Scale, y: f64) -> f64 {
     y + ROW * rows as f64
 }
 
-/// A lane for each process, in which no other is between its first and last operation.
+/// Assigns each process a lane that no other uses between its first and last operation.
 fn lanes_of(calls: &[Call<'_>]) -> BTreeMap<crate::history::Process, usize> {
     let mut lives: BTreeMap<crate::history::Process, (Nanos, Nanos)> = BTreeMap::new();
     for call in calls {

@@ -11,13 +11,13 @@ use crate::check::{Run, doubled, spans};
 pub struct Row {
     who: String,
     seed: u64,
-    /// For how long the observer asked.
+    /// For how long the observer probed.
     seconds: f64,
     faults: usize,
     questions: usize,
-    /// That two answered.
+    /// Probes that two directors answered.
     twice: usize,
-    /// Times in which two answered, with less than a second between two such questions.
+    /// Periods of double replies; a second without one ends a period.
     doubles: usize,
     longest_double_ms: f64,
     /// Silences of 50 ms and more.
@@ -47,7 +47,7 @@ impl Row {
         let lengths = doubles.iter().map(|one| one.last_ns - one.first_ns);
         let asked = witnesses.map(|seen| seen.ended_ns.saturating_sub(seen.started_ns)).max();
         let setup = &run.setup;
-        // Another's name is its profile.
+        // A keepalived run stores its product name, which has spaces, as the profile.
         let who = if setup.profile.contains(' ') {
             setup.profile.clone()
         } else {

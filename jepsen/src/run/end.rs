@@ -21,10 +21,10 @@ use crate::workload::document::{Change, Document};
 /// Many times what an election, a join and a first lease take.
 const REST_WITHIN: Duration = Duration::from_secs(90);
 
-/// For one question of one member.
+/// Timeout for one request to one member.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// For what is preferred elsewhere to get there.
+/// Timeout for VIPs to reach their preferred directors, and for reading a member's state.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
 /// How long after the last heal the cluster was whole, or why it was not.
@@ -67,7 +67,7 @@ fn settle(world: &mut World, stage: &Stage) -> Result<(), LabError> {
     stage.observer().map_or(Ok(()), |observer| observer.wait_for_all(ANSWER_WITHIN))
 }
 
-/// The wanderer is in some instance, so that somebody is to answer for it.
+/// Puts the wandering VIP into the first instance, so that a director must answer for it.
 fn bring_home(world: &World) -> Result<(), LabError> {
     let Some(orders) = &world.orders else { return Ok(()) };
     let order = orders.place(Change::Wander { to: Some(0) });
@@ -75,7 +75,7 @@ fn bring_home(world: &World) -> Result<(), LabError> {
     until("a change of the configuration", ANSWER_WITHIN, || order.is_done().then_some(()))
 }
 
-/// What is in force, or what one member has.
+/// Exports the cluster's configuration or, with `local`, the one that this member has applied.
 pub(super) fn export(desk: &Desk, local: bool) -> Result<(u64, Document), LabError> {
     let words: &[&str] =
         if local { &["export", "--json", "--local"] } else { &["export", "--json"] };
@@ -97,14 +97,14 @@ pub(super) fn look(
 ) -> Result<Final, LabError> {
     let members = 0..world.site.members;
     let desks: Vec<Desk> = members.map(|member| world.cluster.desk(member)).collect();
-    // One that does not answer is no reason to look at nobody.
+    // Try every member, so that one unresponsive member does not prevent the final reads.
     let (newest, _) = until("the configuration in force", REST_WITHIN, || {
         desks.iter().find_map(|desk| export(desk, false).ok())
     })?;
     let alike = until("every member to have the last revision", ANSWER_WITHIN, || {
         desks.iter().all(|desk| export(desk, true).is_ok_and(|(it, _)| it == newest)).then_some(())
     });
-    // Where they differ, what they have is the evidence.
+    // A timeout is no error: the checkers report members that differ.
     drop(alike);
     let mut end = Final::default();
     for (desk, node) in desks.iter().zip(world.cluster.nodes()) {
@@ -118,7 +118,7 @@ pub(super) fn look(
             dropped_up_to,
         });
     }
-    // An address may be on its way to where it is preferred: what stays wrong is wrong.
+    // Retry, as a VIP may still be moving to its preferred director. The last reading is judged.
     let mut unread = None;
     let _ = until("the kernels to be as planned", SETTLED_WITHIN, || {
         match kernels(world, stage) {
@@ -187,7 +187,7 @@ fn parsed(text: &str) -> Result<Value, LabError> {
     serde_json::from_str(text).map_err(|error| LabError::Argument(format!("{error}: {text}")))
 }
 
-/// Writes everything down and says what it comes to.
+/// Runs the checkers, writes the run's folder, and returns the report.
 pub(super) fn judge(
     settings: &Settings,
     stage: &Stage,
@@ -218,18 +218,18 @@ pub(super) fn judge(
     Ok(report)
 }
 
-/// What was seen of the wanderer, and of all others: judges take a VIP to be of one group.
+/// Splits off the wandering VIP's record, since the checkers assume that a VIP has one group.
 fn apart(mut seen: Observation, wanderer: IpAddr) -> (Observation, Observation) {
     let mut wandering = Observation { records: BTreeMap::new(), ..seen.clone() };
     wandering.records.extend(seen.records.remove_entry(&wanderer));
     (seen, wandering)
 }
 
-/// Whether two ever answered for the wanderer, by what was on the wire alone.
+/// Checks, from the observed replies alone, whether two directors answered for the wandering VIP.
 fn alone(run: &Run, wanderer: IpAddr, seen: Observation) -> Judged {
     let neighbours = BTreeMap::from([("client".to_owned(), seen)]);
     let vips = BTreeMap::from([(wanderer, "nobody's for long".to_owned())]);
-    // No grant is of one address.
+    // Grants name groups, not addresses, so none can be used for this VIP.
     let setup = Setup { vips, grants_complete: false, ..run.setup.clone() };
     let observations = Observations { neighbours, ..Observations::default() };
     let of_it = Run { setup, history: run.history.clone(), observations, end: None };

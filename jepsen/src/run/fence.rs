@@ -1,4 +1,4 @@
-//! What a director's fence lets pass, read by another's tool: its maps are pinned.
+//! Reads a director's fence independently of the daemon, with bpftool on its pinned maps.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

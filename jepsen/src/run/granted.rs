@@ -1,4 +1,4 @@
-//! Every grant, out of the logs of the daemons: a member's status shows the last one of a while.
+//! Collects every grant from the daemons' logs, since polling a member's status can miss some.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,11 +7,11 @@ use std::path::Path;
 
 use crate::history::{Source, Told, Word};
 
-/// How a daemon begins to tell of one that it applied (`raft/src/store/machine.rs`).
+/// The prefix of a daemon's log message for an applied grant (`raft/src/store/machine.rs`).
 const MARK: &str = "leasehold::grants: granted ";
 
-/// Of all daemons that logged to `folder`, each of whose files is `NODE.START.log`. Some member
-/// applies each grant before it ends, or after its next start, and says so.
+/// Reads the grants from all logs in `folder`, each named `NODE.START.log`. Some member applies and
+/// logs each grant, either before it exits or after its next start.
 pub(super) fn all(folder: &Path) -> io::Result<Vec<Told>> {
     let mut told = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -22,7 +22,7 @@ pub(super) fn all(folder: &Path) -> io::Result<Vec<Told>> {
         };
         let Ok(run) = start.parse() else { continue };
         let source = Source { node: node.to_owned(), run, channel: "log".to_owned() };
-        // One that was killed may have been cut short in the midst of a letter.
+        // The log of a killed daemon may end in the middle of a UTF-8 character.
         let text = fs::read(&path)?;
         let text = String::from_utf8_lossy(&text);
         told.extend(first(text.lines().filter_map(|line| grant(line, &source))));
@@ -31,7 +31,7 @@ pub(super) fn all(folder: &Path) -> io::Result<Vec<Told>> {
     Ok(told)
 }
 
-/// Each when it is told first.
+/// Keeps only the first report of each grant.
 fn first(all: impl Iterator<Item = Told>) -> impl Iterator<Item = Told> {
     let mut known = BTreeSet::new();
     all.filter(move |told| known.insert(name(told)))
@@ -41,8 +41,8 @@ fn name(told: &Told) -> (String, u64, String) {
     (told.group.clone(), told.epoch, told.holder.clone())
 }
 
-/// Whether the logs lack nothing that a status told of. None at all would be a daemon that tells of
-/// no grants.
+/// Whether the logs contain every grant that a status reported. False if they contain none, since
+/// the daemon then does not log grants.
 pub(super) fn has_all(grants: &[Told], told: &[Told]) -> bool {
     let known: BTreeSet<_> = grants.iter().map(name).collect();
     !known.is_empty() && told.iter().all(|told| known.contains(&name(told)))

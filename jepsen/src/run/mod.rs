@@ -100,7 +100,7 @@ pub fn run(
     stage.close(settings, world, active, unhealed)
 }
 
-/// Breaks and heals until the time is over, or nothing more can be written down; what failed.
+/// Injects and heals faults until the time is up or the history is full. Returns the errors.
 fn break_things(
     settings: &Settings,
     world: &mut World,

@@ -17,7 +17,7 @@ use crate::check::{self, Run};
 use crate::history::{Director, Limits, Observations, Recorder, Setup};
 use crate::nemesis::{Active, Kind, Site, Subject, World};
 
-/// What it can be put through: it has no leader, no members that come and go, no fence and no log.
+/// The faults that apply to keepalived, which has no leader, membership changes, fence or log.
 pub const OF_A_PAIR: [Kind; 21] = [
     Kind::KillDaemon,
     Kind::KillGuard,
@@ -52,7 +52,7 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// Whose lengths of faults fit: about how long it takes to notice a death.
+    /// The profile that scales fault lengths: its ttl is about this peer's failure detection time.
     #[must_use]
     pub fn profile(self) -> Profile {
         match self {
@@ -176,14 +176,14 @@ fn setup(
             .map(|node| Director { name: node.name.clone(), macs: vec![node.port.mac] })
             .collect(),
         vips: vips.iter().copied().zip(INSTANCES.map(|(name, ..)| name.to_owned())).collect(),
-        // As for ours.
+        // The same value as in a Leasehold run.
         quickest_return_ns: nanos(Duration::from_millis(10)),
         limits: Limits::default(),
         ..Setup::default()
     }
 }
 
-/// By those judges alone that look at the wire.
+/// Judges the run with only the checkers that examine observed packets.
 fn judged(
     setup: Setup,
     history: Vec<crate::history::Op>,

@@ -24,7 +24,7 @@ pub(super) fn silences(record: &Record) -> Vec<u64> {
     gaps.filter(|gap| *gap >= OUTAGE_NS).collect()
 }
 
-/// A run, weighed.
+/// The results of a run.
 #[derive(Clone)]
 pub struct Report {
     pub seed: u64,
@@ -37,12 +37,12 @@ pub struct Report {
     pub rest: Result<Duration, String>,
     /// By VIP: silences, the longest in ms, all together in ms.
     pub outages: BTreeMap<IpAddr, (usize, f64, f64)>,
-    /// By how much a thread of no priority once woke late, in ms: silences owe that to the machine.
+    /// The worst wake-up delay of a normal-priority thread, in ms: the machine's share of outages.
     pub late_ms: f64,
     pub judged: Vec<(Checker, Judged)>,
-    /// One answerer for the address that goes from group to group.
+    /// The one-answerer verdict for the VIP that moves between groups.
     pub wanderer: Option<Judged>,
-    /// Of the testbed, not of what was tested; nothing is proven then.
+    /// Failures of the testbed, not of the product. With any, the run proves nothing.
     pub failures: Vec<String>,
 }
 
@@ -84,7 +84,7 @@ impl Report {
         }
     }
 
-    /// What the observer saw.
+    /// Computes each VIP's outage figures from the observation.
     pub(super) fn weigh(&mut self, seen: &Observation) {
         let ms = |ns: u64| ns as f64 / 1e6;
         for (vip, record) in &seen.records {
@@ -94,13 +94,13 @@ impl Report {
         }
     }
 
-    /// The worst of all verdicts. What did not come to rest has broken a promise; what the
-    /// testbed could not do leaves everything open.
+    /// The worst of all verdicts. A cluster that did not recover counts as broken; a testbed
+    /// failure makes the result unclear.
     #[must_use]
     pub fn sum(&self) -> Sum {
         let wandering = match self.wanderer.as_ref().map(|judged| &judged.verdict) {
             Some(Verdict::Invalid(_)) => Sum::Broken,
-            // Without grants there is no more to say of it.
+            // Without grants, an unknown verdict is expected for this VIP.
             Some(Verdict::Valid | Verdict::Unknown(_)) => Sum::Good,
             None => Sum::Unclear,
         };
@@ -109,7 +109,7 @@ impl Report {
         check::sum(&self.judged).max(wandering).max(rest).max(testbed)
     }
 
-    /// Who found something first, and when it showed.
+    /// The checker with the earliest violation, and that violation's time.
     fn first_accusation(&self) -> Option<(&'static str, u64)> {
         let judged = self.judged.iter().map(|(checker, judged)| (checker.name, judged));
         let all = judged.chain(self.wanderer.as_ref().map(|judged| ("wanderer", judged)));
@@ -123,7 +123,7 @@ impl Report {
         found.min_by_key(|(_, at)| *at)
     }
 
-    /// The same in words: how long it took.
+    /// Describes the first violation, and how long after the first fault it came.
     fn first_accused(&self) -> String {
         let Some((judge, at_ns)) = self.first_accusation() else {
             return "nobody accused of anything that has an instant".to_owned();

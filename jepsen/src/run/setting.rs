@@ -24,16 +24,16 @@ use crate::workload::web::Browser;
 pub(super) const INSTANCES: [(&str, &str, u8); 2] =
     [("VI_1", "192.168.1.100", 51), ("VI_2", "192.168.1.101", 52)];
 
-/// Goes from one instance to another.
+/// The wandering VIP, which configuration changes move between instances.
 const WANDERER: &str = "192.168.1.102";
 
-/// Through which real servers answer.
+/// The real servers' default gateway.
 const GATEWAY: &str = "10.9.0.254";
 
-/// How many change and read the configuration.
+/// The number of clients that read and change the configuration.
 const CLIENTS: usize = 6;
 
-/// Of a director's data, each on its own.
+/// The size of each director's data disk.
 const DISK_MIB: u64 = 96;
 
 /// How far a date of the observer's may be off: the kernel dates arrivals by the wall clock, and
@@ -193,7 +193,7 @@ impl Stage {
         Ok(world)
     }
 
-    /// Starts everybody who looks and asks.
+    /// Starts the observer, the status polling and the clients.
     pub(super) fn open(&mut self, settings: &Settings, world: &mut World) -> Result<(), LabError> {
         let cluster = &world.cluster;
         let observer = cluster.lan.observe(&cluster.client, &self.vips)?;
@@ -212,14 +212,14 @@ impl Stage {
         self.listening = Some(Listening::start(&self.runtime, &members, &world.runs));
         self.clients = Some(Clients::start(&self.runtime, &shared, CLIENTS, settings.seed));
         self.shared = Some(shared);
-        // In a host of its own: the answers that an observer draws would hide a lost announcement.
+        // On a separate host: replies to the observer's probes would hide a lost announcement.
         let surfer = Host::new("surfer")?;
         cluster.lan.attach(&surfer, "eth0", 51)?;
         self.browser = Some(Browser::start(&surfer, self.vips[0], &self.recorder));
         Ok(())
     }
 
-    /// Waits for rest, reads what is there, ends everything and judges.
+    /// Waits for recovery, stops the workload, reads the final state and judges the run.
     pub(super) fn close(
         mut self,
         settings: &Settings,
@@ -230,7 +230,7 @@ impl Stage {
         let rest = end::come_to_rest(&mut world, &self);
         let mut seen = self.stop(unhealed);
         let last = end::look(&world, &self, &mut seen.failures);
-        // Last, when nobody is watched any more: no answer is from after what is read here.
+        // Read the logs after the observer has stopped, so that they cover every observed reply.
         match granted::all(&self.folder.join(LOGS)) {
             Ok(grants) => {
                 self.setup.grants_complete = granted::has_all(&grants, &seen.told);
@@ -242,13 +242,13 @@ impl Stage {
         }
         self.setup.refused = self.recorder.refused();
         if active.late_ns > LATE_NS {
-            // Silences are the machine's own then; judges of safety ask for no such allowance.
+            // The machine itself may have caused outages: lift their limits, but judge safety.
             self.setup.limits = Limits::default();
         }
         end::judge(settings, &self, &active, seen, rest, last)
     }
 
-    /// Ends whoever looks and asks; what fails is no reason to judge nothing.
+    /// Stops the clients, the polling and the observer. Errors are collected, so the run is judged.
     fn stop(&mut self, mut failures: Vec<LabError>) -> Seen {
         let clients = self.clients.take();
         failures.extend(clients.and_then(|them| them.stop(&self.runtime).err()));
@@ -345,7 +345,7 @@ fn configuration(ballast: u16) -> String {
         } else {
             String::new()
         };
-        // Each is preferred elsewhere, so that they are seldom on one director.
+        // Each instance prefers a different director, so that they seldom share one.
         text += &format!(
             "[instance.{name}]\nvirtual_router_id = {vrid}\ninterface = \"eth0\"\n\
              virtual_ipaddress = [\"{vip}/24\"{more}]\n\

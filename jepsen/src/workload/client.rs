@@ -9,10 +9,10 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-/// A socket is there or not.
+/// Short, since connecting to a Unix socket succeeds or fails at once.
 const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 
-/// How an operation ended that was not answered by what was asked for.
+/// The outcome of an operation that got no successful reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// It certainly did not happen and never will.
@@ -21,8 +21,8 @@ pub enum Ended {
     InDoubt(String),
 }
 
-/// A connection to one member's socket. Each operation has its own, so that one which is refused
-/// proves that nothing was asked.
+/// Connects to a member's control socket. Each operation has its own connection, so a refused
+/// connection proves that the request was never sent.
 ///
 /// # Errors
 /// Where nobody listens: nothing was sent.
@@ -41,8 +41,8 @@ pub async fn connect(data_dir: &Path) -> Result<ControlClient<Channel>, Ended> {
     }
 }
 
-/// What a call's error proves. By docs/api.md a member that says `UNAVAILABLE`, `ABORTED` or that
-/// the request is wrong has changed nothing; where the connection broke, nobody said anything.
+/// Classifies a call's error. By docs/api.md a member that replies `UNAVAILABLE`, `ABORTED` or that
+/// the request is invalid has changed nothing. A broken connection leaves the call in doubt.
 #[must_use]
 pub fn proves(status: &Status) -> Ended {
     let text = format!("{:?}: {}", status.code(), status.message());

@@ -1,7 +1,7 @@
 //! The configuration under test: a number that every change replaces, and what churns around it.
 //!
-//! The number is the address of an instance whose interface is nobody's, so that nothing of it is
-//! ever bound. Every change writes one that no other has written.
+//! The number is encoded as the VIP of an instance whose interface no host has, so it is never
+//! bound. Every change writes a unique number.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -17,10 +17,10 @@ const REGISTER: &str = "register";
 /// The setting in which each virtual server of the ballast repeats the number.
 const ECHO: &str = "virtualhost";
 
-/// Of the numbers, as addresses.
+/// The IPv4 address that encodes the number 0.
 const BASE: u32 = 0x0a00_0000;
 
-/// More changes than a run asks for at a time.
+/// The queue's capacity: more changes than a run requests at a time.
 const ORDERS_MAX: usize = 16;
 
 /// What the churn works on.
@@ -28,11 +28,11 @@ const ORDERS_MAX: usize = 16;
 pub struct Layout {
     pub instances: Vec<String>,
     pub directors: Vec<String>,
-    /// Goes from instance to instance.
+    /// The wandering VIP, which changes move between instances.
     pub wanderer: String,
 }
 
-/// One change of the configuration, said as what is to be.
+/// One change of the configuration, expressed as the desired state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     Priority {
@@ -40,13 +40,13 @@ pub enum Change {
         director: usize,
         priority: u8,
     },
-    /// Whose the wanderer is.
+    /// Moves the wandering VIP to this instance, or removes it.
     Wander {
         to: Option<usize>,
     },
 }
 
-/// The configuration as far as the court looks at it.
+/// The configuration as a TOML table, with accessors for the parts that the tests use.
 #[derive(Clone, Debug)]
 pub struct Document(Table);
 
@@ -67,7 +67,8 @@ impl Document {
         )
     }
 
-    /// The number in it; 0 where it has none. A mixture of two documents has one that nobody wrote.
+    /// The document's number; 0 if it has none. A mix of two documents gives a number never
+    /// written.
     #[must_use]
     pub fn value(&self) -> u64 {
         let address = self.instance(REGISTER).and_then(|it| it.get("virtual_ipaddress"));
@@ -106,7 +107,7 @@ impl Document {
         self
     }
 
-    /// Makes it so.
+    /// Applies `change` to the document.
     #[must_use]
     pub fn with(mut self, change: &Change, layout: &Layout) -> Document {
         match change {
@@ -191,15 +192,15 @@ impl Values {
     }
 }
 
-/// Changes that wait for somebody who changes the configuration anyway; one at a time, in their
-/// order, so that none that was tried again undoes a later one.
+/// Changes queued for a client to include in its next write. They go out one at a time and in
+/// order, so that a retry never undoes a later change.
 #[derive(Clone, Debug, Default)]
 pub struct Orders(Arc<Mutex<Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
     waiting: VecDeque<Order>,
-    /// Somebody has taken the first.
+    /// A client has taken a change and not yet finished it.
     is_out: bool,
 }
 
@@ -246,7 +247,7 @@ impl Orders {
         self.queue().is_out = false;
     }
 
-    /// One that did not go through is the next again.
+    /// Puts a failed change back at the head of the queue.
     pub fn put_back(&self, order: Order) {
         let mut queue = self.queue();
         queue.waiting.push_front(order);

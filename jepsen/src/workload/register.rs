@@ -1,5 +1,5 @@
-//! Clients that read the configuration and replace it where nobody else has, at members taken at
-//! random: a compare-and-set register whose every state has a revision.
+//! Clients that read and conditionally replace the configuration through random members: a
+//! compare-and-set register in which every state has a revision.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -75,7 +75,7 @@ impl Clients {
         Clients { shared: Arc::clone(shared), tasks: (0..number).map(one).collect() }
     }
 
-    /// Lets each end its operation.
+    /// Stops the clients, letting each finish its current operation.
     ///
     /// # Errors
     /// Where one does not end, or found the history full.
@@ -127,7 +127,7 @@ impl Client {
         self.shared.members[nth].clone()
     }
 
-    /// What is in force, or what one member has applied.
+    /// Reads the cluster's configuration or, with `local`, the one that a member has applied.
     async fn read(&mut self, local: bool) -> Result<Option<(u64, Document)>, Refused> {
         let member = self.member();
         let name = local.then(|| member.name.clone());
@@ -178,7 +178,7 @@ impl Client {
         Ok(())
     }
 
-    /// Reads, and writes whatever is in force by then.
+    /// Reads, then writes unconditionally, overwriting any change made meanwhile.
     async fn write(&mut self) -> Result<(), Refused> {
         let Some((_, document)) = self.read(false).await? else { return Ok(()) };
         let value = self.shared.values.fresh();

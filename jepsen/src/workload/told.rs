@@ -1,4 +1,4 @@
-//! What members say of their leases, asked of each again and again.
+//! Polls each member's status for the holder and epoch of every instance.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,7 +19,7 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// More than a long run's changes; what is over is not noted.
+/// More reports than a long run produces; any beyond this are dropped.
 const TOLD_MAX: usize = 500_000;
 
 /// Asks until it is stopped.
@@ -56,7 +56,7 @@ impl Listening {
         self.stopping.store(true, Ordering::Relaxed);
         runtime.block_on(async {
             for task in self.tasks {
-                // One that hangs has nothing more to tell.
+                // Give up on a polling task that hangs.
                 let _ = tokio::time::timeout(ANSWER_WITHIN * 3, task).await;
             }
         });
@@ -84,7 +84,7 @@ impl Ear {
                 serde_json::from_str::<Value>(&answer.json).ok()
             };
             let status = tokio::time::timeout(ANSWER_WITHIN, asked).await.ok().flatten();
-            // An answer of a daemon that another has followed meanwhile is nobody's.
+            // Discard the reply if the daemon restarted meanwhile: it may be from either run.
             if let Some(status) = status
                 && self.runs[self.nth].load(Ordering::Relaxed) == run
             {

@@ -31,7 +31,7 @@ impl Browser {
                 recorder.invoke(me, F::Get(Get { vip, by: None }))?;
                 match ask(&host, vip) {
                     Some(by) => recorder.ok(me, F::Get(Get { vip, by: Some(by) }))?,
-                    // What was asked for was not given; a question changes nothing.
+                    // A request changes no state, so an unanswered one is not in doubt.
                     None => recorder.fail(me, F::Get(Get { vip, by: None }), "no answer")?,
                 }
                 std::thread::sleep(PAUSE);

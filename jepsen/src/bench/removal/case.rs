@@ -1,13 +1,13 @@
-//! What can go wrong for each checker, and the words in which either system is told to check.
+//! The faults for each checker, and the check's configuration for keepalived and for Leasehold.
 
 use std::net::Ipv4Addr;
 
 use leasehold_lab::peers::faulty::{Behaviour, PAGE_MD5, Protocol};
 
-/// The plain pages behind TLS, and the pages alone.
+/// The real servers' ports for plain HTTP and for HTTP over TLS.
 pub(super) const HTTP: u16 = 80;
 pub(super) const HTTPS: u16 = 443;
-/// Where a connection ends that was to be one of TLS.
+/// The plaintext port to which the `NoTls` fault redirects TLS connections.
 pub(super) const NO_TLS: u16 = 81;
 
 const PAYLOAD: &str = "6c61620a";
@@ -49,16 +49,16 @@ pub(super) struct Case {
     pub(super) nth: u8,
 }
 
-/// What does it.
+/// How a fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// The server, which goes on.
+    /// The server keeps running, and misbehaves.
     Behave(Behaviour),
-    /// The server, which ends.
+    /// The server stops.
     End,
-    /// The script, which is another one then.
+    /// The check script fails or hangs.
     Script,
-    /// The packet filter: its set of addresses.
+    /// The server's address is added to this nftables set.
     Filter(&'static str),
 }
 
@@ -110,7 +110,7 @@ impl Checker {
         }
     }
 
-    /// What serves behind the checker, if a server does.
+    /// The protocol of the test server, if this checker needs one.
     pub(super) fn protocol(self) -> Option<Protocol> {
         match self {
             Checker::Tcp => Some(Protocol::Tcp),
@@ -122,7 +122,7 @@ impl Checker {
         }
     }
 
-    /// Of the real server.
+    /// The real server's port.
     fn port(self) -> u16 {
         match self {
             Checker::Tcp => 7,
@@ -180,7 +180,7 @@ impl Case {
         Ipv4Addr::new(10, 200, 0, self.nth)
     }
 
-    /// Of what serves, which is behind TLS where there is any.
+    /// The port that the test server listens on. For TLS checks it is behind the TLS proxy.
     pub(super) fn server_port(self) -> u16 {
         if self.checker == Checker::Ssl { HTTP } else { self.checker.port() }
     }

@@ -28,19 +28,19 @@ const VIP: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 100);
 const KEEPALIVED: u16 = 61;
 const TARGET: u16 = 60;
 
-/// What is not removed by then stays: three times what the slowest way takes.
+/// A server not removed by then counts as never removed: three times the slowest detection.
 const REMOVED_WITHIN: Duration = Duration::from_secs(15);
 const BACK_WITHIN: Duration = Duration::from_secs(30);
 const ALL_UP: Duration = Duration::from_secs(120);
 
-/// Every check succeeds in it, so that a failure is the first in a row.
+/// A healthy period before each fault, so that every check's failure count starts at zero.
 const CALM: Duration = Duration::from_secs(3);
 
 /// The rounds begin at different times within a second.
 const SHIFT_MS: u32 = 370;
 const INTERVAL_MS: u32 = 1000;
 
-/// What one system did about one fault, round by round. Absent: nothing.
+/// One system's reaction times to one fault, per round. `None`: it did not react.
 #[derive(Clone, Debug, Default)]
 struct Done {
     removed_ms: Vec<Option<f64>>,
@@ -61,7 +61,7 @@ impl Row {
         min / median / max | leasehold: removed after ms | keepalived: back after ms | \
         leasehold: back after ms |\n| --- | --- | --- | --- | --- | --- |";
 
-    /// Whether Leasehold saw all that keepalived saw, and that it was over.
+    /// Whether Leasehold detected the fault as often as keepalived, and always saw the recovery.
     #[must_use]
     pub fn is_good(&self) -> bool {
         let seen = |rounds: &[Option<f64>]| rounds.iter().flatten().count();
@@ -75,7 +75,7 @@ impl Row {
 #[derive(Clone, Debug)]
 pub struct Report {
     pub rows: Vec<Row>,
-    /// The longest time between two looks at a table, keepalived's and Leasehold's.
+    /// The longest time between two polls of the table: keepalived's, then Leasehold's.
     pub blind_ms: [f64; 2],
 }
 
@@ -171,7 +171,7 @@ impl Row {
     }
 }
 
-/// One round: all is well, all is broken, all is mended.
+/// One round: waits until all servers are up, injects every fault, then heals them all.
 fn suffer(
     target: &mut Target,
     servers: &[Ipv4Addr],
@@ -192,7 +192,7 @@ fn suffer(
     pass(CALM + Duration::from_millis((SHIFT_MS * round % INTERVAL_MS).into()))?;
     let broken = each(servers, |nth| target.inflict(nth))?;
     let gone = |who: &Seen| servers.iter().all(|server| !who.is_present(*server));
-    // Some are right to stay, or wrong: either shows in the row.
+    // A timeout is no error: the row shows which servers were not removed.
     let _ =
         until("all to be removed", REMOVED_WITHIN, || seen.iter().all(|w| gone(w)).then_some(()));
     for ((server, row), from) in servers.iter().zip(rows.iter_mut()).zip(&broken) {
@@ -217,7 +217,7 @@ fn suffer(
     Ok(())
 }
 
-/// When it was done to each.
+/// Calls `what` for each server, and returns when each call finished.
 fn each(servers: &[Ipv4Addr], mut what: impl FnMut(usize) -> Result<()>) -> Result<Vec<u64>> {
     (0..servers.len()).map(|nth| what(nth).map(|()| now_ns())).collect()
 }

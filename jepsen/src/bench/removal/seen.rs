@@ -1,5 +1,4 @@
-//! What a system's kernel forwards to, looked at again and again: when a real server left, and
-//! when it came back.
+//! Polls a system's forwarding table to time when each real server is removed and restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -11,7 +10,7 @@ use leasehold_lab::{Host, Process, Result, now_ns};
 
 use super::super::pass;
 
-/// Between two looks.
+/// The pause between two polls.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Where a system keeps what it forwards to.
@@ -28,12 +27,12 @@ pub(super) enum Table<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     changes: Mutex<BTreeMap<Ipv4Addr, Vec<(u64, bool)>>>,
-    /// The longest time between two looks.
+    /// The longest time between two polls.
     blind_ns: AtomicU64,
 }
 
 impl Seen {
-    /// Looks until it is to stop.
+    /// Polls `table` until `stop` is set.
     pub(super) fn follow(
         &self,
         table: &Table<'_>,
@@ -43,7 +42,7 @@ impl Seen {
         let mut looked_ns = now_ns();
         while !stop.load(Ordering::Relaxed) {
             let present = table.present(servers)?;
-            // Seen now, it was so a little earlier: the table is read first.
+            // The table is read first, so a change is never timestamped before it happened.
             let now_ns = now_ns();
             self.note(&present, servers, now_ns);
             self.blind_ns.fetch_max(now_ns - looked_ns, Ordering::Relaxed);
@@ -71,7 +70,7 @@ impl Seen {
         self.changes().get(&server).and_then(|all| all.last()).is_some_and(|last| last.1)
     }
 
-    /// The first change to this, from an instant on.
+    /// When `server` first changed to the state `present`, at or after `from_ns`.
     pub(super) fn when(&self, server: Ipv4Addr, from_ns: u64, present: bool) -> Option<u64> {
         let changes = self.changes();
         let mut all = changes.get(&server)?.iter();
@@ -93,7 +92,7 @@ impl Table<'_> {
     }
 }
 
-/// `  -> 10.200.0.1:80  Masq  1  0  0`; with weight 0 it gets nothing new.
+/// Parses lines like `  -> 10.200.0.1:80  Masq  1  0  0`. Weight 0 counts as removed.
 fn by_ipvsadm(text: &str) -> BTreeSet<Ipv4Addr> {
     let one = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -110,7 +109,7 @@ fn by_nft(text: &str) -> BTreeSet<Ipv4Addr> {
     words.filter_map(|word| word.parse().ok()).collect()
 }
 
-/// All of them, but those whose removal it said last.
+/// All `servers`, except those whose latest keepalived log line is a removal.
 fn by_log(lines: &[String], servers: &[Ipv4Addr]) -> BTreeSet<Ipv4Addr> {
     let mut present: BTreeSet<Ipv4Addr> = servers.iter().copied().collect();
     for line in lines {

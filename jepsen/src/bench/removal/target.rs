@@ -22,12 +22,12 @@ pub(super) struct Target {
 
 struct Server {
     case: Case,
-    /// A checker may ask the host itself, or a script.
+    /// `None` for ping and script checks, which need no server.
     faulty: Option<Faulty>,
 }
 
 impl Target {
-    /// Joins `lan` as its `nth` host, and tells `askers` the way.
+    /// Joins `lan` as its `nth` host, and gives `askers` a route to the real servers.
     pub(super) fn start(lan: &Lan, nth: u16, cases: &[Case], askers: &[&Host]) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", nth)?;
@@ -55,7 +55,7 @@ impl Target {
         Ok(Target { host, servers, scripts: Scripts::new()?, _tls: front, _no_tls: no_tls })
     }
 
-    /// The script of a case: it ends well until it is broken.
+    /// Writes a case's check script, which succeeds until the fault is injected. Returns its path.
     pub(super) fn script(&self, case: Case) -> Result<String> {
         self.scripts.write(case)
     }
@@ -86,7 +86,7 @@ impl Target {
         faulty.as_mut().ok_or_else(|| LabError::Argument(format!("{name} asks no server")))
     }
 
-    /// What packets meet on their way.
+    /// Adds `address` to an nftables set of the fault rules, or deletes it.
     fn filter(&self, verb: &str, set: &str, address: Ipv4Addr) -> Result<()> {
         let element = format!("{{ {address} }}");
         let words = [verb, "element", "inet", "faults", set, &element];
@@ -113,7 +113,7 @@ struct Scripts(PathBuf);
 impl Scripts {
     fn new() -> Result<Scripts> {
         let name = format!("leasehold-removal-{}", std::process::id());
-        // Root runs nothing that lies where everyone may write.
+        // Scripts in a world-writable directory are refused when they are to run as root.
         let path = Path::new("/run").join(name);
         fs::create_dir_all(&path).map_err(|error| told(&path, &error))?;
         Ok(Scripts(path))

@@ -10,7 +10,7 @@ use super::leasehold::{config, encoded, toml};
 
 const REAL_SERVERS: usize = 3;
 
-/// Ports of one address.
+/// Each virtual server takes one port of a single address.
 const VIRTUAL_SERVERS_MAX: usize = 65_000;
 
 /// A document of so many virtual servers with three real servers each.

@@ -24,7 +24,7 @@ struct Put {
     value: Vec<u8>,
 }
 
-/// Of an answer, what is looked at.
+/// An empty message, for requests without fields and replies whose fields are ignored.
 #[derive(Clone, PartialEq, Message)]
 struct Answered {}
 
@@ -51,7 +51,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// To the member that leads.
+    /// Connects to the etcd leader.
     pub(super) async fn connect(members: &[Member], bytes: usize) -> Result<Client> {
         for member in members {
             let mut grpc = Grpc::new(channel(member).await?);
@@ -90,7 +90,7 @@ where
     grpc.unary(Request::new(question), path, codec).await.map(tonic::Response::into_inner)
 }
 
-/// The connection is made in the member's own host.
+/// Connects from inside the member's network namespace.
 async fn channel(member: &Member) -> Result<Channel> {
     let (host, address) = (member.host.clone(), member.clients);
     let connect = tower::service_fn(move |_| {

@@ -16,7 +16,7 @@ use super::Store;
 /// Above any document that is measured, and the daemon's own limit.
 const MESSAGE_LIMIT: usize = 32 << 20;
 
-/// A configuration of one virtual server. What its first two real servers weigh tells its number.
+/// A configuration of one virtual server. Its first two real servers' weights encode a number.
 #[derive(Clone)]
 pub(super) struct Document {
     config: Config,
@@ -24,7 +24,7 @@ pub(super) struct Document {
 }
 
 impl Document {
-    /// Of about so many bytes, as it is sent and logged.
+    /// Builds a document of about `bytes` bytes, in the encoding that is sent and logged.
     pub(super) fn new(bytes: usize) -> Result<Document> {
         let size_of = |real_servers: usize| {
             let config = config(&toml(1, real_servers))?;
@@ -50,7 +50,7 @@ impl Document {
     }
 }
 
-/// Virtual servers of an instance whose interface is nobody's, so that nothing is bound.
+/// Virtual servers of an instance whose interface no host has, so that nothing is bound.
 pub(super) fn toml(virtual_servers: usize, real_servers: usize) -> String {
     let mut text = "[instance.web]\nvirtual_router_id = 1\ninterface = \"none\"\n\
         virtual_ipaddress = [\"10.92.1.1\"]\n"

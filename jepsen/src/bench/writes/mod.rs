@@ -1,8 +1,8 @@
 //! Writes to three members on one machine: how long one takes, and how many there are a second.
 //!
-//! A write is a whole configuration of some size here, and a value of the same size in Debian's
-//! etcd, in the same run, on the same disk: without TLS between its members, and with it, as it is
-//! here always. Each is asked of the leader, over one HTTP/2 connection that all writers share.
+//! A write is a whole configuration for Leasehold, and a value of the same size for Debian's etcd,
+//! in the same run and on the same disk. etcd runs without and with TLS between members; Leasehold
+//! always uses TLS. Writes go to the leader, over one HTTP/2 connection that all writers share.
 
 pub mod changes;
 mod documents;
@@ -91,7 +91,7 @@ fn failed(error: impl std::fmt::Display) -> LabError {
     LabError::Argument(error.to_string())
 }
 
-/// Whoever takes values, each in place of the one before.
+/// A store under test, in which each write replaces the previous value.
 trait Store: Clone + Send + 'static {
     /// Writes the value with this number; true when it is acknowledged.
     fn write(&mut self, number: u64) -> impl Future<Output = bool> + Send;

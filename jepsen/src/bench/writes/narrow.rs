@@ -41,7 +41,7 @@ pub struct Row {
     applied: std::result::Result<Duration, String>,
     /// The longest silence until every member has the document and is at rest.
     silence_ns: u64,
-    /// The part of it in which the observer was too late to ask.
+    /// The part of that silence in which the observer was late and sent no probe.
     unasked_ns: u64,
     /// The longest silence while the virtual servers are removed again.
     removal_ns: u64,

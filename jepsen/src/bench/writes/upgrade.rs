@@ -38,7 +38,7 @@ pub struct Row {
     acknowledged: usize,
     /// Refused or in doubt, as all are on a member that is down.
     failed: usize,
-    /// Of all that were acknowledged so far.
+    /// Changes acknowledged so far that are missing from the configuration.
     lost: usize,
     silence_ns: u64,
     /// Since the beginning.

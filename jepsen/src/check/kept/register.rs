@@ -1,11 +1,11 @@
-//! The register that configurations are, one operation after the other.
+//! The sequential specification of the configuration register.
 
 use stateright::semantics::SequentialSpec;
 
 use crate::history::{Revision, Version};
 
-/// What is in force. A write in doubt tells nobody its revision, and what precedes a window is not
-/// known: then some revision from this one on, which the next answer names.
+/// The configuration in force. After a write in doubt or at the start of a window, `revision` is
+/// only a lower bound (`is_named` is false) until the next reply names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Register {
     revision: Revision,
@@ -13,7 +13,7 @@ pub(super) struct Register {
     value: Option<u64>,
 }
 
-/// What is asked of it.
+/// An operation on the register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ask {
     Read,
@@ -57,7 +57,7 @@ impl Register {
         self.value.is_none_or(|it| it == value)
     }
 
-    /// Goes on as it was answered to be.
+    /// Sets the state to what a reply reported.
     fn is(&mut self, revision: Revision, value: Option<u64>) {
         *self = Register { revision, is_named: true, value };
     }
@@ -67,7 +67,7 @@ impl SequentialSpec for Register {
     type Op = Ask;
     type Ret = Answer;
 
-    /// What an operation in doubt does if it takes effect; if it would not, it need not take place.
+    /// Applies an operation in doubt. The search covers the case of no effect by leaving it out.
     fn invoke(&mut self, ask: &Ask) -> Answer {
         let now = self.revision;
         match *ask {
@@ -79,7 +79,7 @@ impl SequentialSpec for Register {
                 }
             }
         }
-        // Nobody was told.
+        // A placeholder: the client got no reply.
         Answer::Made(now)
     }
 
@@ -92,7 +92,7 @@ impl SequentialSpec for Register {
             }
             (Ask::Write { value }, Answer::Made(revision)) => {
                 self.is(revision, Some(value));
-                // The document in force already makes no revision.
+                // Applying the document that is already in force makes no new revision.
                 let found = before.may_be(revision) && before.may_have(value);
                 found || before.revision < revision
             }

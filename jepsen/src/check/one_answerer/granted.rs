@@ -1,4 +1,4 @@
-//! Proof 2: answers against the grants that were told.
+//! Proof 2: checks replies against the grants that members reported.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -15,15 +15,15 @@ const APPLIED: &str = "log";
 #[derive(Debug, Default)]
 pub(super) struct Grants {
     holders: BTreeMap<u64, BTreeSet<String>>,
-    /// When a member that applied a grant said so first, which is before anybody can answer by it.
+    /// By epoch, when a member first logged applying the grant. No reply under it can be earlier.
     applied: BTreeMap<u64, Nanos>,
     error_ns: Nanos,
-    /// From when on an epoch is the least that anybody may answer by, in the order of time.
+    /// Sorted by time: from each instant on, the lowest epoch under which a director may reply.
     floors: Vec<(Nanos, u64)>,
 }
 
 impl Grants {
-    /// `error_ns`: by how much a question's instant and that of a telling may be apart.
+    /// `error_ns` is the maximum error between a probe's timestamp and a report's.
     pub(super) fn of(told: &[Told], group: &str, error_ns: Nanos) -> Grants {
         let mut grants = Grants { error_ns, ..Grants::default() };
         for told in told.iter().filter(|told| told.group == group) {
@@ -32,7 +32,7 @@ impl Grants {
                 let first = grants.applied.entry(told.epoch).or_insert(told.seen_ns);
                 *first = told.seen_ns.min(*first);
             }
-            // Whoever knows of a grant knows that all older ones were over when it was made.
+            // A reported grant proves that all older grants had ended.
             let floor = match told.word {
                 Word::Holds | Word::Serves => told.epoch,
                 Word::Ended => told.epoch + 1,
@@ -55,7 +55,7 @@ impl Grants {
         let mut floors = self.floors.iter().peekable();
         let mut floor = 0;
         let mut whose: Option<&Answer> = None;
-        // Answers whose end is not certainly past yet, with their epochs.
+        // Replies that do not yet certainly precede the current probe, with their epochs.
         let mut recent: BinaryHeap<Reverse<(Nanos, u64, usize)>> = BinaryHeap::new();
         for (at, answer) in answers.iter().enumerate() {
             while let Some((_, epoch)) = floors.next_if(|(known_ns, _)| *known_ns < answer.sent_ns)
@@ -93,7 +93,7 @@ impl Grants {
         runs.iter().map(|run| self.violation(vip, run)).collect()
     }
 
-    /// Whether the grant was there when the answer was given at the latest.
+    /// Whether the grant may have been applied by the latest time at which the reply was sent.
     fn could_be(&self, epoch: u64, answer: &Answer) -> bool {
         let applied = self.applied.get(&epoch);
         applied.is_none_or(|first_ns| first_ns.saturating_sub(self.error_ns) <= answer.until_ns)
@@ -119,14 +119,14 @@ impl Grants {
     }
 }
 
-/// Answers of one director that nothing explains, without an explained one of its between.
+/// Consecutive replies of one director that no grant explains.
 struct Run {
     by: String,
     first_ns: Nanos,
     last_ns: Nanos,
     answers: usize,
     floor: u64,
-    /// Whose answer it was that showed the newer epoch.
+    /// The other director whose reply showed the newer epoch.
     after: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Proofs of one kind that follow each other closely, told as one.
+//! Merges closely spaced violations of one kind into one incident.
 
 use std::net::IpAddr;
 
@@ -11,12 +11,12 @@ const QUIET_NS: Nanos = 1_000_000_000;
 /// Proofs of two directors against each other.
 #[derive(Debug)]
 pub(super) struct Incident {
-    /// Whom it is about: in no order.
+    /// The two directors, sorted by name.
     who: [String; 2],
     first_ns: Nanos,
     last_ns: Nanos,
     proofs: usize,
-    /// Of the first.
+    /// The description of the first proof.
     what: String,
 }
 
@@ -24,7 +24,7 @@ pub(super) struct Incident {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Doubled {
     pub vip: IpAddr,
-    /// The first question that both answered, and the last before a second without one.
+    /// The first probe that both answered. A second without such a probe ends the period.
     pub first_ns: Nanos,
     pub last_ns: Nanos,
     pub questions: usize,

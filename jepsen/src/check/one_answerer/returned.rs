@@ -15,7 +15,7 @@ struct Return<'a> {
     again: &'a Answer,
 }
 
-/// Accuses whoever is back within less than `quickest_ns`; 0 accuses nobody.
+/// Reports each director that answers again within less than `quickest_ns`; 0 disables this.
 pub(super) fn judge(
     vip: IpAddr,
     answers: &[Answer],
@@ -24,7 +24,7 @@ pub(super) fn judge(
 ) {
     let mut incidents = Vec::new();
     for Return { before, between, again } in returns(answers) {
-        // The widest that the record allows: an honest return takes at least this long.
+        // The longest duration that the timestamps allow, so a valid return is never reported.
         let took_ns = again.until_ns.saturating_sub(before.sent_ns);
         if took_ns < quickest_ns {
             let who = [before.by.clone(), between.by.clone()];
@@ -52,8 +52,8 @@ pub(super) fn count(answers: &[Answer]) -> usize {
 /// Each return once: the first answer of it. `answers` are in the order of their questions.
 fn returns(answers: &[Answer]) -> Vec<Return<'_>> {
     let mut found = Vec::new();
-    // Of each director the last answer that is certainly past, with, of each other, the last that
-    // certainly preceded that.
+    // For each director: its last reply that is certainly past, and each director's last reply that
+    // certainly preceded that reply.
     let mut past: BTreeMap<&str, (usize, BTreeMap<&str, usize>)> = BTreeMap::new();
     let mut recent: BinaryHeap<Reverse<(Nanos, usize)>> = BinaryHeap::new();
     let mut preceding: BTreeMap<usize, BTreeMap<&str, usize>> = BTreeMap::new();

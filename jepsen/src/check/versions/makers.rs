@@ -1,22 +1,22 @@
-//! Who made each revision: exactly one write, which must have begun before anybody knew of it.
+//! Each revision must come from exactly one write, which began before any client saw it.
 //!
-//! A revision that no answered write claims was made by one in doubt. Which one is a matching:
-//! each makes at most one revision, with its own document, and a `cas` only right after the
-//! revision that it names. Any choice does, since a maker's end is open. A `cas` in doubt on a
-//! revision that nobody was told of may follow another write in doubt: that is let pass, since a
-//! client that names what nobody was told of has guessed.
+//! A revision that no answered write claims must come from a write in doubt. That is a bipartite
+//! matching: each write makes at most one revision, with its own document, and a `cas` only right
+//! after the revision that it names. Any matching will do, since a write in doubt has no end time.
+//! A `cas` in doubt on a revision that no client saw may follow another write in doubt: this is
+//! accepted, since the client can only have guessed that revision.
 
 use std::collections::BTreeMap;
 
 use super::{Call, Known, Order, Part, describe};
 use crate::history::{F, Revision};
 
-/// A write that may have made a revision, whenever.
+/// A write in doubt, which may have made a revision at any time after it began.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Doubtful<'a> {
     call: Call<'a>,
     value: u64,
-    /// Of a `cas`: right after this revision only.
+    /// For a `cas`, the revision that its own must directly follow.
     after: Option<Revision>,
 }
 
@@ -25,7 +25,7 @@ struct Orphan<'a> {
     revision: Revision,
     value: Option<u64>,
     previous: Option<Revision>,
-    /// Who proves that it was in force, and by when.
+    /// The call that proves that the revision was in force, and by when.
     proof: Call<'a>,
 }
 
@@ -93,7 +93,7 @@ pub(super) fn choose<'a>(
             }
             continue;
         }
-        // Of several that applied the same document the earliest binds least; the others found it.
+        // Take the earliest call that applied this document as its maker; the others found it.
         let applied = by(Part::Applied).map(|(_, call)| call).min_by_key(|call| call.after());
         if applied.is_some_and(|call| call.after() < proof.before()) {
             continue;
@@ -109,7 +109,7 @@ pub(super) fn choose<'a>(
     accused
 }
 
-/// The orphans that are left when as many as can be have a maker of their own: augmenting paths.
+/// The orphans that a maximum matching, found by augmenting paths, leaves without a maker.
 fn unmatched(orphans: &[Orphan<'_>], order: &Order<'_>) -> Vec<usize> {
     let mut child_of: BTreeMap<usize, usize> = BTreeMap::new();
     let mut left = Vec::new();
@@ -134,7 +134,7 @@ fn unmatched(orphans: &[Orphan<'_>], order: &Order<'_>) -> Vec<usize> {
             left.push(nth);
             continue;
         };
-        // Hand makers on, back to the orphan that has none.
+        // Reassign the makers along the augmenting path, back to the unmatched orphan.
         loop {
             let orphan = reached[&maker];
             let own = child_of.iter().find(|(_, child)| **child == orphan).map(|(own, _)| *own);
