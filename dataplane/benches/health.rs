@@ -22,7 +22,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::time::{ClockId, clock_gettime};
 use server::{HOST, Nginx, certificates};
 
-/// Checks under way at the same time.
+/// Number of concurrent checks.
 const SIDE_BY_SIDE: usize = 64;
 
 fn main() {
@@ -89,7 +89,7 @@ fn row(what: &str, check: &Check, real: SocketAddr, checks: usize, side_by_side:
     let rounds = checks / side_by_side;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (cpu, wall) = runtime.expect("a runtime").block_on(async {
-        // The first of each is another: a whole handshake, a cold path.
+        // Warm up: each prober's first check has a full handshake and a cold path.
         join_all(probers.iter().map(Prober::ask)).await;
         let (cpu, begun) = (cpu_time(), Instant::now());
         join_all(probers.iter().map(|prober| async {
@@ -109,7 +109,7 @@ fn row(what: &str, check: &Check, real: SocketAddr, checks: usize, side_by_side:
     );
 }
 
-/// Of this thread.
+/// CPU time used by this thread.
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("a clock of this kernel").into()
 }

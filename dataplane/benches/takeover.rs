@@ -1,7 +1,7 @@
 //! How exact the fence's deadlines are, and what a takeover of many VIPs costs.
 //!
 //! `cargo bench -p leasehold-dataplane --bench takeover [-- ROUNDS VIPS]`, as root. A client in
-//! another namespace asks without pause; what it hears is held against the deadline.
+//! another namespace probes continuously; the replies are compared with the deadline.
 
 #![allow(clippy::unwrap_used, reason = "a bench that fails has failed")]
 #![allow(clippy::print_stdout, reason = "its output is what it is for")]

@@ -46,7 +46,7 @@ impl Journal {
     /// another network namespace. An unreadable file or invalid lines are logged and skipped.
     ///
     /// # Errors
-    /// Where `/proc` tells neither the boot nor the network namespace.
+    /// If either the boot ID or the network namespace cannot be read from `/proc`.
     pub fn open(path: &Path) -> io::Result<Self> {
         let home = home()?;
         let mut journal = Self {

@@ -87,7 +87,7 @@ async fn nonsense_and_silence_are_no_answer() {
     assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");
 }
 
-/// Each page may take the whole time: three of them take longer than one may.
+/// The timeout applies per page: three pages together may exceed it.
 #[tokio::test]
 async fn the_time_is_for_each_page_and_not_for_all() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

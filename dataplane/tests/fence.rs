@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_secs(5);
 const BOTH: [IpAddr; 2] = [IpAddr::V4(VIP), IpAddr::V6(VIP6)];
 
-/// Asks until `deadline` is past, and then fails if an answer still comes.
+/// Probes until `deadline` has passed, then fails if a reply still arrives.
 fn silent_after(client: &bed::Client, vip: IpAddr, deadline: BootNanos) {
     while boot_now() < deadline {
         client.asks(vip, Duration::from_millis(5));
@@ -197,7 +197,7 @@ fn what_is_not_a_closed_vips_passes() {
         assert!(client.reaches(own), "{own}");
     }
     client.send(&ipv4(&client, DIRECTOR_IP, 0));
-    // What the VIP's holder, elsewhere, says: the director must hear it.
+    // An announcement from the VIP's holder on another host must reach the director.
     client.send(&announcement(VIP.into(), client.mac, false));
     client.send(&announcement(VIP6.into(), client.mac, false));
     assert_eq!(fence.gate().unwrap().drops().unwrap(), Default::default());

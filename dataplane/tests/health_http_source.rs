@@ -29,7 +29,7 @@ fn listen(bed: &Bed, address: SocketAddr) -> Receiver<SocketAddr> {
         // Of the queue, as the connection itself may be gone and nobody's peer.
         while let Ok((mut stream, peer)) = listener.accept() {
             tell.send(peer).expect("a test");
-            // A TCP_CHECK sends nothing, and is gone.
+            // A `TCP_CHECK` closes without sending anything.
             if stream.read(&mut [0; 1024]).is_ok_and(|length| length > 0) {
                 stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").expect("a reader");
             }
@@ -146,7 +146,7 @@ fn connections() -> Vec<String> {
 /// As the kernel's table has it.
 const TIME_WAIT: &str = "06";
 
-/// What ends the server of the next test; no request is as short.
+/// The message that stops the next test's server; shorter than any request.
 const LAST: &[u8] = b"last";
 
 #[test]

@@ -1,4 +1,4 @@
-//! Where the fence hangs: every kind of device, either kind of hook, and what others do to it.
+//! Attaching the fence: every device type, both hook types, and outside interference.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test may fail it too")]
 
@@ -136,7 +136,7 @@ fn a_new_interface_is_unguarded_until_it_is_seen_to() {
         let (fence, seen_to) = attach_all(&bed, fence);
         assert_eq!(seen_to, ["eth1"]);
 
-        // Gone and come again, under the same name and maybe the same number.
+        // The interface is deleted and recreated with the same name, and maybe the same index.
         bed::ip(&format!("-n {} link del eth1", bed.director));
         bed.wire("eth1");
         let (_, seen_to) = attach_all(&bed, fence);
@@ -214,7 +214,7 @@ fn a_map_of_another_shape_is_refused_and_left_alone() {
 fn a_fence_of_another_layout_is_closed_and_goes_once_this_one_has_its_vips() {
     let bed = Bed::new();
     drop(fence(&bed, Hook::Tcx));
-    // As an older version would have left it: its programs hang, its lease is open.
+    // The state an older version would leave: programs attached, lease open.
     let older = bed.pin_dir.join("layout0");
     std::fs::rename(bed.pin_dir.join("layout1"), &older).unwrap();
     bed.bind(VIP.into());

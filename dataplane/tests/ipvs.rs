@@ -119,7 +119,7 @@ fn timeouts_that_are_refused_hold_no_service_up() -> Result<()> {
         pass.timeouts = Some(LvsTimeouts { tcp: Some(u32::MAX), tcpfin: None, udp: None });
         assert_eq!(pass.put(&mut balancer)?.failures.len(), 0);
         assert_eq!(listed()?, BTreeSet::from([named("-t 10.0.0.1:80")]));
-        // The longest that may be configured; and 0 is no wish.
+        // The largest configurable timeout; 0 leaves a timeout unchanged.
         pass.timeouts = Some(LvsTimeouts { tcp: Some(2_147_483), tcpfin: Some(0), udp: Some(7) });
         pass.put(&mut balancer)?;
         let is = Ipvs::open().map_err(any)?.client().timeouts().map_err(any)?;

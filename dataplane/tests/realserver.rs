@@ -1,4 +1,4 @@
-//! A machine made a real server and unmade, among what other hands do to it meanwhile.
+//! Setting up and tearing down a real server, with outside changes in between.
 
 use std::net::IpAddr;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! A director and a client, each in a network namespace of its own, on one wire.
 //!
-//! The client asks by raw frames, so that no neighbour table stands between a test and the truth.
+//! The client probes with raw frames, so that no neighbour cache affects the results.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 #![allow(clippy::unwrap_used, reason = "a test that has no bed has failed")]
@@ -82,7 +82,7 @@ impl Bed {
         in_ns(&self.director, body)
     }
 
-    /// Asks for the VIP from the client, on `eth0`.
+    /// An observer that probes the VIP from the client's `eth0`.
     pub(crate) fn client(&self) -> Client {
         Client::new(&self.client, "eth0")
     }
@@ -198,7 +198,7 @@ impl Client {
         send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).unwrap();
     }
 
-    /// Sends what the fence may drop: the kernel then says ENOBUFS.
+    /// Sends a frame that the fence may drop, in which case the kernel returns `ENOBUFS`.
     pub(crate) fn offer(&self, frame: &[u8]) -> bool {
         send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).is_ok()
     }
@@ -250,7 +250,7 @@ impl Client {
         Solicitation { source: CLIENT_IP6, source_mac: self.mac, target: vip }.frame()
     }
 
-    /// Asks once, and waits for the answer; false after `patience`.
+    /// Probes once and waits for the reply; false after `patience`.
     pub(crate) fn asks(&self, vip: IpAddr, patience: Duration) -> bool {
         let question = match vip {
             IpAddr::V4(vip) => self.arp_question(vip),
@@ -260,7 +260,7 @@ impl Client {
         self.hears(patience, |frame| self.is_answer(frame, vip)).is_some()
     }
 
-    /// Asks again and again until there is an answer; false only after seconds.
+    /// Probes repeatedly until a reply arrives; false only after several seconds.
     pub(crate) fn reaches(&self, vip: IpAddr) -> bool {
         (0..100).any(|_| self.asks(vip, Duration::from_millis(50)))
     }
@@ -301,7 +301,7 @@ impl Client {
 
 /// The instant of a wall-clock time: nothing steps that clock during a test.
 fn boot_time_of(wall: Duration) -> BootNanos {
-    // Both clocks are read until no one came between, or the difference would be someone else's.
+    // Retry until both clocks are read without preemption, which would skew their offset.
     loop {
         let before = boot_now();
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();

@@ -33,7 +33,7 @@ fn code(asked: &Result<(), CheckError>) -> String {
     }
 }
 
-/// A server that sends `answers(question)` to whoever asks.
+/// A server that replies to each query with `answers(question)`.
 async fn serve(
     answers: impl Fn(&[u8]) -> Vec<Vec<u8>> + Send + 'static,
 ) -> (SocketAddr, JoinHandle<()>) {
@@ -45,7 +45,7 @@ async fn serve(
         for answer in answers(&question[..length]) {
             socket.send_to(&answer, peer).await.expect("somebody listens");
         }
-        // The port stays taken: nobody says that it is not.
+        // Keep the port bound, so that the kernel sends no port unreachable.
         std::future::pending::<()>().await;
     });
     (address, server)
@@ -156,7 +156,7 @@ async fn errors_silence_and_names_that_are_none() {
     assert!(said.contains("a part between two dots of `www..example.com` is empty"), "{said}");
 }
 
-/// A server that answers the question before: each question has an id and a port of its own.
+/// The server replies to the previous query: each query must have its own ID and port.
 #[tokio::test]
 async fn a_late_answer_answers_nothing_later() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");

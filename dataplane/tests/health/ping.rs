@@ -27,7 +27,7 @@ fn in_client(bed: &Bed, words: &str) {
     run("ip", &format!("netns exec {} {words}", bed.client));
 }
 
-/// Lets `who` have datagram sockets. The rest have raw ones.
+/// Allows ICMP datagram sockets for the group range `who`. Other groups use raw sockets.
 fn allow(bed: &Bed, who: &'static str) {
     let written = move || std::fs::write("/proc/sys/net/ipv4/ping_group_range", who);
     bed.on_director(written).expect("root");
@@ -74,7 +74,7 @@ fn an_echo_comes_back_or_is_dropped_or_can_not_get_there() {
     }
 }
 
-/// Half of them ask one who answers, and half one who does not, all at the same time.
+/// Concurrent checks: half probe a host that replies, and half a silent host.
 #[test]
 fn a_thousand_at_once_do_not_take_each_other_s_replies() {
     let bed = Bed::new();
@@ -115,7 +115,7 @@ fn a_thousand_at_once_do_not_take_each_other_s_replies() {
     }
 }
 
-/// Echo replies that nobody asked for, with every identifier that there is.
+/// Unsolicited echo replies, with every possible identifier.
 #[test]
 fn what_is_no_reply_to_the_question_is_passed_over() {
     let bed = Bed::new();
@@ -143,11 +143,11 @@ fn errors_of_others_requests_are_passed_over() {
         // A host that can't be reached, and the header and echo that could not reach it.
         let mut error = vec![3, 1, 0, 0, 0, 0, 0, 0, 0x45, 0, 0, 44, 0, 1, 0, 0, 64, 1, 0, 0];
         error.extend([10, 77, 0, 1, 10, 88, 1, 1]);
-        // Its sequence is another's than ours, but for one in 65536.
+        // Its sequence number differs from ours, except once in 65536 times.
         error.extend([8, 0, 0, 0, high, low, 0, 7]);
         error
     });
-    // A raw socket hears of all of them; to the other kind the kernel gives only its own.
+    // A raw socket receives all these errors; a datagram socket receives only its own.
     allow(&bed, NOBODY);
     let silent = asked(&bed, "10.88.1.1:80", ping(500));
     assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");

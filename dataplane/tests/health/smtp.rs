@@ -23,7 +23,7 @@ fn smtp(helo_name: &str, hosts: &[SocketAddr]) -> Check {
     Check { connect_timeout_ms: 2000, ..Check::new(kind) }
 }
 
-/// What a server sends: first of all, and then after each line that it hears.
+/// What a server sends: its greeting, then a reply to each line received.
 type Says = Vec<&'static [u8]>;
 
 /// A server for one connection; hands back what it heard, and from whom.
@@ -108,7 +108,7 @@ async fn the_conversation_is_keepalived_s() {
             b"250-a\r\n250-b\r\n250 c\r\n",
             b"221-\r\n221\r\n",
         ],
-        // Its word on QUIT does not matter.
+        // The reply to QUIT does not matter.
         [b"220 mx1\r\n", b"250 hello\r\n", b"500 no such command\r\n"],
     ] {
         told(&says).await.expect("it is well");
@@ -189,7 +189,7 @@ async fn silence_is_told_with_its_step_and_what_there_was() {
 
 #[tokio::test]
 async fn the_time_is_for_each_whole_reply() {
-    // Each reply takes almost half of it, and the three together more than one may.
+    // Each reply takes almost half the timeout, so the three together exceed it.
     let says: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
     let (address, _server) = serve(says, LIMIT.mul_f64(0.45)).await;
     ask(&smtp("lb", &[]), address).await.expect("each was in time");

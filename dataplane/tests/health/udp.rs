@@ -118,7 +118,7 @@ fn hosts_and_networks_that_nobody_leads_to_are_told_of() {
         ask(&udp(b"x", None, 20_000), "10.77.0.77:53".parse().expect("an address")).await
     });
     assert!(matches!(asked, Err(CheckError::Connect(..))), "{asked:?}");
-    // What is dropped on the way is not told of.
+    // A packet dropped in transit produces no ICMP error.
     run("ip", &format!("netns exec {client} nft add table inet t"));
     run(
         "ip",

@@ -1,4 +1,4 @@
-//! What is asked, and which answers are good.
+//! The requests that a check sends, and the responses that it accepts.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use leasehold_model::{Digest, HttpCheck, HttpVersion, Pattern, Url};
 
 use super::{ask, fault, pages, request, says, serve, url, version};
 
-/// A server that is well, and what it is asked.
+/// A healthy server, and the requests that it receives.
 fn listens() -> (SocketAddr, mpsc::Receiver<String>) {
     let (tell, told) = mpsc::sync_channel(100);
     let address = serve(move |mut stream| {

@@ -27,7 +27,7 @@ fn with_digest() -> HttpCheck {
     pages(vec![Url { digest: Some(Digest::Md5([0; 16])), ..url("/") }])
 }
 
-/// Says one byte after the other, until nobody listens.
+/// Sends one byte at a time until the client disconnects.
 fn trickle(stream: &mut TcpStream, bytes: &[u8]) {
     for byte in bytes.iter().cycle() {
         let said = stream.write_all(&[*byte]);
@@ -52,7 +52,7 @@ fn a_refusal_is_one_at_once() {
     }
 }
 
-/// A queue that is full: the kernel drops what would connect, as a dead machine does.
+/// With a full accept queue the kernel drops SYNs, so the server looks dead.
 #[test]
 fn a_black_hole_is_silent_for_the_time_of_a_connection() {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
@@ -72,7 +72,7 @@ fn a_black_hole_is_silent_for_the_time_of_a_connection() {
     assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");
 }
 
-/// The kernel accepts for a program that does not come to it.
+/// The kernel completes the handshake while the server is too busy to call `accept`.
 #[test]
 fn a_program_that_does_not_accept_is_silent_and_its_port_is_open() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -172,7 +172,7 @@ fn a_huge_body_ends_the_question_where_it_is_to_be_held() {
     let address = serve(move |mut stream| {
         request(&mut stream);
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").expect("a reader");
-        // 16 MiB, or until nobody listens.
+        // 16 MiB, or until the client disconnects.
         let _ = (0..256).try_for_each(|_| stream.write_all(&chunk));
     });
     assert!(matches!(fault(ask(with_body(), address)), HttpFault::BodyTooLong));

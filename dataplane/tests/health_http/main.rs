@@ -17,10 +17,10 @@ use leasehold_dataplane::health::{CheckError, HttpError, HttpFault, Prober};
 use leasehold_model::{Check, CheckKind, HttpCheck, HttpVersion, TlsCheck, Url};
 use nix::sched::{CloneFlags, unshare};
 
-/// What a server that is well answers within, also on a machine that is busy with other tests.
+/// A timeout that a healthy server meets, even on a machine busy with other tests.
 const PATIENT: Duration = Duration::from_secs(20);
 
-/// For what is to run out.
+/// A timeout for checks that are expected to time out.
 const SHORT: Duration = Duration::from_millis(300);
 
 pub(crate) fn url(path: &str) -> Url {
@@ -90,7 +90,7 @@ pub(crate) fn says(answer: impl Into<Vec<u8>>) -> SocketAddr {
     let answer = answer.into();
     serve(move |mut stream| {
         request(&mut stream);
-        // Who asks may have heard enough.
+        // The client may already have closed the connection.
         let _ = stream.write_all(&answer);
     })
 }
@@ -105,7 +105,7 @@ pub(crate) fn request(stream: &mut TcpStream) -> String {
     String::from_utf8_lossy(&request).into_owned()
 }
 
-/// Waits for the other end to close, for as long: true where it did.
+/// Waits up to `limit` for the peer to close; true if it did.
 pub(crate) fn closes_within(stream: &mut TcpStream, limit: Duration) -> bool {
     stream.set_read_timeout(Some(limit)).expect("more than none");
     match stream.read(&mut [0; 1024]) {

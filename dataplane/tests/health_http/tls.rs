@@ -136,7 +136,7 @@ fn the_name_is_sent_where_it_is_to_be_and_both_versions_are_spoken() {
     }
 }
 
-/// A resumed session shows no certificate: only who trusts any may resume.
+/// A resumed session shows no certificate, so only a check that trusts any may resume.
 #[test]
 fn sessions_are_resumed_only_where_any_certificate_will_do() {
     own_network();

@@ -34,7 +34,7 @@ fn a_status_is_judged_as_in_the_other_versions() {
 fn a_server_of_an_older_version_is_found_out() {
     let address = serve(|mut stream| {
         hears(&mut stream);
-        // Who asks may have gone by the first word.
+        // The client may disconnect after the first bytes.
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
     });
     let asked = fault(ask(version(HttpVersion::Http2), address));

@@ -1,4 +1,4 @@
-//! What one side's sockets send, the other side's hear.
+//! Packets sent by one host's sockets are received by the other host's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

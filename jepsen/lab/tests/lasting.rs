@@ -28,7 +28,7 @@ fn pair(subnet: &str) -> Result<Pair> {
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let mut told = Vec::new();
-            // Whoever goes away early wants no answer.
+            // A client that disconnects early needs no reply.
             let _ = stream.read_to_end(&mut told).and_then(|_| stream.write_all(&told));
         }
     });
@@ -36,7 +36,7 @@ fn pair(subnet: &str) -> Result<Pair> {
 }
 
 impl Pair {
-    /// Tells so many bytes and hears them again; how long that took.
+    /// Sends `bytes` bytes and reads the echo; returns the time taken.
     fn echo(&self, bytes: usize) -> Result<std::io::Result<Duration>> {
         self.one.enter(|| {
             let begun_ns = now_ns();

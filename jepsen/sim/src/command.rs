@@ -132,6 +132,6 @@ fn many(args: &Args) -> ExitCode {
 }
 
 fn say(line: &str) {
-    // Where nobody reads, there is nobody to tell.
+    // If stdout is closed, there is nowhere to report the error.
     drop(writeln!(std::io::stdout(), "{line}"));
 }

@@ -75,7 +75,7 @@ impl Disk {
         self.lock().hangs = true;
     }
 
-    /// The next batch fails, and nobody knows how much of it is there.
+    /// The next batch fails, leaving an unknown part of it written.
     pub(crate) fn fail(&self) {
         self.lock().fails = true;
     }

@@ -147,7 +147,7 @@ impl Host {
 
     pub(crate) fn ask(&self, errand: Errand) {
         if let Some(daemon) = &self.daemon {
-            // Where nobody answers for long, an operator's patience ends too.
+            // Drop the request if the daemon's queue is full, as an operator would give up.
             let _ = daemon.errands.try_send(errand);
         }
     }

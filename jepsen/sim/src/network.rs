@@ -138,7 +138,7 @@ impl Network {
         std::mem::replace(&mut inner.under_way, later).into_values().collect()
     }
 
-    /// Whoever waits for this answer, if that life still lasts.
+    /// The caller waiting for this reply, if that run of the daemon is still alive.
     pub(crate) fn waiter(&self, to: Life, id: u64) -> Option<oneshot::Sender<Answer>> {
         let mut inner = self.lock();
         let (of, _) = inner.waiting.get(&id)?;
@@ -148,7 +148,7 @@ impl Network {
         inner.waiting.remove(&id).map(|(_, waiter)| waiter)
     }
 
-    /// A life has ended: nobody waits for its answers.
+    /// Drops the pending calls of a daemon run that has ended.
     pub(crate) fn forget(&self, life: Life) {
         self.lock().waiting.retain(|_, (of, _)| *of != life);
     }
@@ -187,7 +187,7 @@ impl Inner {
     }
 }
 
-/// One life's way out.
+/// The outgoing transport of one run of a daemon.
 pub(crate) struct Wires {
     pub(crate) life: Life,
     pub(crate) network: Network,

@@ -4,7 +4,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// What was said first. Every seed has a process to itself.
+/// The first panic's message. Every seed has a process to itself.
 static FIRST: Mutex<Option<String>> = Mutex::new(None);
 
 /// From here on panics are kept, and printed as before.
@@ -17,7 +17,7 @@ pub(crate) fn watch() {
     }));
 }
 
-/// The first since the last look.
+/// Takes the first panic's message since the previous call.
 pub(crate) fn take() -> Option<String> {
     FIRST.lock().unwrap_or_else(PoisonError::into_inner).take()
 }

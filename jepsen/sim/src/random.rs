@@ -1,4 +1,4 @@
-//! The one source of chance: everything that a run throws dice for follows from its seed.
+//! The only source of randomness: every random choice in a run follows from its seed.
 
 /// SplitMix64.
 #[derive(Clone, Debug)]

@@ -42,7 +42,7 @@ pub struct Settings {
     pub plant: Option<Plant>,
 }
 
-/// What came of it.
+/// The result of a run.
 pub struct Outcome {
     pub simulated: u64,
     pub violation: Option<Violation>,
@@ -80,7 +80,7 @@ enum Phase {
     Healing { since: u64, asked: u64 },
 }
 
-/// What is to happen to a host later, if it is still the same life.
+/// A deferred action on a host, valid only for the same run of its daemon.
 enum Later {
     /// The guard of a dead daemon does its work.
     Guard { host: usize, leads: bool },
@@ -201,7 +201,7 @@ impl Simulation {
                 Packet::Answer { to, id, answer, .. } => {
                     if let Some(waiter) = self.site.network.waiter(to, id) {
                         self.hosts[to.0].take_turn();
-                        // Whoever asked has given up.
+                        // The caller may have given up.
                         drop(waiter.send(answer));
                     }
                 }

@@ -33,7 +33,7 @@ pub(crate) struct Kernel {
     pub(crate) leads: bool,
 }
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, Debug)]
 pub struct Violation {
     /// In nanoseconds of the simulation.
@@ -101,7 +101,7 @@ impl World {
         self.violation.get_or_insert(Violation { at, what });
     }
 
-    /// Makes the addresses behind `host`'s fence these.
+    /// Replaces the addresses behind `host`'s fence with `vips`.
     pub(crate) fn set_vips(&mut self, host: usize, vips: BTreeMap<IpAddr, GroupId>) {
         if self.kernels[host].vips != vips {
             self.note(host, "vips", &json!(vips));

@@ -135,7 +135,7 @@ fn promises_are_kept_through_power_cuts() {
     }
 }
 
-/// Judges the judge: syncs that a disk confirms and does not do must cost promises.
+/// Tests the checker: a disk that confirms syncs without doing them must lose acknowledged writes.
 #[test]
 fn a_disk_that_lies_about_syncs_is_found_out() {
     let (root, mut events) = record(40, 0);

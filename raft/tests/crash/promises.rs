@@ -1,4 +1,4 @@
-//! What a process said it had been promised, and whether a store keeps it.
+//! The writes that the writer reported as durable, and whether a store still has them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ pub(crate) struct Promises {
 }
 
 impl Promises {
-    /// Takes in what was said. A line cut off by the kill promises nothing.
+    /// Parses the writer's output. A line truncated by the kill is ignored.
     pub(crate) fn hear(&mut self, said: &str) {
         let whole = said.rsplit_once('\n').map_or("", |(whole, _)| whole);
         for line in whole.lines() {

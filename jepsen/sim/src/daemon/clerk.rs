@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The configuration's counter of changes travels where nothing reads it.
 const COUNTER: &str = "changes";
 
-/// An operator's wish.
+/// An operator's request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Errand {
     /// One more change of the configuration, on top of the one in force.
@@ -31,7 +31,7 @@ pub(crate) enum Errand {
     Transfer,
 }
 
-/// What the cluster has promised to whoever asked.
+/// Results that the cluster has acknowledged to its clients.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// The nodes' numbers, by host. Known once a host was admitted.

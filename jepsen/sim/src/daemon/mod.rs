@@ -24,14 +24,14 @@ use crate::network::{Life, Network, Wires, address_of};
 use crate::plant::Plant;
 use crate::world::Shared;
 
-/// The services of one life, as the network finds them.
+/// The services of one run of the daemon, to which the network delivers calls.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) raft: RaftService<StateMachine>,
     pub(crate) lease: LeaseServer<LeaseService>,
 }
 
-/// What a life is made of.
+/// The components of one run of the daemon.
 #[derive(Clone)]
 pub(crate) struct Parts {
     pub(crate) life: Life,
@@ -62,7 +62,7 @@ pub(crate) async fn run(parts: Parts, errands: mpsc::Receiver<Errand>) {
     let why = match serve(&parts, errands).await {
         Ok(why) | Err(why) => why,
     };
-    // Where its files are is no part of what happened.
+    // Keep the directory's path out of the trace.
     let why = why.replace(&parts.dir.display().to_string(), "DIR");
     parts.world.lock().note(parts.host(), "daemon_ends", &json!(why));
     *parts.ended.lock().expect("nothing that holds this lock panics") = Some(why);

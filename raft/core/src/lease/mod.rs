@@ -2,87 +2,110 @@
 //!
 //! # The problem
 //!
-//! A director that answers for a VIP must know that no other does, while messages are lost, late,
-//! copied and out of order, processes are stopped, killed and started again, leaders come and go,
-//! and clocks agree on nothing but, roughly, how long a second is. It must go on answering while
-//! the leader is away, or each election would be an outage.
+//! A director that answers for a VIP must know that no other does. Messages may be lost, delayed,
+//! duplicated or reordered; processes may be stopped, killed or restarted; leaders change; and
+//! clocks agree only, roughly, on their rate. The director must also keep answering while there is
+//! no leader, or each election would be an outage.
 //!
-//! # Naive answers
+//! # Why simpler designs fail
 //!
-//! *The log says who holds it.* A node that is cut off reads an old log. *A grant in the log is
-//! good for a ttl.* From when? The reader may be late by any time; and each renewal would cost an
-//! fsync on every member. *The leader remembers.* It dies, and the next one must not guess. *The
-//! voters refuse elections while a lease is good.* A voter that restarted has forgotten, a leader
-//! that is transferred asks for no patience, and implementations have had holes here: nothing
-//! below rests on it.
+//! * *Read the holder from the log.* A partitioned node reads a stale log.
+//! * *Make a logged grant valid for a ttl.* The ttl has no known start, as a node may read the
+//!   entry arbitrarily late. Each renewal would also cost an fsync on every member.
+//! * *Keep leases in the leader's memory.* When the leader dies, its successor must not guess.
+//! * *Have voters refuse elections during a lease.* A restarted voter has forgotten the lease, a
+//!   leadership transfer skips the wait, and implementations have had bugs here. Nothing below
+//!   relies on such refusals.
 //!
-//! # What is done
+//! # The protocol
 //!
-//! `Grant` and `Release` are log entries; the index is the epoch. Renewals are not in the log.
+//! `Grant` and `Release` are log entries; a grant's index is its epoch. Renewals are not logged.
 //!
-//! * The [`Holder`] reads its clock, `t0`, before a renewal leaves, and may answer until
-//!   `t0 + ttl - margin` by that clock, if a leader says that the lease is good.
-//! * The leader's [`Grantor`] says so after a quorum confirmed, in a round that began after the
-//!   renewal arrived, that it leads, and if the state, with all applied that was committed when
-//!   the round began, has that epoch. It notes the instant, `last_ok`.
-//! * An epoch is over for the leader at `last_ok + ttl * (1 + drift) + margin` by its own clock.
-//!   Only then, or after a `Release`, does it propose a grant that replaces the epoch.
-//! * Between that proposal and its effect it approves nothing of the group ([`Grantor::block`]).
+//! 1. The [`Holder`] reads its clock, `t0`, before it sends a renewal. If a leader approves the
+//!    renewal, the holder may answer until `t0 + ttl - margin` by its own clock.
+//! 2. The leader's [`Grantor`] approves only if a quorum confirmed its leadership in a round that
+//!    began after the renewal arrived, and the epoch is in its state after it has applied every
+//!    entry committed when that round began. It records the time of approval as `last_ok`.
+//! 3. The leader considers the epoch expired at `last_ok + ttl * (1 + drift) + margin` by its own
+//!    clock. Only then, or after a `Release`, does it propose a grant that replaces the epoch.
+//! 4. From that proposal until it takes effect, the leader approves no renewal for the group
+//!    ([`Grantor::block`]).
 //!
 //! # Why one node answers at a time
 //!
-//! Take a deadline that node H wrote for epoch e, the renewal behind it (sent at t0, approved by
-//! leader L in a round with quorum Q), and the entry that ended e so that another could open.
+//! Take any deadline that holder H wrote for epoch e. It comes from a renewal that H sent at `t0`
+//! and that leader L approved in a round with quorum Q. We show that H has stopped answering under
+//! that deadline before another epoch can open. There are three cases, by the log entry that ended
+//! e. "Before" and "after" refer to real time, not to readings of different clocks.
 //!
-//! *A release by H, or by its guard*: H closed before it sent the release, and never opens e again
-//! (`Surrendered` has no way out; the guard waits until the daemon is gone; a daemon that starts
-//! has a higher incarnation and uses only epochs granted after it).
+//! ## Case 1: a release by H or its guard
 //!
-//! *A grant by L itself, in the same term*: the approval came before the proposal, or the block
-//! would have stopped it. So `last_ok >= t0`, as instants, and L waited a ttl of the slowest clock
-//! from there: H's deadline had passed. Were the approval made for a state that already has the
-//! grant, e would not have been in it.
+//! H closed its fence before the release was sent, and never reopens e: `Surrendered` is a final
+//! state, the guard waits until the daemon is gone, and a restarted daemon has a higher
+//! incarnation and uses only epochs granted after that incarnation began.
 //!
-//! *A grant by a later leader L2*: Q and the quorum that elected L2 share a voter V. V acknowledged
-//! L before it voted for L2, and after t0, as the round began after the renewal arrived. So L2 was
-//! elected after t0, and "ttl after my election" is late enough: [`Grantor::handle_elected`].
-//! Where several leaders and membership changes lie between, each handed on the same: a leader's
-//! quorum meets the next one's electors. To wait less, L2 asks a quorum when each last acknowledged
-//! a leader before it ([`takeover`]): V is among them, and says an instant after t0, or its start
-//! if it restarted since, which is later still. Four things are easy to get wrong there: a node
-//! that led acknowledged *itself*; a voter must have seen L2's vote when it answers, else it may
-//! yet acknowledge L; the voter sets must be those of the election, not ones that L2 made since;
-//! and the voter's clock may run faster than L2's.
+//! ## Case 2: a grant by L, in the same term
 //!
-//! *A grant judged by one leadership and logged by another* would break this: L2 may have approved
-//! renewals in between, and renewals do not change the epoch that the grant names. So a grant that
-//! rests on silence must be appended by the leadership that judged it, or not at all: the shell
-//! tells Raft which term it expects. A grant that was appended in time and is committed by a later
-//! leader is harmless: that leader applies it before its first confirmed round.
+//! L approved the renewal before it proposed the grant. It cannot have done so later: until the
+//! grant is applied, rule 4 blocks approval, and afterwards e is no longer in the state. So
+//! `last_ok` is no earlier than `t0`. From `last_ok`, L waited a ttl as the slowest clock measures
+//! it (rule 3), so H's deadline had passed.
 //!
-//! # Addresses
+//! ## Case 3: a grant by a later leader L2
 //!
-//! A lease covers the addresses that its group has in *the holder's* applied state, which may be
-//! old. An address that leaves a held group is therefore on `State::retiring` until that holder
-//! reports that its kernel follows the log that far, or until its epoch has *ended in the log*.
-//! Silence is not enough while the epoch is in force: the holder could come back with its old
-//! state, be confirmed, and open the address ([`Grantor::retired`]). And a report is about one
-//! departure: the address may come back and leave again.
+//! 1. Q and the quorum that elected L2 share a voter, V.
+//! 2. V acknowledged L after `t0`, because the round began after the renewal arrived.
+//! 3. V acknowledged L before it voted for L2, so L2 was elected after `t0`.
+//! 4. It is therefore safe for L2 to count the ttl from its election: [`Grantor::handle_elected`].
 //!
-//! That list names the group's holder at the time the address left. An earlier holder that is
-//! granted the group again may have a kernel that still reflects its earlier lease. So a node opens
-//! an epoch only once its kernel reflects the log up to that grant ([`Holder::handle_programmed`]):
-//! it has then removed every address that left earlier, and the list names it for every address
-//! that leaves later.
+//! If several leaders and membership changes lie between L and L2, the argument applies to each
+//! succession in turn: each leader's quorum intersects the quorum that elects the next.
 //!
-//! # What it rests on
+//! To shorten the wait, L2 asks a quorum of voters when each last acknowledged an earlier leader
+//! ([`takeover`]), and counts from the latest time reported. This quorum also shares a voter V
+//! with Q. V reports a time after `t0` or, if it has restarted since, its start time, which is
+//! later still. Four details are easy to get wrong:
 //!
-//! Clock *rates* of two members differ by at most `max_clock_drift_ppm`. All members count the same
-//! ttl. Leaders' quorums intersect as Raft's do; a vote that was given is on disk. The holder's
-//! commands are carried out in order by one thread, and the fence compares absolute instants, so a
-//! write that comes late opens nothing that has passed. A hypervisor that freezes a machine with
-//! its clocks for longer than the ttl breaks the first of these; see
-//! [`Holder::handle_clock_jump`] for what is left to do then.
+//! * A former leader counts as having acknowledged *itself*.
+//! * A voter must have seen L2's vote before it replies, or it could still acknowledge L later.
+//! * The voter sets must be those of L2's election, not sets that L2 has created since.
+//! * The voter's clock may run faster than L2's, so L2 must scale down the reported elapsed time.
+//!
+//! ## A grant must be appended in the term that decided it
+//!
+//! Cases 2 and 3 would fail if a grant were decided under one leadership and appended under
+//! another. L2 may have approved renewals in between, and the grant would still apply, because
+//! renewals do not change the epoch that it names. So a grant based on missing renewals must be
+//! appended by the leadership that decided it, or not at all: the calling code tells Raft which
+//! term it expects. A grant appended in that term but committed by a later leader is harmless,
+//! because that leader applies it before its first confirmed round.
+//!
+//! # Addresses that leave a group
+//!
+//! A lease covers the group's addresses in *the holder's* applied state, which may be stale. An
+//! address that leaves a held group therefore stays on `State::retiring` until either the holder
+//! reports that its kernel reflects the log up to that removal, or the holder's epoch has *ended
+//! in the log*. Missing renewals are not enough while the epoch is in force: the holder could
+//! return with its stale state, have a renewal approved, and open the address
+//! ([`Grantor::retired`]). A report covers only one removal, since the address may rejoin the
+//! group and leave again.
+//!
+//! That list names only the node that held the group when the address left. An earlier holder may
+//! be granted the group again while its kernel still reflects its earlier lease. So a node opens
+//! an epoch only once its kernel reflects the log up to that grant ([`Holder::handle_programmed`]).
+//! By then it has removed every address that left before the grant, and the list names it for
+//! every address that leaves afterwards.
+//!
+//! # Assumptions
+//!
+//! * The clock *rates* of any two members differ by at most `max_clock_drift_ppm`.
+//! * All members use the same ttl.
+//! * Leaders' quorums intersect as in Raft, and a vote that has been cast is on disk.
+//! * One thread executes the holder's commands in order, and the fence compares absolute times, so
+//!   a delayed write cannot open a lease whose deadline has passed.
+//!
+//! A hypervisor that freezes a machine and its clocks for longer than the ttl breaks the first
+//! assumption; see [`Holder::handle_clock_jump`] for what can still be done then.
 
 mod grantor;
 mod holder;
