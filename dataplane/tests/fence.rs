@@ -272,7 +272,7 @@ fn each_link_has_its_own_router_address() {
         assert_eq!(clients.each_ref().map(answers), [open == GROUP, open == other]);
     }
 
-    // Closed on eth0: what a VLAN's own interface is to judge passes, and tag 0 is no VLAN's.
+    // Closed on eth0: tagged frames pass on to the VLAN's interface, but tag 0 counts as untagged.
     let dropped = || gate.drops().unwrap().ingress.neighbour_discovery;
     let question = clients[0].nd_question(router);
     let (header, packet) = Ethernet::parse(&question).unwrap();

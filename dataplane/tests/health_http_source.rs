@@ -26,7 +26,7 @@ fn listen(bed: &Bed, address: SocketAddr) -> Receiver<SocketAddr> {
     let listener = in_ns(&bed.client, move || TcpListener::bind(address).expect("a free port"));
     let (tell, told) = mpsc::sync_channel(1000);
     thread::spawn(move || {
-        // Of the queue, as the connection itself may be gone and nobody's peer.
+        // Take the peer address from `accept`: the connection may already be gone.
         while let Ok((mut stream, peer)) = listener.accept() {
             tell.send(peer).expect("a test");
             // A `TCP_CHECK` closes without sending anything.

@@ -19,7 +19,7 @@ use leasehold_lab::{LabError, Result};
 use leasehold_model::{Dataplane, Forward, GroupId, LvsTimeouts, SchedulerFlags, SyncDaemon};
 use nix::sched::{CloneFlags, unshare};
 
-/// Which kernel threads copy connections: another start is another number.
+/// The PIDs and names of the IPVS sync threads. A restart changes the PID.
 fn sync_threads() -> Vec<String> {
     let text = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
         let name = std::fs::read_to_string(entry.path().join("comm")).ok()?;
@@ -80,7 +80,7 @@ fn table(names: &[&str]) -> Table {
     names.iter().map(|name| (named(name), service.clone())).collect()
 }
 
-/// One pass that has nothing but these services to see to.
+/// One reconciliation pass over only these services.
 struct Pass {
     table: Table,
     owned: BTreeSet<Key>,
@@ -192,7 +192,7 @@ fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
     })
 }
 
-/// A list that is cut by another's change lacks a service: so each is removed unseen, once.
+/// A concurrent change can hide a service from a listing, so unlisted ones are removed too, once.
 #[test]
 fn what_leaves_the_journal_was_removed_whether_it_was_listed_or_not() -> Result<()> {
     with_ipvs("what_leaves_the_journal_was_removed_whether_it_was_listed_or_not", || {

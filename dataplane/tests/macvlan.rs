@@ -67,7 +67,7 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
             let answers = |frame: &[u8]| client.is_answer(frame, vip);
             let answer = client.hears(LONG, answers).unwrap();
             assert_eq!(sender(&answer), one.mac, "{vip}");
-            // And nobody else does.
+            // No other MAC address replies.
             let other = client.hears(PATIENCE, |frame| answers(frame) && sender(frame) != one.mac);
             assert!(other.is_none(), "{vip}: {other:?}");
         }

@@ -130,7 +130,7 @@ fn stricter_settings_stay_and_what_changed_since_comes_back() {
     let mut servers = open(state.path());
     servers.up(vip(), DR).expect("it can be");
     assert_eq!((read("all/arp_ignore"), read("lo/arp_announce")), ("8".into(), "2".into()));
-    // Another hand, and then up again: what it did is what comes back.
+    // If the sysctl is changed externally before another `up`, `down` restores that value.
     std::fs::write(setting("lo/arp_announce"), "0").expect("root");
     servers.up(vip(), DR).expect("it can be");
     assert_eq!(read("lo/arp_announce"), "2");

@@ -79,7 +79,7 @@ fn every_kind_is_read_back_as_it_was_asked_for_and_removed() {
         let table = run("ip", &format!("-n {director} route show table 1000"));
         assert!(table.contains("10.1.0.0/16 dev eth0 proto 76 scope link mtu 1400"), "{table}");
 
-        // By another's hand: what goes is missing, and the rest is not.
+        // After outside deletions, only the deleted route and rule are reported missing.
         ip(&format!("-n {director} route del 10.1.0.0/16 table 1000"));
         ip(&format!("-n {director} -6 rule del from fd77::100 to fd08::/32"));
         let missing = ops(&routes, &desired).await;
@@ -121,11 +121,11 @@ fn what_others_made_stays_and_keeps_its_place() {
         let desired = wishes(some, rules()[..1].to_vec());
         let refused = routes.add(&desired).await.unwrap();
         let words: Vec<String> = refused.iter().map(ToString::to_string).collect();
-        // A rule of ours goes beside one that says the same.
+        // Our rule is added alongside an identical foreign rule, so only the routes fail.
         assert_eq!(words.len(), 3, "{words:?}");
         assert!(words[0].starts_with("cannot add the route 10.1.0.0/16 dev eth0 "), "{words:?}");
         assert!(words[2].contains("there is no interface none0"), "{words:?}");
-        // To remove what another has in that place does not reach it.
+        // Removing our routes leaves the conflicting foreign routes in place.
         let refused = routes.remove(&desired).await.unwrap();
         assert!(refused.is_empty(), "{refused:?}");
         assert_eq!(shown(&director), before);

@@ -83,7 +83,7 @@ fn nsd_answers_for_its_zone_and_nobody_once_it_is_gone() {
         }
         let none = ask_in(&host, &dns(RecordType::A, "none.example.com"), server);
         assert_eq!(code(&none), "NXDOMAIN");
-        // keepalived's default question, to a server that is not for everybody.
+        // keepalived's default query, to a server that answers only for its own zones.
         let other = ask_in(&host, &dns(RecordType::Soa, "."), server);
         assert_eq!(code(&other), "REFUSED");
         let said = other.expect_err("refused").to_string();
@@ -127,7 +127,7 @@ async fn an_answer_of_another_address_is_none() {
     let server = tokio::spawn(async move {
         let mut question = [0; 512];
         let (length, peer) = asked.recv_from(&mut question).await.expect("a question");
-        // Where nobody but the asked one is heard, this is a refused port at the worst.
+        // A reply from another address, which the check must ignore.
         let _ = stranger.send_to(&reply(&question[..length], 0x8180), peer).await;
         std::future::pending::<()>().await;
     });

@@ -64,7 +64,7 @@ fn text(asked: &Result<(), CheckError>) -> String {
     let error = asked.as_ref().expect_err("it is not well");
     assert!(error.is_verdict(), "{error:?}");
     let said = error.to_string();
-    // Whose it is, which each begins with.
+    // Strip the prefix that names the server.
     said.split_once(": ").expect("whose it is").1.to_owned()
 }
 

@@ -105,7 +105,7 @@ fn hosts_and_networks_that_nobody_leads_to_are_told_of() {
     run("ip", &format!("netns exec {client} sysctl -qw net.ipv6.conf.all.forwarding=1"));
     ip(&format!("-n {client} route add unreachable 10.88.1.0/24"));
     ip(&format!("-n {client} -6 route add unreachable fd88::/64"));
-    // Where the client has no way at all, as to the rest of 10.88, it says that too.
+    // The client also reports unreachable where it has no route, as for the rest of 10.88.
     for real in ["10.88.1.1:53", "10.88.2.1:53", "[fd88::1]:53"] {
         let asked = block_in_ns(director, move || async move {
             ask(&udp(b"x", None, 20_000), real.parse().expect("an address")).await
@@ -113,7 +113,7 @@ fn hosts_and_networks_that_nobody_leads_to_are_told_of() {
         let error = asked.expect_err(real);
         assert!(matches!(error, CheckError::Connect(..)) && error.is_verdict(), "{error:?}");
     }
-    // The kernel's own neighbour that does not answer.
+    // An on-link address for which the director's ARP requests get no reply.
     let asked = block_in_ns(director, move || async move {
         ask(&udp(b"x", None, 20_000), "10.77.0.77:53".parse().expect("an address")).await
     });

@@ -104,7 +104,7 @@ fn matching(regex: &str) -> HttpCheck {
     pages(vec![Url { regex: Some(pattern), ..url("/") }])
 }
 
-/// The same body in every framing, with what must not count behind it.
+/// The same body in every framing; bytes after its end must be ignored.
 #[test]
 fn a_body_ends_where_its_framing_says() {
     for answer in [
@@ -150,7 +150,7 @@ fn a_digest_is_of_the_body_alone() {
     assert!(matches!(fault(check("")), HttpFault::Digest(_)));
 }
 
-/// The configuration refuses these; one that comes here says nothing of the real server.
+/// Configuration rejects these checks; if one runs anyway, it gives no verdict on the server.
 #[test]
 fn what_cannot_be_asked_is_no_verdict() {
     let (address, told) = listens();

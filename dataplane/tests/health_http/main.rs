@@ -52,7 +52,7 @@ pub(crate) fn ask(check: HttpCheck, real: SocketAddr) -> Result<(), CheckError> 
     block_on(prober(check, real, PATIENT).ask())
 }
 
-/// Asks a server that takes too long: true silence, which ends in time.
+/// Checks a server that is too slow, and asserts that the check times out on time.
 pub(crate) fn asks_in_vain(check: HttpCheck, real: SocketAddr) {
     let begun = Instant::now();
     let silent = block_on(prober(check, real, SHORT).ask());

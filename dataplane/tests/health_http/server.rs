@@ -72,7 +72,7 @@ impl Drop for Nginx {
     }
 }
 
-/// An authority, and certificates of servers by it and by nobody.
+/// Writes a CA, and server certificates both signed by it and self-signed.
 pub(crate) fn certificates(dir: &Path) {
     let authority_key = KeyPair::generate().expect("a key");
     let mut authority = CertificateParams::new(Vec::new()).expect("no names");

@@ -10,7 +10,7 @@ use super::{PATIENT, ask, block_on, over_tls, own_network, pages, url};
 use leasehold_dataplane::health::{CheckError, Prober, TlsFault};
 use leasehold_model::{Check, CheckKind, HttpCheck, HttpVersion, Sni, TlsCheck, Trust};
 
-/// A server with the certificate that says what it knows of the handshake.
+/// An nginx server block that uses `certificate` and replies with details of the handshake.
 fn server(listen: &str, certificate: &str, protocols: &str) -> String {
     format!(
         "server {{ listen {listen}; ssl_certificate DIR/{certificate}.pem;
@@ -164,7 +164,7 @@ fn sessions_are_resumed_only_where_any_certificate_will_do() {
     }
 }
 
-/// What is to be trusted can't be read: that says nothing of the real server, and may change.
+/// An unreadable trust file gives no verdict on the real server, and may be readable later.
 #[test]
 fn a_file_that_is_missing_is_no_verdict_and_may_come() {
     own_network();

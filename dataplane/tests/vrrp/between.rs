@@ -148,7 +148,7 @@ fn a_group_that_was_left_is_silent() {
     }
 }
 
-/// Each round the interface is another one: memberships of those that went must not add up.
+/// Each round recreates the interface: memberships of deleted interfaces must not accumulate.
 #[test]
 fn interfaces_come_and_go() {
     let wire = Wire::new();

@@ -136,7 +136,7 @@ fn every_datagram_has_a_number_of_its_own() {
     assert!(!numbers.contains(&[0, 0]));
 }
 
-/// Or the first test would show nothing.
+/// Control: if tshark ignored bad checksums, the first test would prove nothing.
 #[test]
 fn tshark_does_remark_on_a_wrong_checksum() {
     let kind = Kind::new("v3", VrrpVersion::V3, Auth::None, GROUP4.into());

@@ -220,7 +220,7 @@ fn the_observer_survives_its_own_link_going_down() -> Result<()> {
     site.lan.link_up(&site.client, End::Host)?;
     observer.wait_for(vip, None, LIMIT)?;
     let outage = observer.stop()?.outage(vip, fault).unwrap();
-    // It did not ask, so the length says nothing of the director, and the report shows it.
+    // The observer could not probe, so the outage is not the director's; the report shows that.
     assert!(outage.unasked_ns >= 45_000_000, "{outage}");
     Ok(())
 }

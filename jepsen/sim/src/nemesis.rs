@@ -43,7 +43,7 @@ pub(crate) enum Fault {
     Halves {
         size: usize,
     },
-    /// Messages are lost and doubled, so many in a million, and late by up to so much.
+    /// Messages are lost and duplicated (rates per million), and delayed by up to `late`.
     Degrade {
         from: usize,
         to: usize,
@@ -51,7 +51,7 @@ pub(crate) enum Fault {
         doubled: u64,
         late: u64,
     },
-    /// All that is said to the host is about so late.
+    /// Every message to the host is delayed by about `late`.
     Late {
         host: usize,
         late: u64,

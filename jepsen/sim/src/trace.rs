@@ -26,7 +26,7 @@ impl Trace {
         self.lines.push(line);
     }
 
-    /// A message is only counted in: its bytes are part of the hash.
+    /// Counts a message and hashes its bytes, without adding a line to the trace.
     pub(crate) fn message(&mut self, at: u64, ends: (usize, usize), bytes: &[u8]) {
         self.messages += 1;
         self.hash.update(at.to_le_bytes());

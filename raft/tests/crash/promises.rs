@@ -31,7 +31,7 @@ impl Promises {
                     self.terms.extend((*from..=*to).map(|index| (index, *term)));
                 }
                 ("vote", [term]) => self.vote = *term,
-                // From here on the rest may be gone, and is when it succeeds.
+                // Once truncation starts, entries after `last` may be gone; on success they are.
                 ("cut", [last]) => drop(self.terms.split_off(&(last + 1))),
                 ("purge", [upto]) => self.purged = Some(*upto),
                 // The test harness talks on stdout too.

@@ -109,7 +109,7 @@ async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::
     }
 }
 
-/// The log as a member would see it that waits for no address's earlier holder.
+/// The state with `retiring` emptied, so the member never waits for an address's previous holder.
 fn without_retiring(mut state: watch::Receiver<Arc<State>>) -> watch::Receiver<Arc<State>> {
     let (forge, forged) = watch::channel(Arc::default());
     state.mark_changed();
