@@ -119,7 +119,7 @@ impl Prober {
     }
 
     /// Probes once. As in keepalived, each connect and each reply gets the check's
-    /// `connect_timeout`; pauses of this machine do not count.
+    /// `connect_timeout`; a pause of this machine uses at most an eighth of it.
     ///
     /// # Errors
     /// If the reply is wrong or late; [`CheckError::Unknown`] if the probe failed locally.

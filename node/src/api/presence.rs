@@ -107,7 +107,8 @@ impl Presence {
         Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
 
-    /// Whether a live holder serves the lease. The log keeps a lost holder until it is replaced.
+    /// Whether there is a quorum, and the lease has a holder that is not known to be absent. The
+    /// log keeps a lost holder until it is replaced.
     pub(crate) fn is_served(&self, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
         self.no_quorum.is_none()

@@ -1,7 +1,8 @@
 //! `leave`: removes this machine from the cluster, and cleans up the cluster's state on it.
 //!
 //! The command can be repeated if a step fails. The steps: hand over the leases, remove the member,
-//! stop the daemon, clean up the kernel, and set the data directory aside.
+//! stop the daemon, clean up the kernel, and wipe the node's data. The last member's data directory
+//! is set aside instead.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

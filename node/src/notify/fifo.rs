@@ -41,7 +41,8 @@ const REOPEN_AFTER: Duration = Duration::from_secs(5);
 /// run for longer than the maximum.
 const RESTART_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// Limits concurrent starts of readers. Not shared, so that a hung script start delays no pipe.
+/// Limits concurrent starts of readers. Not shared with scripts, so that a hung script start delays
+/// no pipe.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
 /// The reader has no time limit; a job must have one.

@@ -124,7 +124,7 @@ impl<M: Fn(NodeId) -> bool> Interceptor for Gate<M> {
     }
 }
 
-/// Rate-limits the logging of refused callers.
+/// Rate-limits the logging of refused callers, so that a stranger can't fill the log.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<Recent>);
 

@@ -74,7 +74,8 @@ pub(super) fn read(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// Reads a secret, and refuses it if other users have access to the file.
+/// Reads a secret, and refuses it if other users have access to the file: they could have copied
+/// it.
 pub(super) fn read_secret(path: &Path) -> Result<String, Error> {
     let text = read(path)?;
     let mode = fs::metadata(path).map_err(Error::io("read", path))?.permissions().mode() & 0o7777;

@@ -50,7 +50,7 @@ impl Room {
     }
 }
 
-/// Reserves space for the log. Returns the bytes still free, or 0 if the reservation failed.
+/// Reserves space for the log. Returns the bytes still free, or 0 if there is not enough space.
 pub(super) fn reserve(log: &File) -> io::Result<u64> {
     let file = log.metadata()?;
     let wanted = file.len() * 2 + SPARE;

@@ -164,8 +164,8 @@ impl Watched {
         result
     }
 
-    /// Marks the log as closed cleanly if no write or sync failed. Otherwise the note stays as it
-    /// is.
+    /// Marks the log as closed cleanly if no write or sync failed. A failure here needs no
+    /// handling: the next start finds the note as it is.
     fn settle(&self) -> io::Result<()> {
         if self.failed.load(Ordering::SeqCst) {
             return Ok(());

@@ -327,7 +327,7 @@ impl Holder {
         *last = epoch.max(*last);
     }
 
-    /// Queues a `Close`, and drops the group's queued `OpenUntil` commands.
+    /// Queues a `Close`, and drops the group's queued `OpenUntil` commands, which would reopen it.
     fn close(&mut self, group: GroupId, epoch: Epoch, why: Closed) {
         // Usually none is queued, so closing many leases at once needs no scan.
         if self.openings > 0 {
