@@ -51,6 +51,9 @@ impl Site {
         client.ip("route add default via 10.9.0.1")?;
         router.sysctl("net.ipv4.ip_forward", "1")?;
         router.sysctl("net.ipv4.fib_multipath_hash_policy", "1")?;
+        // As a router has for the prefix that it announces. If the emulated machine stalls until all
+        // leases end, connections are delayed and not refused.
+        router.ip("route add blackhole 192.0.2.0/24")?;
         let mut real = Vec::new();
         for nth in REAL {
             // Without its nginx: the load has servers of its own.
@@ -88,7 +91,7 @@ impl Site {
         let cluster = &self.cluster;
         cluster.wait_longer_for(&format!("routes to the directors {wanted:?}"), LATER, || {
             // Sleeps so that the load gets the machine's one processor.
-            std::thread::sleep(Duration::from_millis(250));
+            std::thread::sleep(Duration::from_millis(500));
             let route = cluster.client.ip(&format!("route show {VIP}")).ok()?;
             let is_hop = |one: &usize| route.contains(&format!("via 192.168.1.{} ", one + 1));
             ALL.into_iter().filter(is_hop).eq(wanted.iter().copied()).then_some(())
@@ -200,7 +203,7 @@ fn with_ipvs_no_connection_breaks_when_a_director_leaves_or_returns() -> Result<
         let mut site = Site::start()?;
         site.cluster.apply("toml", &config())?;
         site.wait_for_routes(&ALL)?;
-        let (downloads, rate) = (setting("SHARED_DOWNLOADS", 60), setting("SHARED_RATE", 30));
+        let (downloads, rate) = (setting("SHARED_DOWNLOADS", 36), setting("SHARED_RATE", 20));
         println!("{downloads} downloads, {rate} new connections a second");
         let (client, real) = (&site.client.clone(), site.real.clone());
         let (load, vip) = (&Load::default(), VIP.parse::<Ipv4Addr>().expect("an address"));

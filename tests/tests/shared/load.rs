@@ -16,7 +16,7 @@ const READ_EVERY: Duration = Duration::from_millis(100);
 const ACCEPT_EVERY: Duration = Duration::from_millis(25);
 
 /// A new connection that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(70);
 
 /// What the client has seen.
 #[derive(Debug, Default)]

@@ -85,7 +85,8 @@ fn every_fit_director_serves_and_says_so() -> Result<()> {
     wait_for_servers(&cluster, &ALL)?;
     let said = cluster.daemon(1)?.output().join("\n");
     assert!(!said.contains("has neighbours"), "{said}");
-    assert!(!cluster.cli(0, &["events"])?.contains("no director is left"));
+    let events = cluster.cli(0, &["events"])?;
+    assert!(!events.contains("ds1 stopped serving"), "{events}");
 
     let new = cluster.add("ds4", "director", "default")?;
     let host = &cluster.nodes()[new].host;
