@@ -220,7 +220,7 @@ impl Upgrade<'_> {
         self.cluster.stop(index)?;
         self.cluster.replace_binary(index, old);
         self.cluster.launch_again(index)?;
-        self.cluster.daemon(index)?.wait_for_line("format ", SOON)?;
+        self.cluster.daemon(index)?.wait_for_line("reads format 1 only", SOON)?;
         self.cluster.daemon(index)?.wait(SOON)?;
         self.cluster.replace_binary(index, new);
         self.cluster.run(index)

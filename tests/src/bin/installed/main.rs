@@ -219,7 +219,7 @@ fn by_hand(site: &mut Site) -> Result<()> {
     site.show(
         "leasehold completion bash | install -D -m 644 /dev/stdin /etc/bash_completion.d/leasehold",
     )?;
-    site.expect("man -w leasehold-apply", "/usr/local/")?;
+    site.expect("man -w leasehold-apply", "/usr/local/man/man8/leasehold-apply.8")?;
     found(site)
 }
 
