@@ -217,6 +217,8 @@ async fn a_decision_of_an_earlier_term_is_refused_though_the_same_node_leads_aga
         within(cluster.group(from).transfer_leadership(NodeId(to))).await.unwrap();
         within(cluster.group(to).leadership().wait_for(|one| one.is_leader)).await.unwrap();
     }
+    // Until a quorum has acknowledged it, a new leader refuses proposals of any term.
+    within(group.confirm()).await.unwrap();
     let refusal = within(group.propose_in(earlier, token(1))).await.unwrap_err();
     assert!(matches!(refusal, ProposeError::NotLeader { .. }), "{refusal}");
     let current = group.leadership().borrow().term;
