@@ -14,8 +14,10 @@ use leasehold_lab::{LabError, find_binary};
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(super) enum Profile {
-    Default,
     Fast,
+    Brisk,
+    Default,
+    Relaxed,
     Wan,
 }
 
@@ -24,6 +26,8 @@ impl Profile {
         match self {
             Self::Default => "default",
             Self::Fast => "fast",
+            Self::Brisk => "brisk",
+            Self::Relaxed => "relaxed",
             Self::Wan => "wan",
         }
     }

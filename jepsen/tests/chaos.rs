@@ -19,7 +19,7 @@ fn nothing_is_promised_that_half_a_minute_of_chaos_breaks() {
         seconds: 30,
         directors: 3,
         witness: false,
-        profile: Profile::Default,
+        profile: Profile::Relaxed,
         kinds: vec![
             Kind::KillDaemon,
             Kind::KillBoth,

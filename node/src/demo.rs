@@ -43,7 +43,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
          network namespace ...",
     );
     let vip: IpAddr = VIP.parse().context("the VIP")?;
-    let mut cluster = Cluster::start(&Plan::new(binary))?;
+    let mut cluster = Cluster::start(&Plan::as_shipped(binary))?;
     let _back = real_servers(&cluster)?;
     cluster.apply("toml", &configuration())?;
     let holder = cluster.wait_for_holder(INSTANCE)?;

@@ -7,12 +7,10 @@ use leasehold_node_core::events::{Lapses, NoQuorum, Outbox, QuorumWatch, Voters,
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_lease::{Group, governor};
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{Command, EVENTS, Event, News, What};
 use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
-use tokio::time::MissedTickBehavior;
 
 /// Between two log entries of one member's news.
 const RECORDS_APART: Duration = Duration::from_millis(500);
@@ -38,7 +36,6 @@ pub(crate) struct Recorder {
 pub(crate) struct Inputs {
     pub(crate) recorder: Recorder,
     pub(crate) governor: governor::Handle,
-    pub(crate) timing: Timing,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) no_quorum: watch::Sender<Option<NoQuorum>>,
 }
@@ -98,7 +95,7 @@ impl Recorder {
 
 /// Runs as long as the daemon does.
 pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
-    let Inputs { recorder, governor, timing, open, no_quorum } = inputs;
+    let Inputs { recorder, governor, open, no_quorum } = inputs;
     // Subscribed now, so that nothing is missed until the task runs.
     let news = governor.news();
     async move {
@@ -107,7 +104,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
             recorder.run(&governor),
             collect(news, reporter),
             watch_leases(group, open, reporter),
-            watch_quorum(group, &timing, reporter, &no_quorum),
+            watch_quorum(group, reporter, &no_quorum),
         );
     }
 }
@@ -144,15 +141,13 @@ async fn watch_leases(group: &Group, mut open: watch::Receiver<OpenLeases>, repo
 /// Polls four times per ttl, because no event signals a leader's silence.
 async fn watch_quorum(
     group: &Group,
-    timing: &Timing,
     reporter: &Reporter,
     no_quorum: &watch::Sender<Option<NoQuorum>>,
 ) {
-    let mut watch = QuorumWatch::new(reporter.node.clone(), timing, boot_now());
-    let mut looks = tokio::time::interval(timing.ttl / 4);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut watch = QuorumWatch::new(reporter.node.clone(), &group.timing(), boot_now());
     while !*group.removed().borrow() {
-        looks.tick().await;
+        tokio::time::sleep(group.timing().ttl / 4).await;
+        watch.handle_timing(&group.timing());
         let event = match group.leader_heard_ago().filter(|_| group.has_leader()) {
             Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),
             None => watch.handle_no_leader(voters(group), boot_now(), unix_ms()),

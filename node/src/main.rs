@@ -31,6 +31,8 @@ mod events;
 mod script;
 mod thread;
 
+mod priority;
+
 mod adverts;
 mod dial;
 mod log;
@@ -38,7 +40,6 @@ mod out;
 mod own_address;
 mod paced;
 mod paths;
-mod priority;
 mod remainders;
 mod sys;
 mod utc;

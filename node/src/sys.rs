@@ -1,10 +1,12 @@
-//! The system calls that no safe crate wraps: tuning glibc's allocator, and a watchdog's timeout.
-#![expect(unsafe_code, reason = "no safe crate tunes the allocator or sets a watchdog's timeout")]
+//! The system calls that no safe crate wraps: tuning glibc's allocator, a thread's scheduling policy,
+//! and a watchdog's timeout.
+#![expect(unsafe_code, reason = "no safe crate makes these calls")]
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
+use nix::unistd::Pid;
 
 /// Unmaps large blocks when they are freed. By default, each thread keeps up to 64 MiB for good
 /// once it has handled a large document.
@@ -23,6 +25,23 @@ pub(crate) fn trim() {
     unsafe {
         libc::malloc_trim(0);
     }
+}
+
+/// Whether the calling thread has the kernel's ordinary scheduling policy.
+pub(crate) fn is_time_shared() -> bool {
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::sched_getscheduler(0) == libc::SCHED_OTHER }
+}
+
+/// Gives `thread` this `SCHED_RR` priority, which what it starts does not inherit. `None` gives it
+/// the ordinary policy and its nice value back.
+pub(crate) fn set_real_time(thread: Pid, priority: Option<i32>) -> nix::Result<()> {
+    let policy = priority.map_or(libc::SCHED_OTHER, |_| libc::SCHED_RR | libc::SCHED_RESET_ON_FORK);
+    let (thread, priority) = (thread.as_raw(), priority.unwrap_or(0));
+    // SAFETY: the kernel's `sched_param` is one int, which outlives the call.
+    let result =
+        unsafe { libc::syscall(libc::SYS_sched_setscheduler, thread, policy, &raw const priority) };
+    Errno::result(result).map(drop)
 }
 
 /// `WDIOC_SETTIMEOUT`. Returns the seconds that the driver chose.

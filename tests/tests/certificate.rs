@@ -99,6 +99,6 @@ fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
     assert!(refused.contains("it shows another CA"), "{refused}");
     std::fs::write(&bundle, cluster.cli(0, &["member", "certificate", "ops"])?).expect("the same");
     cluster.cli(0, &status)?;
-    cluster.add("ds4", "director", "default")?;
+    cluster.add("ds4", "director", "relaxed")?;
     cluster.wait_for_voters()
 }

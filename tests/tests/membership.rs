@@ -58,8 +58,8 @@ fn a_leader_that_nobody_reaches_gives_the_office_away() -> Result<()> {
 fn members_come_and_go_though_one_is_away() -> Result<()> {
     let (mut cluster, _) = serving()?;
     // One that joined and does not run is nobody's concern but its own.
-    let late = cluster.admit("ds4", "director", "default")?;
-    let after = cluster.admit("ds5", "director", "default")?;
+    let late = cluster.admit("ds4", "director", "relaxed")?;
+    let after = cluster.admit("ds5", "director", "relaxed")?;
     cluster.run(after)?;
     let votes = |this: &Cluster, name: &str| {
         let status = this.status(0)?;

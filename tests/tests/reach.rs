@@ -79,7 +79,7 @@ fn a_gateway_counts_where_it_answers_another_director() -> Result<()> {
 #[test]
 fn a_new_director_whose_link_never_carried_anything_takes_nothing() -> Result<()> {
     let mut site = Site::new("director.ds4.priority = 200\n")?;
-    let new = site.cluster.admit("ds4", "director", "default")?;
+    let new = site.cluster.admit("ds4", "director", "relaxed")?;
     site.lan.attach(&site.cluster.nodes()[new].host, "eth1", 4)?;
     site.lan.isolate(&site.cluster.nodes()[new].host)?;
     let before = site.cluster.instance("web").expect("a status")["epoch"].clone();

@@ -108,7 +108,7 @@ fn one_survivor_becomes_a_new_cluster_once_the_lost_are_named() -> Result<()> {
     let status = cluster.status(0).expect("status");
     assert_eq!(status["cluster"]["leader"], status["nodes"][0]["name"], "{status}");
     // Another joins anew.
-    let added = cluster.add("ds4", "director", "default")?;
+    let added = cluster.add("ds4", "director", "relaxed")?;
     cluster.wait_for("ds4 to be heard", |this| {
         let status = this.status(0)?;
         let mut nodes = status["nodes"].as_array()?.iter();

@@ -284,7 +284,7 @@ fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Resul
     const MANY: u16 = 70;
     let folder = Folder::writable();
     let ((sink, scripts), (pipe, lines)) = (folder.pipe("sink"), folder.private_pipe("pipe"));
-    let mut cluster = start(2, "default")?;
+    let mut cluster = start(2, "relaxed")?;
     let real = Host::new("rs1")?;
     cluster.lan.attach(&real, "eth0", 9)?;
     let web = Web::start(&real)?;

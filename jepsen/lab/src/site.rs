@@ -66,7 +66,7 @@ fn prepare(host: &Host, vip: &str, mode: Mode) -> Result<()> {
 /// processor for all three: it is given longer leases, or the VIP would move in the midst of what
 /// is tested.
 pub fn plan(subnet: &'static str, interface: &'static str) -> Result<Plan> {
-    let profile = if inside() { "wan" } else { "default" };
+    let profile = if inside() { "wan" } else { "relaxed" };
     Ok(Plan { subnet, interface, profile, ..Plan::new(find_binary()?) })
 }
 

@@ -1,6 +1,7 @@
 //! What goes wrong, drawn from the seed.
 
 use leasehold_model::GroupId;
+use leasehold_raft::lease::Profile;
 
 use crate::random::Random;
 
@@ -78,6 +79,10 @@ pub(crate) enum Fault {
         host: usize,
     },
     Transfer,
+    Retime {
+        host: usize,
+        profile: Profile,
+    },
     Configure {
         host: usize,
     },
@@ -107,7 +112,7 @@ impl Bounds {
         let any = |random: &mut Random| usize::try_from(random.between(0, hosts)).unwrap_or(0);
         let host = any(random);
         let down = random.between(200, 4_000);
-        match random.between(0, 31) {
+        match random.between(0, 33) {
             0 | 1 => Fault::KillDaemon { host, down },
             2 => Fault::KillAll { host, down },
             3 => Fault::CutPower { host, down: down + 1_000 },
@@ -147,6 +152,10 @@ impl Bounds {
             26 | 27 => Fault::Configure { host },
             28 => Fault::Drain { host, drained: random.one_in(2) },
             29 => Fault::SlowKernel { host, takes: random.between(5, self.ttl_ms * 2) },
+            30 | 31 => {
+                let nth = usize::try_from(random.between(0, 4)).unwrap_or(0);
+                Fault::Retime { host, profile: Profile::ALL[nth] }
+            }
             _ => {
                 let number = u32::try_from(random.between(1, 4)).unwrap_or(1);
                 Fault::Pin { group: GroupId(number), host }

@@ -379,6 +379,7 @@ impl Simulation {
                     host.ask(Errand::Transfer);
                 }
             }),
+            Fault::Retime { host, profile } => self.hosts[host].ask(Errand::Retime(Some(profile))),
             Fault::Configure { host } => self.hosts[host].ask(Errand::Configure),
             Fault::Drain { host, drained } => {
                 self.hosts[(host + 1) % hosts].ask(Errand::Drain(host, drained));

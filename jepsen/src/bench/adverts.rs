@@ -227,7 +227,7 @@ struct Leasehold {
 
 impl Leasehold {
     fn start(binary: PathBuf, instances: usize) -> Result<Leasehold> {
-        let plan = Plan { subnet: "10.90.0.0/16", ..Plan::new(binary) };
+        let plan = Plan { subnet: "10.90.0.0/16", ..Plan::as_shipped(binary) };
         let cluster = Cluster::start(&plan)?;
         let more = more_networks(instances)?;
         for (node, nth) in cluster.nodes().iter().zip(1..) {

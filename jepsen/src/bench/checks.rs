@@ -194,7 +194,8 @@ impl Load {
 
     /// One director: it leads, it holds a lease, and it checks.
     fn leasehold(self, binary: PathBuf) -> Result<Row> {
-        let plan = cluster::Plan { subnet: SUBNET, directors: 1, ..cluster::Plan::new(binary) };
+        let plan =
+            cluster::Plan { subnet: SUBNET, directors: 1, ..cluster::Plan::as_shipped(binary) };
         let cluster = Cluster::start(&plan)?;
         let target = Target::start(&cluster.lan, self.kind, &[&cluster.nodes()[0].host])?;
         let lease = instance("lease", 1, &[VIP.into()]);

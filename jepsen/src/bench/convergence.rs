@@ -29,7 +29,7 @@ pub struct Round {
 
 /// Runs the rounds. Each must end with exactly the configured services plus the foreign one.
 pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Result<()> {
-    let plan = Plan { directors: 1, ..Plan::new(binary) };
+    let plan = Plan { directors: 1, ..Plan::as_shipped(binary) };
     let mut cluster = Cluster::start(&plan)?;
     let host = cluster.nodes()[0].host.clone();
     host.feed("ipvsadm", &["-R"], FOREIGN)?;

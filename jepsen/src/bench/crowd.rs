@@ -27,7 +27,7 @@ pub const HEAD: &str =
 /// Where the cluster does not come up, or the VIP does not arrive.
 pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
     let vip = IpAddr::from([192, 168, 1, 100]);
-    let cluster = Cluster::start(&Plan::new(binary))?;
+    let cluster = Cluster::start(&Plan::as_shipped(binary))?;
     let others = instances.saturating_sub(1);
     let _links: Vec<Lan> =
         (0..others.div_ceil(PER_LINK)).map(|nth| link(&cluster, nth)).collect::<Result<_>>()?;

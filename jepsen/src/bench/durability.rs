@@ -28,7 +28,7 @@ pub fn run(
     per_round: usize,
     mut each: impl FnMut(usize, Tally),
 ) -> Result<Tally> {
-    let mut cluster = Cluster::start(&Plan::new(binary))?;
+    let mut cluster = Cluster::start(&Plan::as_shipped(binary))?;
     let mut tally = Tally::default();
     let (mut number, mut revision) = (0_usize, 0_u64);
     // A small generator suffices: what matters is that the instants differ.

@@ -174,7 +174,7 @@ struct Site {
 impl Site {
     fn start(binary: PathBuf, directors: usize) -> Result<Site> {
         let vip = VIP.parse().map_err(|_| LabError::Argument(format!("{VIP} is no address")))?;
-        let cluster = Cluster::start(&Plan { directors, ..Plan::new(binary) })?;
+        let cluster = Cluster::start(&Plan { directors, ..Plan::as_shipped(binary) })?;
         let host = |name: &str, nth| -> Result<(Host, Port)> {
             let host = Host::new(name)?;
             let port = cluster.lan.attach(&host, "eth0", nth)?;

@@ -17,7 +17,7 @@ const INSTANCE: &str = "VI_1";
 pub fn lose_and_regain(binary: PathBuf) -> Result<(f64, f64, usize)> {
     let vip: IpAddr =
         "192.168.1.100".parse().map_err(|error| LabError::Argument(format!("{error}")))?;
-    let mut cluster = Cluster::start(&Plan::new(binary))?;
+    let mut cluster = Cluster::start(&Plan::as_shipped(binary))?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
     let holder = cluster.wait_for_holder(INSTANCE)?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;

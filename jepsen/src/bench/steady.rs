@@ -40,7 +40,7 @@ pub struct Cost {
 /// # Errors
 /// Where the cluster does not come up or the VIPs do not move.
 pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
-    let plan = Plan { subnet: "10.99.0.0/16", ..Plan::new(binary) };
+    let plan = Plan { subnet: "10.99.0.0/16", ..Plan::as_shipped(binary) };
     let cluster = Cluster::start(&plan)?;
     let addresses: Vec<IpAddr> =
         (0..vips).map(|nth| IpAddr::from([10, 99, 100 + (nth >> 8) as u8, nth as u8])).collect();

@@ -125,6 +125,7 @@ pub(super) fn timing(fault: Fault, holder: bool) -> Timing {
         ttl: nanos(TTL),
         renew_interval: nanos(1),
         heartbeat: nanos(1),
+        idle_heartbeat: None,
         election_min: nanos(1),
         election_max: nanos(2),
         margin: nanos(0),

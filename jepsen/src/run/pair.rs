@@ -56,8 +56,8 @@ impl Peer {
     #[must_use]
     pub fn profile(self) -> Profile {
         match self {
-            Peer::Vrrp2 => Profile::Default,
-            Peer::Vrrp3 => Profile::Fast,
+            Peer::Vrrp2 => Profile::Relaxed,
+            Peer::Vrrp3 => Profile::Brisk,
         }
     }
 

@@ -49,8 +49,10 @@ const LATE_NS: u64 = 300_000_000;
 /// How quickly the cluster reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Profile {
-    Default,
     Fast,
+    Brisk,
+    Default,
+    Relaxed,
 }
 
 impl Profile {
@@ -59,6 +61,8 @@ impl Profile {
         match self {
             Profile::Default => "default",
             Profile::Fast => "fast",
+            Profile::Brisk => "brisk",
+            Profile::Relaxed => "relaxed",
         }
     }
 
@@ -66,8 +70,10 @@ impl Profile {
     #[must_use]
     pub fn ttl(self) -> Duration {
         match self {
-            Profile::Default => Duration::from_secs(1),
-            Profile::Fast => Duration::from_millis(250),
+            Profile::Fast => Duration::from_millis(100),
+            Profile::Brisk => Duration::from_millis(250),
+            Profile::Default => Duration::from_millis(560),
+            Profile::Relaxed => Duration::from_secs(1),
         }
     }
 }

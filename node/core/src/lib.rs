@@ -14,4 +14,5 @@ pub mod place;
 pub mod placement;
 pub mod plan;
 pub mod real_servers;
+pub mod survey;
 pub mod tracking;

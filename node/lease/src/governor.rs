@@ -52,7 +52,8 @@ struct Takeover {
 
 /// Starts the governor. It idles while this node does not lead.
 #[must_use]
-pub fn spawn(group: Group, timing: Timing) -> Handle {
+pub fn spawn(group: Group) -> Handle {
+    let timing = group.timing();
     let (events, queue) = mpsc::channel(QUEUE);
     let (published, reports) = watch::channel(Arc::default());
     let leader = Leader::new(group.node(), timing, boot_now());
@@ -61,7 +62,6 @@ pub fn spawn(group: Group, timing: Timing) -> Handle {
         leader,
         chronicler: Chronicler::new(timing),
         group,
-        timing,
         published,
         news: news.clone(),
         waiting: BTreeMap::new(),
@@ -76,7 +76,6 @@ struct Governor {
     leader: Leader,
     chronicler: Chronicler,
     group: Group,
-    timing: Timing,
     published: watch::Sender<Arc<Reports>>,
     news: broadcast::Sender<News>,
     /// The reply channel of each pending request.
@@ -120,11 +119,12 @@ impl Governor {
         match event {
             Event::Leadership(term) => {
                 self.chronicler.handle_leadership(term, &self.published.borrow(), now, unix_ms());
+                self.leader.handle_inherited(self.group.status().last_log.unwrap_or(0));
                 self.leader.handle_leadership(term, now);
             }
             Event::Renew(from, renewal, answer) => {
                 let contact = Contact {
-                    answers: self.group.reaches(from, self.timing.ttl),
+                    answers: self.group.reaches(from, self.group.timing().ttl),
                     votes: self.group.members().voters.contains_key(&from),
                 };
                 let request = self.enlist(from, answer);
@@ -173,7 +173,7 @@ impl Governor {
     }
 
     fn carry_out(&mut self, command: LeaderCommand) {
-        let (group, timing) = (self.group.clone(), self.timing);
+        let (group, timing) = (self.group.clone(), self.group.timing());
         match command {
             LeaderCommand::Confirm { round } => {
                 self.tasks
@@ -239,8 +239,8 @@ async fn takeover_bound(group: Group, timing: Timing) -> Option<Takeover> {
                 earliest: each.fold(latest, Ord::min),
             });
         }
-        // A later reply would add no information.
-        if boot_now().since(begun) > timing.ttl {
+        // A later reply would add no information, and the voters may change from then on.
+        if boot_now().since(begun) > group.timing().ttl {
             return None;
         }
     }

@@ -25,31 +25,22 @@ pub struct ToLeader {
     connections: Arc<Connections>,
     leadership: watch::Receiver<Leadership>,
     group: Group,
-    /// An answer that comes later than this is of no use: another renewal was sent meanwhile.
-    limit: Duration,
 }
 
 impl ToLeader {
-    pub fn new(
-        governor: Handle,
-        group: &Group,
-        channels: Arc<dyn Channels>,
-        limit: Duration,
-    ) -> Self {
-        let silence = group.silence();
+    pub fn new(governor: Handle, group: &Group, channels: Arc<dyn Channels>) -> Self {
         Self {
             node: group.node(),
             governor,
-            connections: Arc::new(Connections::new(channels, move |one| tuned(one, silence))),
+            connections: Arc::new(Connections::new(channels, tuned)),
             leadership: group.leadership(),
             group: group.clone(),
-            limit,
         }
     }
 
     /// The leases that the leader confirms, or nothing where no leader answered in time.
     pub(crate) async fn renew(self, renewal: Renewal) -> Option<Leases> {
-        let answer = tokio::time::timeout(self.limit, self.send_renewal(renewal)).await;
+        let answer = tokio::time::timeout(self.limit(), self.send_renewal(renewal)).await;
         if answer.is_err() {
             // The connection may be what hangs: the next renewal makes a new one.
             self.connections.forget(|_| true);
@@ -65,7 +56,7 @@ impl ToLeader {
         let Renewal { leases, programmed, mut eligibility } = renewal;
         eligibility.silent_peers = self.group.silent_peers();
         eligibility.avoids_leading = self.group.avoids_leading();
-        let hears = self.group.asked_for_leader(boot_now().before(self.limit));
+        let hears = self.group.asked_for_leader(boot_now().before(self.limit()));
         let request = RenewRequest {
             node: self.node.0,
             leases: leases.into_iter().map(lease_name).collect(),
@@ -82,7 +73,7 @@ impl ToLeader {
     /// Tells the leader that this node has stopped answering for these leases.
     pub(crate) async fn release(self, leases: Leases, cause: Cause) {
         // The holder repeats a release until the log has it.
-        let _ = tokio::time::timeout(self.limit, self.send_release(leases, cause)).await;
+        let _ = tokio::time::timeout(self.limit(), self.send_release(leases, cause)).await;
     }
 
     async fn send_release(&self, leases: Leases, cause: Cause) -> Option<()> {
@@ -98,10 +89,15 @@ impl ToLeader {
         Some(())
     }
 
+    /// An answer that comes later than this is of no use: another renewal was sent meanwhile.
+    fn limit(&self) -> Duration {
+        self.group.timing().ttl
+    }
+
     fn channel(&self, leader: &Leadership) -> Option<Way> {
         let (node, address) = (leader.leader?, leader.leader_address.as_ref()?);
         self.connections.forget(|peer| peer != node);
-        self.connections.to(node, address).ok()
+        self.connections.to(node, address, self.group.silence()).ok()
     }
 }
 

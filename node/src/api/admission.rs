@@ -20,8 +20,6 @@ use super::{addresses, heard};
 pub(crate) struct AdmissionService {
     pub(crate) group: Group,
     pub(crate) identity: Arc<Identity>,
-    /// The cluster's timing, passed on as it is.
-    pub(crate) timing: serde_json::Value,
     pub(crate) refusals: Refusals,
     pub(crate) at_once: Semaphore,
 }
@@ -97,7 +95,8 @@ impl AdmissionService {
             address: one.address.clone(),
         };
         let members: Vec<_> = state.members.iter().map(known).collect();
-        answer_join(&self.identity, &signing, node, role, &members, &self.timing)
+        let timing = crate::cluster::timing::stored(&state, self.group.timing());
+        answer_join(&self.identity, &signing, node, role, &members, &timing)
             .map_err(|error| Status::internal(error.to_string()))
     }
 }

@@ -123,7 +123,7 @@ impl ControlService {
                 tokio::time::sleep(LOOK_AGAIN).await;
             }
         };
-        let limit = membership::settled(&self.timing) + DONE_WITHIN;
+        let limit = membership::settled(&self.group.timing()) + DONE_WITHIN;
         tokio::time::timeout(limit, settled).await.map_err(|_| {
             Status::deadline_exceeded(
                 "it is recorded, and will be done as soon as the member has caught up",

@@ -1,5 +1,6 @@
 //! The control service, which handles operators' requests.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +15,16 @@ use leasehold_proto::control::{
     Done, DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
     ExportResponse, HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse,
     MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, RollbackRequest,
-    SilenceRequest, StatusRequest, StatusResponse, WatchRequest,
+    SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse, SurveyRequest, SurveyResponse,
+    WatchRequest,
 };
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::group::Proposed;
 use leasehold_raft::identity::{Fingerprint, Token};
-use leasehold_raft::lease::Timing;
+use leasehold_raft::lease::Profile;
 use leasehold_raft::network::Way;
 use leasehold_raft::state::{Command, State};
+use leasehold_raft::store::Probe;
 use tokio::sync::RwLock;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -50,7 +53,9 @@ pub(crate) struct ControlService {
     pub(crate) ca: Fingerprint,
     pub(crate) peers: Arc<Peers>,
     pub(crate) authors: Authors,
-    pub(crate) timing: Timing,
+    pub(crate) disk: Probe,
+    /// The profiles that this node can't run with, and why.
+    pub(crate) unfit: BTreeMap<Profile, String>,
     pub(crate) watching: watch::Watching,
     /// The lock that writers of the configuration take; see [`super::commit`].
     pub(crate) writers: Arc<RwLock<()>>,
@@ -235,6 +240,21 @@ impl Control for ControlService {
         self.set_silence(request.into_inner(), &author).await
     }
 
+    async fn survey(
+        &self,
+        request: Request<SurveyRequest>,
+    ) -> Result<Response<SurveyResponse>, Status> {
+        self.answer_survey(request.into_inner()).await
+    }
+
+    async fn set_timing(
+        &self,
+        request: Request<SetTimingRequest>,
+    ) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.change_timing(request.into_inner(), &author).await
+    }
+
     async fn create_token(
         &self,
         request: Request<CreateTokenRequest>,
@@ -332,7 +352,7 @@ impl ControlService {
     /// Waits for every member's report, up to a ttl after the election: a new leader has none yet.
     pub(super) async fn hear_all(&self) {
         let elected = self.group.leadership().borrow().since;
-        while boot_now().since(elected) < self.timing.ttl && !self.view.hears_all() {
+        while boot_now().since(elected) < self.group.timing().ttl && !self.view.hears_all() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }
@@ -348,7 +368,7 @@ impl ControlService {
         loop {
             let asked = boot_now().since(begun);
             let answer = look(asked);
-            if answer.is_ok() || asked >= self.timing.ttl * 2 {
+            if answer.is_ok() || asked >= self.group.timing().ttl * 2 {
                 return answer;
             }
             tokio::time::sleep(LOOK_AGAIN).await;

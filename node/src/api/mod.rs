@@ -28,6 +28,8 @@ pub(crate) mod serve;
 mod silence;
 pub(crate) mod standard;
 pub(crate) mod status;
+mod survey;
+pub(crate) mod timing;
 mod turns;
 pub(crate) mod virtual_servers;
 pub(crate) mod watch;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use leasehold_model::NodeId;
+use leasehold_node_lease::Group;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::network::{Channels, Connections, Way, tuned};
 use tonic_health::pb::HealthCheckRequest;
@@ -21,15 +22,15 @@ const PROBED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Peers {
     connections: Connections,
-    connects_within: Duration,
+    group: Group,
 }
 
 impl Peers {
-    pub(crate) fn new(channels: Arc<dyn Channels>, connects_within: Duration) -> Arc<Self> {
-        let connections = Connections::new(channels, move |endpoint| {
+    pub(crate) fn new(channels: Arc<dyn Channels>, group: Group) -> Arc<Self> {
+        let connections = Connections::new(channels, |endpoint, connects_within| {
             tuned(endpoint, SILENCE).connect_timeout(connects_within).timeout(LONGEST_CALL)
         });
-        Arc::new(Self { connections, connects_within })
+        Arc::new(Self { connections, group })
     }
 
     /// A client of `node`, which has just answered. Without that proof, a change sent to a dead leader
@@ -39,9 +40,10 @@ impl Peers {
         node: NodeId,
         address: &str,
     ) -> anyhow::Result<ControlClient<Way>> {
-        let way = self.connections.to(node, address)?;
+        let connects_within = self.group.silence();
+        let way = self.connections.to(node, address, connects_within)?;
         let mut health = HealthClient::new(way.clone());
-        let limit = PROBED_WITHIN + self.connects_within;
+        let limit = PROBED_WITHIN + connects_within;
         let answer = tokio::time::timeout(limit, health.check(HealthCheckRequest::default())).await;
         if answer.is_err() {
             // The connection itself may be hung. Calls in progress keep using it.

@@ -57,7 +57,7 @@ impl ControlService {
         let latest = Revision(latest.first().map_or(0, |one| one.number));
         let mut state = self.group.state();
         let arrived = state.wait_for(|state| state.revision >= latest);
-        let Ok(Ok(state)) = tokio::time::timeout(self.timing.ttl, arrived).await else {
+        let Ok(Ok(state)) = tokio::time::timeout(self.group.timing().ttl, arrived).await else {
             return Ok(false);
         };
         Ok(revision.is_none_or(|asked| state.revised(Revision(asked)).is_ok()))

@@ -21,7 +21,7 @@ fn needed(call: &str) -> Rights {
         "Status" | "KernelTable" | "Explain" | "Events" | "Outlook" | "History" | "Watch" => {
             Rights::View
         }
-        "Move" | "Drain" | "OverrideRealServer" | "Silence" => Rights::Operate,
+        "Move" | "Drain" | "OverrideRealServer" | "Silence" | "Survey" => Rights::Operate,
         // `Export` too: the document has passwords and the URLs of webhooks.
         _ => Rights::Administer,
     }

@@ -27,7 +27,11 @@ pub(super) fn doctor(target: &Target, args: &Doctor) -> anyhow::Result<()> {
         Ok((status, toml))
     });
     let told = match told {
-        Ok((status, toml)) => Ok(Told { status: serde_json::from_str(&status)?, toml }),
+        Ok((status, toml)) => {
+            // A daemon of an earlier version measures nothing.
+            let survey = super::timing::survey(target).ok().map(|json| serde_json::from_str(&json));
+            Ok(Told { status: serde_json::from_str(&status)?, toml, survey: survey.transpose()? })
+        }
         Err(error) => Err(error.to_string()),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -27,6 +27,7 @@ mod rs;
 mod run;
 mod sheet;
 mod show;
+mod timing;
 mod words;
 
 use std::process::ExitCode;
@@ -84,6 +85,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Unpin { instance, output } => members::r#move(&target, instance, None, output),
         Command::Drain { node, output } => members::drain(&target, node, true, output),
         Command::Undrain { node, output } => members::drain(&target, node, false, output),
+        Command::Timing(args) => timing::timing(&target, &args),
         Command::Silence(args) => members::silence(&target, args),
     }
 }

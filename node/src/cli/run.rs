@@ -15,8 +15,13 @@ const OPERATOR_THREADS: usize = 2;
 pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     log::start(args.log_level.map(level))?;
     priority::raise();
+    priority::lock_code();
     crate::sys::free_eagerly();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .on_thread_start(priority::raise_thread)
+        .on_thread_park(priority::enlist_worker)
+        .enable_all()
+        .build()?;
     let operators = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(OPERATOR_THREADS)
         .thread_name("operators")
@@ -52,6 +57,8 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
 
 pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
     log::start(None)?;
+    priority::raise_guard();
+    priority::lock_code();
     last_words(guard::run(&guard::Settings {
         data_dir,
         daemon: args.daemon,

@@ -70,6 +70,10 @@ impl Handle {
         with(&self.directory, move |directory| directory.take_certificate(&pem)).await
     }
 
+    pub(super) async fn save_timing(&self, timing: Value) -> anyhow::Result<()> {
+        with(&self.directory, |one| one.update(|settings| settings.timing = timing)).await
+    }
+
     /// Makes this node listen at `address` too. Returns once it does, and the address is saved.
     pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {
         let (answer, done) = oneshot::channel();

@@ -27,17 +27,16 @@ pub(crate) fn settled(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
 
-pub(crate) async fn follow(group: Group, timing: Timing) {
-    let settled = settled(&timing);
+pub(crate) async fn follow(group: Group) {
     let mut state = group.state();
     let mut leadership = group.leadership();
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     loop {
         let steps = {
-            let now = leadership.borrow_and_update().clone();
+            let (now, timing) = (leadership.borrow_and_update().clone(), group.timing());
             let state = state.borrow_and_update();
-            if now.is_leader && boot_now().since(now.since) > settled {
+            if now.is_leader && boot_now().since(now.since) > settled(&timing) {
                 standing(&group, timing.ttl).steps(&wanted(&state))
             } else {
                 Steps::default()

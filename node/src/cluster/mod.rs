@@ -6,3 +6,4 @@ pub(crate) mod disk_space;
 pub(crate) mod introduction;
 pub(crate) mod listen;
 pub(crate) mod membership;
+pub(crate) mod timing;

@@ -1,5 +1,6 @@
 //! Starts every task and thread of the daemon, and hands each its channels.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{Group, LeaseService, ToLeader, governor};
 use leasehold_raft::identity::{Directory, Refusals, Settings};
-use leasehold_raft::lease::Timing;
+use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::state::State;
 use leasehold_raft::store::Probe;
 use tokio::net::{TcpListener, UnixListener};
@@ -37,7 +38,8 @@ use crate::paced::{Paced, paced};
 use crate::services::VirtualServers;
 use crate::thread::{self, Thread};
 use crate::{
-    guard, health, http, kernel, lease, metrics, notify, paths, reach, services, tracking, vrrp,
+    guard, health, http, kernel, lease, metrics, notify, paths, priority, reach, services,
+    tracking, vrrp,
 };
 
 /// Orders that may wait for the lease thread: one for every group.
@@ -52,6 +54,8 @@ pub(super) struct Parts {
     pub(super) dialer: Arc<Dialer>,
     pub(super) directory: Directory,
     pub(super) timing: Timing,
+    /// The profiles that this node can't run with, and why.
+    pub(super) unfit: BTreeMap<Profile, String>,
     pub(super) fencing: Fencing,
     pub(super) fence: Option<(Fence, Gate)>,
     pub(super) watchdog: Option<PathBuf>,
@@ -64,13 +68,13 @@ pub(super) struct Parts {
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
     let Parts { dialer, directory, timing, group, .. } = parts;
     let settings = directory.settings().clone();
-    tokio::spawn(membership::follow(group.clone(), timing));
+    tokio::spawn(membership::follow(group.clone()));
     tokio::spawn(introduction::run(group.clone(), settings.clone(), settings.incarnation));
-    tokio::spawn(group.clone().stay_reachable(timing));
+    tokio::spawn(group.clone().stay_reachable());
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let daemon = Daemon {
-        governor: governor::spawn(group.clone(), timing),
+        governor: governor::spawn(group.clone()),
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
         channels: Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() },
         state: paced(group.state()),
@@ -91,7 +95,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         daemon: i32::try_from(std::process::id()).context("this process's id")?,
         pin_dir: daemon.pin_dir.clone(),
         watchdog: parts.watchdog,
-        hung_after: timing.ttl,
+        hung_after: guard::hung_after(&timing),
     };
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
     let (address, listeners) = address::spawn(directory, group.clone(), dialer, parts.listener)?;
@@ -100,7 +104,9 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         Role::Director => daemon.start_director()?,
         Role::Witness => Vec::new(),
     };
-    let (control, ending) = daemon.control(daemon.view(address.clone()));
+    let (control, ending) = daemon.control(daemon.view(address.clone()), parts.unfit);
+    operators.spawn(crate::api::timing::tune(control.clone()));
+    tokio::spawn(crate::cluster::timing::keep(address.clone(), daemon.state.clone()));
     let serving = daemon.serve(control.clone(), ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
     let http =
@@ -124,6 +130,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
 /// What the threads share.
 struct Daemon {
     settings: Settings,
+    /// As it was at the start.
     timing: Timing,
     /// Where the fence is pinned, if this node has one.
     pin_dir: Option<PathBuf>,
@@ -156,6 +163,7 @@ impl Daemon {
             open: channels.open.writer(),
             lateness: channels.lateness.writer(),
             suspends: lease::Suspends::new(),
+            load: priority::Load::default(),
         };
         let inputs = holding::Inputs {
             state: group.state(),
@@ -163,7 +171,7 @@ impl Daemon {
             eligibility: channels.eligibility.reader(),
             orders,
             programmed: channels.programmed.reader(),
-            to_leader: ToLeader::new(governor.clone(), group, dialer.clone(), timing.ttl),
+            to_leader: ToLeader::new(governor.clone(), group, dialer.clone()),
         };
         thread::spawn("lease", move || lease::run(machine, inputs))
     }
@@ -180,7 +188,7 @@ impl Daemon {
         let inputs = kernel::Inputs {
             name: settings.name.clone(),
             pin_dir: self.pin_dir.clone(),
-            ttl: self.timing.ttl,
+            timing: self.timing,
             sources: self.dialer.sources.clone(),
             state: self.group.state(),
             desired: channels.desired.reader(),
@@ -298,7 +306,6 @@ impl Daemon {
         operators.spawn(events::run(events::Inputs {
             recorder: self.recorder(),
             governor: self.governor.clone(),
-            timing: self.timing,
             open: self.channels.open.reader(),
             no_quorum: self.channels.no_quorum.writer(),
         }));
@@ -322,7 +329,7 @@ impl Daemon {
         let site = http::Site::new(control, sources);
         thread::spawn("http", async move || {
             // Anybody may call, and must not take the processors from heartbeats.
-            crate::priority::lower_thread();
+            priority::lower_thread();
             tokio::select! {
                 () = http::run(http.address, site) => {}
                 _ = stopped.wait_for(|stop| *stop) => {}
@@ -354,7 +361,11 @@ impl Daemon {
     }
 
     /// The control API, and what tells it that the daemon stops.
-    fn control(&self, view: View) -> (ControlService, watch::Sender<bool>) {
+    fn control(
+        &self,
+        view: View,
+        unfit: BTreeMap<Profile, String>,
+    ) -> (ControlService, watch::Sender<bool>) {
         let Self { group, dialer, .. } = self;
         let (ending, ends) = watch::channel(false);
         let seats = Arc::new(Semaphore::new(WATCHERS));
@@ -363,10 +374,11 @@ impl Daemon {
             group: group.clone(),
             view,
             ca: dialer.identity.ca_fingerprint(),
-            peers: Peers::new(dialer.clone(), group.silence()),
+            peers: Peers::new(dialer.clone(), group.clone()),
             authors: Authors::default(),
             writers: Arc::default(),
-            timing: self.timing,
+            disk: self.disk.clone(),
+            unfit,
         };
         (control, ending)
     }
@@ -380,7 +392,7 @@ impl Daemon {
         socket: UnixListener,
         operators: &Handle,
     ) -> Serving {
-        let Self { settings, dialer, .. } = self;
+        let Self { dialer, .. } = self;
         let (group, governor) = (self.group.clone(), self.governor.clone());
         let identity = dialer.identity.clone();
         let services = Services {
@@ -389,7 +401,6 @@ impl Daemon {
             admission: AdmissionService {
                 group: group.clone(),
                 identity: identity.clone(),
-                timing: settings.timing.clone(),
                 refusals: Refusals::default(),
                 at_once: Semaphore::new(AT_ONCE),
             },

@@ -1,5 +1,6 @@
 //! Starts the daemon. Every check that can refuse the start runs before any lease is held.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio::runtime::Handle;
 
 use super::assemble::{Parts, assemble};
 use super::stop;
-use crate::cluster::listen;
+use crate::cluster::{self, listen};
 use crate::dial::Dialer;
 use crate::guard::watchdog;
 use crate::kernel::lifetime;
@@ -66,7 +67,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         Ok(false) => {}
         Err(error) => tracing::warn!("the certificate is not made anew: {error}"),
     }
-    let timing = timing(&mut directory, settings.profile)?;
+    let timing = cluster::timing::read(&directory, settings.profile)?;
     let role = directory.settings().role;
     let mut watchdog = None;
     if role == Role::Director {
@@ -93,9 +94,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
             node: directory.settings().node,
             name: directory.settings().name.clone(),
             address: directory.settings().listen.clone(),
-            heartbeat: timing.heartbeat,
-            election_min: timing.election_min,
-            election_max: timing.election_max,
+            timing,
         },
         store,
         dialer.clone(),
@@ -106,6 +105,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         first_report,
         dialer,
         directory,
+        unfit: if role == Role::Director { unfit(&settings, &timing) } else { BTreeMap::new() },
         timing,
         fencing,
         fence,
@@ -152,23 +152,18 @@ async fn clear_remainders(
     }
 }
 
-/// The cluster's timing, or the profile asked for, which must be safe.
-fn timing(directory: &mut Directory, profile: Option<Profile>) -> anyhow::Result<Timing> {
-    let timing: Timing = serde_json::from_value(directory.settings().timing.clone())
-        .with_context(|| format!("the timing in {}/node.json", directory.path().display()))?;
-    if let Some(profile) = profile
-        && Timing::profile(profile) != timing
-    {
-        bail!(
-            "--profile {profile}: the cluster was made with other timing, and a lease is safe only \
-             where every node counts alike; leave --profile out, or make the cluster anew"
-        );
-    }
-    if let Err(unsafe_settings) = timing.check() {
-        let list: Vec<_> = unsafe_settings.iter().map(ToString::to_string).collect();
-        bail!("these settings are unsafe: {}", list.join("; "));
-    }
-    Ok(timing)
+/// The profiles that this director can't change to while it runs, and why.
+fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
+    let needs_watchdog = matches!(settings.watchdog, Some((_, watchdog::Need::Required)));
+    let why = |other: &Timing| {
+        if settings.fence == FenceKind::AddressLifetime && !lifetime::suits(other) {
+            return Some("runs with --fence address-lifetime, which needs the profile lifetime");
+        }
+        (needs_watchdog && !watchdog::suits(timing, other))
+            .then_some("runs with --watchdog required, and its watchdog would reset it too late")
+    };
+    let named = |profile| Some((profile, why(&Timing::profile(profile))?.to_owned()));
+    Profile::ALL.into_iter().filter_map(named).collect()
 }
 
 /// Loads the fence, or adopts the one that an earlier start left, and closes it: the earlier

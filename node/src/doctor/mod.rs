@@ -6,6 +6,7 @@ mod forwarding;
 mod identity;
 mod machine;
 mod neighbours;
+mod timing;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,6 +15,7 @@ use std::time::SystemTime;
 
 use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
+use leasehold_node_core::survey::Survey;
 use leasehold_raft::identity::{Identity, Settings};
 use serde::Serialize;
 use serde_json::Value;
@@ -81,6 +83,7 @@ pub(crate) struct Told {
     pub(crate) status: Value,
     /// The configuration in force, as TOML.
     pub(crate) toml: String,
+    pub(crate) survey: Option<Survey>,
 }
 
 /// Runs all checks. `told` is an error if no daemon answers.
@@ -110,6 +113,7 @@ pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<
     let config = config.unwrap_or_default();
     found.push(daemon(&told.status));
     found.extend(neighbours::reach(settings, identity, Some(&told.status)).await);
+    found.extend(told.survey.and_then(|survey| timing::examine(&survey, settings)));
     if settings.role == Role::Witness {
         return found;
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,8 @@ use crate::adverts::Farewell;
 pub(crate) enum Line {
     /// The lease thread is alive.
     Beat,
+    /// The timing has changed: from now on, a silence of this length is a hang.
+    HungAfter(Duration),
     /// These three replace one part of the [`Charge`] each, so a lease that moves does not have
     /// thousands of VIPs sent again.
     Vips(BTreeSet<IpAddr>),

@@ -22,6 +22,7 @@ use anyhow::{Context, bail};
 use leasehold_dataplane::fence::Gate;
 use leasehold_dataplane::vrrp::Transmitter;
 use leasehold_raft::identity::Identity;
+use leasehold_raft::lease::Timing;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, getppid, pidfd_open, pidfd_send_signal};
 
@@ -41,6 +42,12 @@ pub(crate) struct Settings {
     pub(crate) watchdog: Option<PathBuf>,
     /// Silence that means a hung daemon, while the guard itself is awake.
     pub(crate) hung_after: Duration,
+}
+
+/// A ttl, but a second at least: a shorter lease has expired by then anyway, and its daemon may yet
+/// recover.
+pub(crate) fn hung_after(timing: &Timing) -> Duration {
+    timing.ttl.max(Duration::from_secs(1))
 }
 
 pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
@@ -100,8 +107,7 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
     let mut buffer: Vec<u8> = Vec::new();
     let mut chunk = vec![0_u8; 64 * 1024];
     let mut charge = Charge::default();
-    let look = hung_after.as_micros().div_ceil(u128::from(LOOKS) * 1000);
-    let look = PollTimeout::try_from(look).context("guard: --hung-after is too long")?;
+    let mut look = poll_timeout(hung_after)?;
     let mut in_vain = 0;
     loop {
         watchdog.iter_mut().for_each(Watchdog::feed);
@@ -127,6 +133,7 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
             let line: Vec<u8> = buffer.drain(..=end).collect();
             match serde_json::from_slice(&line).context("guard: a line of the daemon's")? {
                 Line::Beat => {}
+                Line::HungAfter(silence) => look = poll_timeout(silence)?,
                 Line::Vips(vips) => charge.vips = vips,
                 Line::Leases(leases) => charge.leases = leases,
                 Line::Farewells(farewells) => charge.farewells = farewells,
@@ -134,6 +141,11 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
             }
         }
     }
+}
+
+fn poll_timeout(hung_after: Duration) -> anyhow::Result<PollTimeout> {
+    let millis = hung_after.as_micros().div_ceil(u128::from(LOOKS) * 1000);
+    PollTimeout::try_from(millis).context("guard: --hung-after is too long")
 }
 
 fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {

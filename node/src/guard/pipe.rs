@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use leasehold_model::{BootNanos, NodeId, Zoned};
 use leasehold_raft::Peer;
+use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{Member, State};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
@@ -32,6 +33,7 @@ pub(crate) struct GuardPipe {
 /// What the guard knows already.
 #[derive(Default)]
 struct Told {
+    hung_after: Duration,
     vips: Arc<BTreeSet<Zoned>>,
     leases: Leases,
     /// The log index that `leases` reflects.
@@ -59,7 +61,8 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
     command.envs(crate::log::environment());
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
     let child = command.spawn().context("starting the guard")?;
-    let (told, beaten) = (Told::default(), BootNanos::default());
+    let told = Told { hung_after: settings.hung_after, ..Told::default() };
+    let beaten = BootNanos::default();
     Ok((GuardPipe { node, pipe: write, told, beaten, pending: Vec::new() }, child))
 }
 
@@ -96,6 +99,14 @@ impl GuardPipe {
         if !Arc::ptr_eq(&self.told.farewells, &farewells) {
             self.told.farewells = farewells.clone();
             self.write(&Line::Farewells(farewells));
+        }
+    }
+
+    /// Tells the guard how long to wait for a beat, if `timing` changes that.
+    pub(crate) fn follow(&mut self, timing: &Timing) {
+        let hung_after = super::hung_after(timing);
+        if std::mem::replace(&mut self.told.hung_after, hung_after) != hung_after {
+            self.write(&Line::HungAfter(hung_after));
         }
     }
 

@@ -27,11 +27,20 @@ pub(crate) enum Need {
     Required,
 }
 
+/// The shortest time from a hang until a lease can move: it may begin just before a renewal is due.
+fn limit(timing: &Timing) -> Duration {
+    timing.ttl.saturating_sub(timing.renew_interval)
+}
+
+/// Whether a timeout that was set in whole seconds for `prepared` is short enough for `other`.
+pub(crate) fn suits(prepared: &Timing, other: &Timing) -> bool {
+    limit(other).as_secs() >= limit(prepared).as_secs()
+}
+
 /// Sets the device's timeout, so that a hung holder is reset before its lease can be reassigned.
 /// Returns the device if the guard is to feed it.
 pub(crate) fn prepare(path: &Path, need: Need, timing: &Timing) -> anyhow::Result<Option<PathBuf>> {
-    // A hang may begin just before a renewal is due.
-    let limit = timing.ttl.saturating_sub(timing.renew_interval);
+    let limit = limit(timing);
     let shown = path.display();
     let (device, problem) = match set_timeout(path, limit) {
         Ok(timeout) if timeout <= limit => {

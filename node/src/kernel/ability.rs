@@ -252,7 +252,7 @@ impl KernelThread {
         let all = desired.bindings.iter().chain(closed).filter(|one| !left_out(one));
         let all: Vec<Binding> =
             all.filter(|one| !self.is_shared_on_wire(state, one)).cloned().collect();
-        let made = self.kernel.reconcile(&all, &desired.owned, self.valid_lifetime).await;
+        let made = self.kernel.reconcile(&all, &desired.owned, self.valid_lifetime()).await;
         let missing = match &made {
             Ok(_) => tried.into_iter().filter(left_out).collect(),
             Err(DataplaneError::Unfenced { .. }) => return Ok(None),

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::KernelThread;
 
 /// How long a new address waits for its services. On a busy machine `nft` can need a second.
-pub(super) fn services_within(ttl: Duration) -> Duration {
-    (ttl * 2).max(Duration::from_secs(1))
+fn services_within(ttl: Duration) -> Duration {
+    ttl.max(Duration::from_secs(1)) * 2
 }
 
 /// A group's late services are reported only this often. If all are slow, as with a large nftables
@@ -43,8 +43,10 @@ impl KernelThread {
         let hold = match self.hold.take() {
             Some(hold) if news.is_subset(&hold.vips) => hold,
             earlier => Hold {
-                until: earlier
-                    .map_or_else(|| Instant::now() + self.services_within, |one| one.until),
+                until: earlier.map_or_else(
+                    || Instant::now() + services_within(self.timing.ttl),
+                    |one| one.until,
+                ),
                 serial: desired.serial,
                 vips: news.clone(),
             },

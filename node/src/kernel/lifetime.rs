@@ -18,16 +18,25 @@ const LATE: Duration = Duration::from_secs(2);
 /// What rounding down to whole seconds takes off a lifetime, at most.
 const ROUNDING: Duration = Duration::from_secs(1);
 
+fn least_ttl(timing: &Timing) -> Duration {
+    timing.leader_loss() + timing.margin + LATE + ROUNDING
+}
+
+pub(crate) fn suits(timing: &Timing) -> bool {
+    timing.ttl >= least_ttl(timing)
+}
+
 /// Refuses a ttl that is too short for lifetimes in whole seconds: addresses would expire so long
 /// before their lease that the loss of a leader would cost a healthy holder its VIPs.
 pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
-    let least = timing.leader_loss() + timing.margin + LATE + ROUNDING;
-    if timing.ttl < least {
+    if !suits(timing) {
+        let least = least_ttl(timing);
         let name = timing.name().map(|name| format!(" (profile {name})")).unwrap_or_default();
         bail!(
             "--fence address-lifetime ends an address up to {:?} before its lease, so with this \
              cluster's timing{name} it needs a ttl of at least {least:?}, and that is {:?}: make \
-             the cluster with `leasehold init --profile lifetime`",
+             the cluster with `leasehold init --profile lifetime`, or run `leasehold timing \
+             lifetime`",
             timing.margin + LATE + ROUNDING,
             timing.ttl
         );

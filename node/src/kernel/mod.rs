@@ -31,6 +31,7 @@ use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_lease::holding::Order;
+use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{State, What};
 use tokio::sync::{mpsc, watch};
 
@@ -45,9 +46,6 @@ use neighbours::{announced, taken};
 use routing::Router;
 use unable::Unable;
 
-/// With the BPF fence, an address's lifetime is the ttl plus this, so that it outlasts its lease.
-/// Kept short, because an interface that appears after the daemon's death has no fence.
-const BEYOND_TTL: Duration = Duration::from_secs(2);
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
 /// How often to scan for other nodes' fences; no event announces them.
@@ -74,7 +72,8 @@ pub(crate) struct Inputs {
     pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
     /// The VIPs that another program on this machine has bound.
     pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
-    pub(crate) ttl: Duration,
+    /// Until the log changes it.
+    pub(crate) timing: Timing,
     pub(crate) sources: Sources,
     pub(crate) reporter: Reporter,
 }
@@ -92,9 +91,7 @@ struct KernelThread {
     name: String,
     kernel: Kernel,
     router: Router,
-    valid_lifetime: Duration,
-    /// The lifetime of the VIPs in `brief`.
-    brief_lifetime: Duration,
+    timing: Timing,
     /// The bound VIPs whose route should end with their lease: see [`routed`].
     brief: BTreeSet<Zoned>,
     state: watch::Receiver<Arc<State>>,
@@ -115,7 +112,6 @@ struct KernelThread {
     carried_out: Option<Desired>,
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
-    services_within: Duration,
     /// When this director last told the leader that a group's services were late.
     reported_late: BTreeMap<GroupId, tokio::time::Instant>,
     announcements: Announcements,
@@ -149,8 +145,7 @@ impl KernelThread {
             name,
             kernel,
             router,
-            valid_lifetime: inputs.ttl + BEYOND_TTL,
-            brief_lifetime: routed::lifetime(inputs.ttl),
+            timing: inputs.timing,
             brief: BTreeSet::new(),
             aftercare: Aftercare::new(desired.clone(), pin_dir),
             state: inputs.state,
@@ -167,7 +162,6 @@ impl KernelThread {
             taken: BTreeMap::new(),
             carried_out: None,
             hold: None,
-            services_within: hold::services_within(inputs.ttl),
             reported_late: BTreeMap::new(),
             announcements: Announcements::default(),
             unable: Unable::default(),
@@ -185,8 +179,7 @@ impl KernelThread {
         let mut changes = Watch::open()?;
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut brief = tokio::time::interval(self.brief_lifetime / routed::REFRESHES);
-        brief.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut brief = tokio::time::Instant::now();
         let mut others = tokio::time::interval(OTHERS_EVERY);
         others.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut lookout = Lookout::default();
@@ -205,12 +198,15 @@ impl KernelThread {
             tokio::select! {
                 biased;
                 // Before all other work: an address whose lifetime is not refreshed expires.
-                _ = brief.tick(), if !self.brief.is_empty() => {
+                () = tokio::time::sleep_until(brief), if !self.brief.is_empty() => {
                     self.refresh(&self.brief).await;
-                    // Or slow refreshes would leave no time for anything else.
-                    brief.reset();
+                    // From now, or slow refreshes would leave no time for anything else.
+                    brief = tokio::time::Instant::now() + self.brief_lifetime() / routed::REFRESHES;
                 }
                 _ = refresh.tick() => {
+                    if self.follow_timing() {
+                        brief = tokio::time::Instant::now();
+                    }
                     // Covers missed events, and the removal of a tcx link, which sends none.
                     self.look(true).await?;
                     self.refresh_in_slices().await?;
@@ -327,7 +323,7 @@ impl KernelThread {
         self.give_up(stranded.iter().map(|one| (one, failed[&one.interface].as_str())));
         let lifetimes = self.lifetimes(&desired.bindings, &desired.open);
         desired.bindings.retain(|one| lifetimes.contains_key(&one.group));
-        let shortest = lifetimes.values().min().copied().unwrap_or(self.valid_lifetime);
+        let shortest = lifetimes.values().min().copied().unwrap_or(self.valid_lifetime());
         let bound = desired.bindings.iter().map(Binding::vip).collect();
         let before = std::mem::replace(&mut self.bound, bound);
         let whole_done = desired.bindings.len() == whole.bindings.len();

@@ -8,8 +8,12 @@ use leasehold_dataplane::plan::Binding;
 use leasehold_model::{Epoch, GroupId, Zoned};
 use tokio::time::Instant;
 
-use super::KernelThread;
 use super::lifetime::lifetime;
+use super::{KernelThread, routed};
+
+/// With the BPF fence, an address's lifetime is the ttl plus this, so that it outlasts its lease.
+/// Kept short, because an interface that appears after the daemon's death has no fence.
+const BEYOND_TTL: Duration = Duration::from_secs(2);
 
 /// Addresses that are renewed without a pause.
 const SLICE: usize = 64;
@@ -19,6 +23,21 @@ const SLICE: usize = 64;
 const YIELDS_FOR: Duration = Duration::from_millis(300);
 
 impl KernelThread {
+    /// Takes the log's timing. True if that is new.
+    pub(super) fn follow_timing(&mut self) -> bool {
+        let timing = self.state.borrow().longest_timing(self.timing);
+        std::mem::replace(&mut self.timing, timing) != timing
+    }
+
+    pub(super) fn valid_lifetime(&self) -> Duration {
+        self.brief_lifetime() + BEYOND_TTL
+    }
+
+    /// The lifetime of the VIPs in `brief`.
+    pub(super) fn brief_lifetime(&self) -> Duration {
+        routed::lifetime(self.timing.ttl)
+    }
+
     /// Renews all lifetimes. A takeover waits for one slice, not for thousands of addresses.
     pub(super) async fn refresh_in_slices(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
@@ -51,7 +70,7 @@ impl KernelThread {
         for one in bindings {
             if let Some(left) = lifetimes.get(&one.group) {
                 let most =
-                    if self.brief.contains(&one.vip()) { self.brief_lifetime } else { *left };
+                    if self.brief.contains(&one.vip()) { self.brief_lifetime() } else { *left };
                 by_lifetime.entry(most.min(*left)).or_default().push(one);
             }
         }
@@ -71,7 +90,7 @@ impl KernelThread {
     ) -> BTreeMap<GroupId, Duration> {
         let groups = bindings.iter().map(|one| one.group);
         let Some(leases) = &self.open else {
-            return groups.map(|group| (group, self.valid_lifetime)).collect();
+            return groups.map(|group| (group, self.valid_lifetime())).collect();
         };
         let (leases, now) = (leases.borrow(), boot_now());
         let left = groups.filter_map(|group| {

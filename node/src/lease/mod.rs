@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::adverts::Farewell;
 use crate::guard::pipe::GuardPipe;
+use crate::priority;
 
 pub(crate) use lateness::{CLASSES_US, Lateness};
 pub(crate) use suspend::Suspends;
@@ -38,10 +39,12 @@ pub(crate) struct Machine {
     pub(crate) open: watch::Sender<OpenLeases>,
     pub(crate) lateness: watch::Sender<Lateness>,
     pub(crate) suspends: Suspends,
+    pub(crate) load: priority::Load,
 }
 
 /// Runs until it is ordered to stop.
 pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
+    priority::make_real_time(priority::Rank::Lease);
     let adopted =
         machine.fence.as_ref().map(|(_, gate)| gate.vips().unwrap_or_else(|error| fatal(&error)));
     let member = Member::new(machine.settings.clone(), adopted.unwrap_or_default(), boot_now());
@@ -74,10 +77,13 @@ impl Host for Machine {
     }
 
     fn beat(&mut self, member: &Member, leading: bool) -> BootNanos {
-        let every = self.settings.timing.renew_interval;
+        self.settings.timing = *member.timing();
+        self.guard.follow(member.timing());
+        self.load.look();
+        let every = self.settings.timing.report_interval();
         let farewells = self.farewells.borrow().clone();
         self.guard.charge(member.state(), member.fenced(), leading, farewells);
-        self.guard.beat(boot_now(), every / 2);
+        self.guard.beat(boot_now(), every / 4);
         self.guard.beaten().max(boot_now().before(every)).after(every)
     }
 
@@ -87,7 +93,7 @@ impl Host for Machine {
     }
 
     fn woke_late(&mut self, late: Duration) {
-        self.lateness.send_modify(|all| all.count(late));
+        self.lateness.send_modify(|all| all.count(late, boot_now()));
     }
 }
 

@@ -77,8 +77,9 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     }
 
     fn acknowledged_before(&self, asked: u64) -> Result<Duration, LastAcknowledgedError> {
-        let at_start = self.inner.vote_at_start.as_ref().map(|vote| vote.leader_id.term);
-        let since = self.inner.raft.watch_vote_progress().get().map(|vote| vote.leader_id.term);
+        let engine = self.engine();
+        let at_start = engine.vote_at_start.as_ref().map(|vote| vote.leader_id.term);
+        let since = engine.raft.watch_vote_progress().get().map(|vote| vote.leader_id.term);
         if at_start.max(since) < Some(asked) {
             return Err(LastAcknowledgedError::NotYet { asked });
         }
@@ -90,7 +91,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Returns as soon as a majority of each voter set has answered, or with what there is
     /// when the time is up: check [`Acknowledged::is_enough`].
     pub async fn ask_last_acknowledged(&self) -> Result<Acknowledged, NotLeader> {
-        let limit = self.inner.settings.election_limit();
+        let limit = self.engine().settings.election_limit();
         let leadership = self.inner.leadership.borrow().clone();
         if !leadership.is_leader {
             return Err(NotLeader::Follows { leader: leadership.leader });
@@ -139,7 +140,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
 
     async fn ask_peer(&self, node: NodeId, address: &str, term: u64) -> Result<Duration, String> {
         let channel = self
-            .inner
+            .engine()
             .peers
             .channel(node, address, Lane::Lease)
             .map_err(|error| error.to_string())?;
@@ -147,7 +148,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         let vote = serde_json::to_vec(&vote).expect("a vote has no map keys");
         let mut service = LeaseClient::new(channel);
         let call = service.last_acknowledged(LastAcknowledgedRequest { vote });
-        let limit = self.inner.settings.election_min;
+        let limit = self.timing().election_min;
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(response)) => Ok(Duration::from_nanos(response.into_inner().ago_nanos)),
             Ok(Err(status)) => Err(status.to_string()),

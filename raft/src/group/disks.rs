@@ -41,14 +41,14 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             }
             false
         };
-        tokio::time::timeout(self.inner.settings.election_max / 2, enough).await.unwrap_or(false)
+        tokio::time::timeout(self.timing().election_max / 2, enough).await.unwrap_or(false)
     }
 
     async fn probe(&self, node: NodeId, address: &str, own: &Probe) -> Option<()> {
         if node == self.node() {
             return own.sync().await.ok();
         }
-        let channel = self.inner.peers.channel(node, address, Lane::Lease).ok()?;
+        let channel = self.engine().peers.channel(node, address, Lane::Lease).ok()?;
         LeaseClient::new(channel).probe_disk(ProbeDiskRequest {}).await.ok().map(drop)
     }
 }

@@ -15,7 +15,7 @@ use crate::TypeConfig;
 use crate::clock::boot_now;
 
 /// Who leads, as one node sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub leader: Option<NodeId>,
     pub term: u64,
@@ -53,13 +53,14 @@ pub enum ElectionError {
     Stopped,
 }
 
+/// Publishes who leads now, and returns the task that keeps doing so.
 pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
     raft: &Raft<TypeConfig, SM>,
     me: NodeId,
-) -> (watch::Receiver<Leadership>, impl Future<Output = ()> + Send + 'static + use<SM>) {
-    let first = observe(raft, me);
-    let (send, seen) = watch::channel(first);
-    (seen, follow(raft.clone(), me, send))
+    send: watch::Sender<Leadership>,
+) -> impl Future<Output = ()> + Send + 'static + use<SM> {
+    send.send_replace(observe(raft, me));
+    follow(raft.clone(), me, send)
 }
 
 fn observe<SM: RaftStateMachine<TypeConfig>>(
@@ -108,8 +109,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// not wait out the leader's silence. For when the leader's own guard says it is dead. It
     /// needs an up-to-date log to win; where it fails, another node may be asked to stand.
     pub async fn stand_for_election(&self) -> Result<(), ElectionError> {
-        let raft = &self.inner.raft;
-        let me = self.inner.settings.node;
+        let raft = &self.engine().raft;
+        let me = self.node();
         let vote = raft
             .with_raft_state(|state| *state.vote_ref())
             .await
@@ -133,7 +134,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     #[must_use]
     pub fn successor(&self) -> Option<NodeId> {
         let me = self.node();
-        let metrics = self.inner.raft.metrics();
+        let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
         let heard = |id: &NodeId| {
             let all = metrics.heartbeat.as_ref()?;
@@ -148,12 +149,12 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Transfers leadership to `to` and waits for a new leader. From this call on, this node
     /// confirms no leadership and accepts no proposal, even if the transfer fails.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ElectionError> {
-        let raft = &self.inner.raft;
+        let raft = &self.engine().raft;
         let before = self.inner.leadership.borrow().clone();
         if !before.is_leader {
             return Err(ElectionError::NotLeader);
         }
-        if to == self.inner.settings.node {
+        if to == self.node() {
             return Ok(());
         }
         if !raft.voter_ids().any(|id| id == to.0) {
@@ -164,7 +165,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     }
 
     async fn elected(&self, wanted: impl Fn(&Leadership) -> bool) -> Result<(), ElectionError> {
-        let limit = self.inner.settings.election_limit();
+        let limit = self.engine().settings.election_limit();
         let mut leadership = self.leadership();
         match tokio::time::timeout(limit, leadership.wait_for(|one| wanted(one))).await {
             Ok(Ok(_)) => Ok(()),

@@ -53,7 +53,7 @@ pub(super) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], agree: impl Fn(NodeId) 
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     #[must_use]
     pub fn members(&self) -> Members {
-        let metrics = self.inner.raft.server_metrics();
+        let metrics = self.engine().raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let voting: BTreeSet<u64> = membership.voter_ids().collect();
@@ -71,7 +71,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
 
     /// Adds a node that is sent the log and does not vote. It need not run yet.
     pub async fn add_learner(&self, node: NodeId, peer: Peer) -> Result<(), MembershipError> {
-        let added = self.inner.raft.add_learner(node.0, peer, false);
+        let engine = self.engine();
+        let added = engine.raft.add_learner(node.0, peer, false);
         self.settle(added).await
     }
 
@@ -84,7 +85,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Whether a member lags by at most `NEARLY` entries.
     #[must_use]
     pub fn has_nearly_all(&self, node: NodeId) -> bool {
-        let metrics = self.inner.raft.metrics();
+        let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&node.0)?.as_ref());
         matched.is_some_and(|id| id.index + NEARLY >= metrics.last_log_index.unwrap_or_default())
@@ -106,7 +107,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         } else if members.learners.contains_key(&node) {
             self.change(ChangeMembers::RemoveNodes(ids), false).await?;
         }
-        self.inner.peers.forget(node);
+        self.engine().peers.forget(node);
         Ok(())
     }
 
@@ -124,12 +125,12 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         change: ChangeMembers<u64, Peer>,
         retain: bool,
     ) -> Result<(), MembershipError> {
-        self.settle(self.inner.raft.change_membership(change, retain)).await
+        self.settle(self.engine().raft.change_membership(change, retain)).await
     }
 
     /// A voter that lacks the log would count towards the quorum and not be able to serve it.
     async fn caught_up(&self, node: NodeId) -> Result<(), MembershipError> {
-        let mut metrics = self.inner.raft.metrics();
+        let mut metrics = self.engine().raft.metrics();
         let last = metrics.borrow_watched().last_log_index;
         let wait = async {
             loop {

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_raft_core::hearing::{Contact, Hearing};
-use leasehold_raft_core::lease::Timing;
 use openraft::storage::RaftStateMachine;
 
 use super::Group;
@@ -24,13 +23,23 @@ const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
 
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Runs as long as the node does.
-    pub async fn stay_reachable(self, timing: Timing) {
+    pub async fn stay_reachable(self) {
+        loop {
+            self.stay_reachable_until_retimed().await;
+        }
+    }
+
+    async fn stay_reachable_until_retimed(&self) {
+        let timing = self.timing();
         let leadership = self.leadership();
         let mut hearing = Hearing::new(timing.ttl);
         let mut ticks = tokio::time::interval(timing.renew_interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            if self.timing() != timing {
+                return;
+            }
             let (now, leader) = (boot_now(), leadership.borrow().clone());
             if !leader.is_leader {
                 let answered = self.leader_answered().max(leader.since);

@@ -68,7 +68,7 @@ pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
     settings: &GroupSettings,
 ) -> (watch::Receiver<Option<Stall>>, impl Future<Output = ()> + Send + 'static + use<SM>) {
     let (stalled, seen) = watch::channel(None);
-    (seen, follow(raft.clone(), settings.election_max, stalled))
+    (seen, follow(raft.clone(), settings.timing.election_max, stalled))
 }
 
 async fn follow<SM: RaftStateMachine<TypeConfig>>(

@@ -84,7 +84,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Has the leader commit `command`, wherever it is, and gives the outcome of applying it
     /// there. Attempts that certainly had no effect are repeated while there is time.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
-        let waited = self.inner.settings.propose_limit();
+        let waited = self.engine().settings.propose_limit();
         let until = Instant::now() + waited;
         let mut leadership = self.leadership();
         let mut last = "no leader is known".to_owned();
@@ -126,13 +126,13 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
 
     /// Commits `command` where this node leads.
     pub async fn propose_local(&self, command: Command) -> Result<Proposed, ProposeError> {
-        self.propose_until(command, Instant::now() + self.inner.settings.propose_limit()).await
+        self.propose_until(command, Instant::now() + self.engine().settings.propose_limit()).await
     }
 
     /// Commits `command` if this node still leads in `term`. A decision is valid only in the term
     /// in which it was made: a lease that had expired then may have been renewed since.
     pub async fn propose_in(&self, term: u64, command: Command) -> Result<Proposed, ProposeError> {
-        let until = Instant::now() + self.inner.settings.propose_limit();
+        let until = Instant::now() + self.engine().settings.propose_limit();
         self.propose_as(Some(term), command, until).await
     }
 
@@ -149,9 +149,10 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         term: Option<u64>,
         proposal: Proposal,
     ) -> Result<ClientWriteResponse<TypeConfig>, WriteError> {
-        let Some(term) = term else { return self.inner.raft.client_write(proposal).await };
+        let raft = &self.engine().raft;
+        let Some(term) = term else { return raft.client_write(proposal).await };
         let (responder, done) = ProgressResponder::complete_only();
-        let request = self.inner.raft.write(proposal).responder(responder);
+        let request = raft.write(proposal).responder(responder);
         request.with_leader(CommittedLeaderId { term }).await.map_err(RaftError::Fatal)?;
         match done.await {
             Ok(written) => written.map_err(RaftError::APIError),
@@ -202,7 +203,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         command: &Command,
         until: Instant,
     ) -> Attempt {
-        let channel = match self.inner.peers.channel(leader, address, Lane::Lease) {
+        let channel = match self.engine().peers.channel(leader, address, Lane::Lease) {
             Ok(channel) => channel,
             Err(error) => return Attempt::Again(error.to_string()),
         };

@@ -76,15 +76,15 @@ impl Reach {
     }
 }
 
-/// Whether the others say that this node was removed, and the task that finds out.
+/// The task that asks the peers. It sets `removed` if they say that this node was removed.
 pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
     raft: &Raft<TypeConfig, SM>,
     settings: &GroupSettings,
     peers: &Arc<Peers>,
     acks: &Arc<Acks>,
     reach: &Arc<Reach>,
-) -> (watch::Receiver<bool>, impl Future<Output = ()> + Send + 'static + use<SM>) {
-    let (removed, seen) = watch::channel(false);
+    removed: watch::Sender<bool>,
+) -> impl Future<Output = ()> + Send + 'static + use<SM> {
     let asker = Asker {
         raft: raft.clone(),
         me: settings.node,
@@ -93,14 +93,14 @@ pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
         reach: Arc::clone(reach),
         patience: settings.election_limit(),
     };
-    (seen, async move {
+    async move {
         asker.run().await;
         tracing::error!(
             "this node was removed from the cluster: it holds nothing and has no vote; stop it, and \
              wipe its data directory, which holds keys of the cluster"
         );
         removed.send_replace(true);
-    })
+    }
 }
 
 struct Asker<SM: RaftStateMachine<TypeConfig>> {
@@ -238,7 +238,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
 
     /// On the leader: for each other member, when the latest message that it answered was sent.
     pub(super) fn answered(&self) -> BTreeMap<NodeId, BootNanos> {
-        let metrics = self.inner.raft.metrics();
+        let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
         let now = boot_now();
         let others = metrics.heartbeat.iter().flatten().filter(|(id, _)| **id != self.node().0);

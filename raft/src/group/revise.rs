@@ -37,7 +37,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
                 end => end,
             };
         }
-        let limit = self.inner.settings.part_bytes();
+        let limit = self.engine().settings.part_bytes();
         let parts = blocking(move || Ok(base.parts(&next, note, limit))).await;
         let parts = parts.map_err(|error| ProposeError::Rejected(error.to_string()))?;
         let mut follows = None;
@@ -64,11 +64,11 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         address: &str,
         message: Vec<u8>,
     ) -> Result<Option<u64>, Status> {
-        let settings = &self.inner.settings;
-        let way = self.inner.peers.channel(to, address, Lane::Snapshot);
+        let settings = &self.engine().settings;
+        let way = self.engine().peers.channel(to, address, Lane::Snapshot);
         let way = way.map_err(|error| Status::unavailable(error.to_string()))?;
         let (parcel, _) = Parcel::of(message, rand::random()).await?;
-        parcel.upload(way, Pace::new(settings.heartbeat), settings.propose_limit()).await
+        parcel.upload(way, Pace::new(settings.timing.heartbeat), settings.propose_limit()).await
     }
 
     /// Takes a message that a member has [uploaded](Self::upload).

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::NodeId;
+use leasehold_raft_core::lease::Timing;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
 use crate::network::Pace;
@@ -14,6 +15,9 @@ const ENTRIES_KEPT: u64 = 1000;
 /// How long one attempt to bring a snapshot over may take.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
+/// A busy machine needs this long for a TLS handshake.
+const SILENCE_MIN: Duration = Duration::from_millis(70);
+
 /// Who this node is and the timing of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
@@ -21,9 +25,8 @@ pub struct GroupSettings {
     pub name: String,
     /// host:port that the peers reach this node at.
     pub address: String,
-    pub heartbeat: Duration,
-    pub election_min: Duration,
-    pub election_max: Duration,
+    /// Until the log changes it.
+    pub timing: Timing,
 }
 
 /// Timing that cannot work.
@@ -33,14 +36,16 @@ pub struct SettingsError(String);
 
 impl GroupSettings {
     pub(super) fn config(&self) -> Result<Config, SettingsError> {
-        let (heartbeat, min, max) =
-            (millis(self.heartbeat), millis(self.election_min), millis(self.election_max));
-        if heartbeat == 0 {
-            return Err(SettingsError("the heartbeat is shorter than 1 ms".to_owned()));
+        let (min, max) = (millis(self.timing.election_min), millis(self.timing.election_max));
+        if min < 2 {
+            return Err(SettingsError("an election timeout is shorter than 2 ms".to_owned()));
         }
         Config {
             cluster_name: "leasehold".to_owned(),
-            heartbeat_interval: heartbeat,
+            // `heartbeat.rs` sends them. This is only their timeout, and five times the period of
+            // openraft's timer, so it is as long as openraft allows.
+            enable_heartbeat: false,
+            heartbeat_interval: min - 1,
             election_timeout_min: min,
             election_timeout_max: max,
             install_snapshot_timeout: millis(SNAPSHOT_LIMIT),
@@ -66,28 +71,28 @@ impl GroupSettings {
 
     /// The size of one part of a revision. Compressed, it takes two or three pieces of a parcel.
     pub(super) fn part_bytes(&self) -> u64 {
-        (Pace::new(self.heartbeat).unpaced() as u64 * 4).min(64 << 10)
+        (Pace::new(self.timing.heartbeat).unpaced() as u64 * 4).min(64 << 10)
     }
 
     /// How long one proof of leadership may take.
     pub(super) fn confirm_limit(&self) -> Duration {
-        self.election_max
+        self.timing.election_max
     }
 
     /// How long a proposal may take, an election on the way included.
     pub(super) fn propose_limit(&self) -> Duration {
-        self.election_max * 4 + Duration::from_secs(1)
+        self.timing.election_max * 4 + Duration::from_secs(1)
     }
 
     /// How long an election that was asked for may take.
     pub(super) fn election_limit(&self) -> Duration {
-        self.election_max * 2
+        self.timing.election_max * 2
     }
 
     /// How long a connection may be silent before it is given up.
     #[must_use]
     pub fn silence(&self) -> Duration {
-        self.election_max.max(self.heartbeat * 4)
+        self.timing.election_max.max(self.timing.heartbeat * 4).max(SILENCE_MIN)
     }
 }
 

@@ -26,7 +26,7 @@ pub struct Status {
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     #[must_use]
     pub fn status(&self) -> Status {
-        let metrics = self.inner.raft.metrics();
+        let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
         Status {
             term: metrics.current_term,
@@ -45,7 +45,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// silent leader until another is elected.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        self.leader_heard_ago().is_some_and(|ago| ago < self.inner.settings.election_limit())
+        self.leader_heard_ago().is_some_and(|ago| ago < self.engine().settings.election_limit())
     }
 
     /// How long ago this node had a quorum behind it, where it leads, and otherwise heard from
@@ -66,7 +66,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     }
 
     fn votes_alone(&self) -> bool {
-        let metrics = self.inner.raft.metrics();
+        let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.voter_ids().all(|voter| voter == self.node().0)
     }

@@ -52,32 +52,32 @@ pub struct ChannelError {
     pub reason: String,
 }
 
-/// One connection to each peer, made at its first use and again when the peer's address changes.
+/// One connection to each peer, made at its first use and again when the peer's address or the
+/// timing changes.
 pub struct Connections {
     channels: Arc<dyn Channels>,
-    tune: Box<dyn Fn(Endpoint) -> Endpoint + Send + Sync>,
-    open: Mutex<BTreeMap<NodeId, (String, Way)>>,
+    tune: fn(Endpoint, Duration) -> Endpoint,
+    open: Mutex<BTreeMap<NodeId, (String, Duration, Way)>>,
 }
 
 impl Connections {
     /// `tune` sets the limits of each new connection; see [`tuned`].
-    pub fn new(
-        channels: Arc<dyn Channels>,
-        tune: impl Fn(Endpoint) -> Endpoint + Send + Sync + 'static,
-    ) -> Self {
-        Self { channels, tune: Box::new(tune), open: Mutex::default() }
+    pub fn new(channels: Arc<dyn Channels>, tune: fn(Endpoint, Duration) -> Endpoint) -> Self {
+        Self { channels, tune, open: Mutex::default() }
     }
 
-    /// The connection to `node`. A new one runs on the caller's runtime.
-    pub fn to(&self, node: NodeId, address: &str) -> Result<Way, ChannelError> {
+    /// The connection to `node`. A new one runs on the caller's runtime, and is tuned with `silence`.
+    pub fn to(&self, node: NodeId, address: &str, silence: Duration) -> Result<Way, ChannelError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let address = self.channels.place(node, address);
-        if let Some((_, way)) = open.get(&node).filter(|(at, _)| *at == address) {
+        if let Some((at, tuned_with, way)) = open.get(&node)
+            && (at, *tuned_with) == (&address, silence)
+        {
             return Ok(way.clone());
         }
-        let endpoint = (self.tune)(self.channels.endpoint(node, &address)?);
+        let endpoint = (self.tune)(self.channels.endpoint(node, &address)?, silence);
         let way = self.channels.connect(node, endpoint);
-        open.insert(node, (address, way.clone()));
+        open.insert(node, (address, silence, way.clone()));
         Ok(way)
     }
 
@@ -105,14 +105,15 @@ pub(crate) struct Peers {
     runtime: Handle,
     /// By [`Lane`].
     lanes: [Connections; 4],
+    silence: Duration,
 }
 
 impl Peers {
     /// A connection is given up after `silence` without a sign of life: a peer that lost its power
     /// sends no goodbye, and TCP alone would wait for minutes.
     pub(crate) fn new(channels: Arc<dyn Channels>, silence: Duration) -> Arc<Self> {
-        let lane = |_| Connections::new(channels.clone(), move |one| tuned(one, silence));
-        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane) })
+        let lane = |_| Connections::new(channels.clone(), tuned);
+        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane), silence })
     }
 
     pub(crate) fn channel(
@@ -122,7 +123,7 @@ impl Peers {
         lane: Lane,
     ) -> Result<Way, ChannelError> {
         let _entered = self.runtime.enter();
-        self.lanes[lane as usize].to(node, address)
+        self.lanes[lane as usize].to(node, address, self.silence)
     }
 
     /// Forgets the connections to a node that left.
@@ -137,15 +138,14 @@ impl std::fmt::Debug for Peers {
     }
 }
 
-/// Sets what every connection between nodes needs: a limit on connecting, a sign of life while
-/// idle too, and no delay of small messages.
+/// Sets what every connection between nodes needs: a limit on connecting, pings while a call
+/// waits, and no delay of small messages. An unused connection is pinged when it is next used.
 #[must_use]
 pub fn tuned(endpoint: Endpoint, silence: Duration) -> Endpoint {
     endpoint
         .connect_timeout(silence)
         .http2_keep_alive_interval(silence / 2)
         .keep_alive_timeout(silence)
-        .keep_alive_while_idle(true)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(10)))
         .initial_stream_window_size(4 << 20)

@@ -6,14 +6,15 @@ use std::time::Duration;
 use leasehold_model::NodeId;
 use leasehold_proto::peer::raft_server::{Raft as RaftRpc, RaftServer};
 use leasehold_proto::peer::{Piece, RaftMessage, Received};
+use openraft::Snapshot;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::VoteOf;
-use openraft::{Raft, Snapshot};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Server;
 use tonic::{Extensions, Request, Response, Status, Streaming};
@@ -23,7 +24,7 @@ use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_LIMIT, SnapshotHead};
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
-use crate::group::Reach;
+use crate::group::{Engine, Reach};
 
 /// Returns the member that a connection belongs to, or the reason to refuse it.
 pub type Caller = Arc<dyn Fn(&Extensions) -> Result<NodeId, Status> + Send + Sync>;
@@ -50,13 +51,10 @@ pub fn server_builder() -> Server {
 /// What [`RaftService`] serves.
 pub struct Served<SM: RaftStateMachine<TypeConfig>> {
     pub(crate) me: NodeId,
-    pub(crate) raft: Raft<TypeConfig, SM>,
+    pub(crate) engines: watch::Receiver<Arc<Engine<SM>>>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) reach: Arc<Reach>,
-    /// Until then this node votes only in a leadership transfer: after a restart openraft forgets
-    /// that it has just acknowledged a leader, and would help to depose it.
-    pub(crate) votes_from: Instant,
     pub(crate) caller: Option<Caller>,
 }
 
@@ -74,6 +72,10 @@ where
         RaftServer::new(self)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT)
+    }
+
+    fn engine(&self) -> Arc<Engine<SM>> {
+        self.engines.borrow().clone()
     }
 
     /// Fills in the payload of a message that names a parcel.
@@ -111,7 +113,7 @@ where
     }
 
     fn may_vote(&self) -> Result<(), Status> {
-        if Instant::now() >= self.votes_from {
+        if Instant::now() >= self.engine().votes_from {
             Ok(())
         } else {
             Err(Status::unavailable("started a moment ago: no vote yet"))
@@ -148,7 +150,7 @@ where
         let rpc: AppendEntriesRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
-        let answer = self.raft.append_entries(rpc).await.map_err(stopped)?;
+        let answer = self.engine().raft.append_entries(rpc).await.map_err(stopped)?;
         match &answer {
             AppendEntriesResponse::HigherVote(_) => ack.refused(),
             // A conflict concerns only the log: the leader still counts it as an acknowledgement.
@@ -165,7 +167,7 @@ where
         if !rpc.leadership_transfer {
             self.may_vote()?;
         }
-        Ok(self.answer(&self.raft.vote(rpc).await.map_err(stopped)?))
+        Ok(self.answer(&self.engine().raft.vote(rpc).await.map_err(stopped)?))
     }
 
     async fn pre_vote(
@@ -179,7 +181,7 @@ where
             self.reach.note_asker(NodeId(rpc.vote.leader_id.voted_for), boot_now());
         }
         self.may_vote()?;
-        Ok(self.answer(&self.raft.pre_vote(rpc).await.map_err(stopped)?))
+        Ok(self.answer(&self.engine().raft.pre_vote(rpc).await.map_err(stopped)?))
     }
 
     async fn transfer_leader(
@@ -188,7 +190,7 @@ where
     ) -> Result<Response<RaftMessage>, Status> {
         let rpc: TransferLeaderRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), rpc.from_leader())?;
-        let answer = self.raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
+        let answer = self.engine().raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
         Ok(self.answer(&answer))
     }
 
@@ -219,7 +221,8 @@ where
         let snapshot = Snapshot { meta: head.meta, snapshot: bytes };
         let term = head.vote.leader_id.term;
         let ack = self.acks.begin(term, boot_now());
-        let answer = self.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
+        let answer =
+            self.engine().raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
         if answer.vote.leader_id.term > term {
             ack.refused();
         }

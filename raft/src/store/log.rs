@@ -32,7 +32,9 @@ const TAIL_BYTES: usize = 1 << 20;
 /// How much of the log one replication message may carry, beyond its first entry.
 const READ_BYTES: usize = 64 << 10;
 
-/// The Raft log, the vote and how far the log is known to be committed.
+/// The Raft log, the vote and how far the log is known to be committed. Only one clone may write
+/// at a time.
+#[derive(Clone)]
 pub struct LogStore {
     shared: Arc<Shared>,
 }

@@ -99,7 +99,7 @@ fn tracking_and_checks_follow_a_session_of_frr() -> Result<()> {
 
 #[test]
 fn a_vip_leaves_a_director_whose_routing_daemon_dies() -> Result<()> {
-    let mut site = Site::new("default")?;
+    let mut site = Site::new("relaxed")?;
     site.route(Daemon::Bird, |unchanged| unchanged)?;
     let document = page("routed.toml") + "preempt = false\n" + &page("router.toml");
     site.cluster.apply("toml", &with_sockets(&site, &document)?)?;

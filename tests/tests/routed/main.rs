@@ -24,7 +24,7 @@ fn point_at(site: &Site, director: usize) -> Result<()> {
 
 #[test]
 fn the_fence_silences_a_vip_that_stays_on_lo() -> Result<()> {
-    let site = Site::new("default")?;
+    let site = Site::new("relaxed")?;
     site.cluster.apply("toml", &(page("routed.toml") + "director.ds1.priority = 150\n"))?;
     point_at(&site, 0)?;
     let observer = observe(&site)?;
@@ -40,7 +40,7 @@ fn the_fence_silences_a_vip_that_stays_on_lo() -> Result<()> {
 
 #[test]
 fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<()> {
-    let site = Site::new("default")?;
+    let site = Site::new("relaxed")?;
     for director in 0..3 {
         // Like a dummy, which not every kernel has. Without IPv6 the kernel itself sends nothing.
         let host = site.host(director);
@@ -79,7 +79,7 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
 /// A routing daemon would announce a trial, and draw clients away from the holder.
 #[test]
 fn a_director_that_starts_does_not_bind_a_routed_vip_for_a_trial() -> Result<()> {
-    let mut site = Site::new("default")?;
+    let mut site = Site::new("relaxed")?;
     let wired = "director.ds1.priority = 150\n[instance.wired]\nvirtual_router_id = 2\n\
          interface = \"eth0\"\nvirtual_ipaddress = [\"192.168.1.100/24\"]\n\
          director.ds1.priority = 150\n";
@@ -111,7 +111,7 @@ fn frr_announces_the_holder_through_every_fault() -> Result<()> {
 
 #[expect(clippy::print_stdout, reason = "the silences are what the page quotes")]
 fn through_every_fault(daemon: Daemon) -> Result<()> {
-    let mut site = Site::new("default")?;
+    let mut site = Site::new("relaxed")?;
     site.route(daemon, |unchanged| unchanged)?;
     site.cluster.apply("toml", &(page("routed.toml") + "preempt = false\n"))?;
     // The freeze comes first, while the holder is the director that the router prefers.

@@ -88,7 +88,7 @@ fn every_fit_director_serves_and_says_so() -> Result<()> {
     let events = cluster.cli(0, &["events"])?;
     assert!(!events.contains("ds1 stopped serving"), "{events}");
 
-    let new = cluster.add("ds4", "director", "default")?;
+    let new = cluster.add("ds4", "director", "relaxed")?;
     let host = &cluster.nodes()[new].host;
     webs.push(Web::start(host)?);
     host.ip("link add inside0 up type veth peer name beyond0")?;

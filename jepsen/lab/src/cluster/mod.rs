@@ -55,13 +55,18 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Three directors.
+    /// Three directors with the default profile, for benchmarks.
+    pub fn as_shipped(binary: PathBuf) -> Plan {
+        Plan { profile: "default", ..Plan::new(binary) }
+    }
+
+    /// Three directors with the profile `relaxed`: tests share their processors with other tests.
     pub fn new(binary: PathBuf) -> Plan {
         Plan {
             binary,
             directors: 3,
             witness: false,
-            profile: "default",
+            profile: "relaxed",
             subnet: "192.168.1.0/24",
             subnet6: None,
             interface: "eth0",

@@ -6,7 +6,8 @@ use std::time::Duration;
 use leasehold_model::{Config, GroupId, NodeId, Role};
 use leasehold_raft::Peer;
 use leasehold_raft::group::Proposed;
-use leasehold_raft::state::{Command, FORMAT, Note, Outcome, Part, State};
+use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::state::{Choice, Command, FORMAT, Note, Outcome, Part, State};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -29,6 +30,8 @@ pub(crate) enum Errand {
     Pin(GroupId, usize),
     /// Hand leadership to the voter that comes next.
     Transfer,
+    /// Change the timing to this profile, or back to the one that the run began with.
+    Retime(Option<Profile>),
 }
 
 /// Results that the cluster has acknowledged to its clients.
@@ -141,6 +144,14 @@ async fn carry_out(parts: Parts, group: Group, errand: Errand) {
             Some(node) => propose(&group, Command::Pin { group: on, node }).await.map(drop),
             None => Ok(()),
         },
+        Errand::Retime(profile) => {
+            let to = profile.map_or(parts.timing, Timing::profile);
+            if group.state().borrow().timing(parts.timing) == to {
+                return;
+            }
+            let (from, to) = (Box::new(parts.timing), Box::new(to));
+            propose(&group, Command::Retime { from, to, choice: Choice::Manual }).await.map(drop)
+        }
         Errand::Transfer => match group.successor() {
             Some(to) => group.transfer_leadership(to).await.map_err(|error| error.to_string()),
             None => Ok(()),

@@ -80,7 +80,7 @@ impl Host for Machine {
         let mut world = self.parts.world.lock();
         world.kernels[self.parts.host()].leads = leading;
         world.shares.extend(member.state().shares.values().flat_map(|all| all.values()));
-        boot_now().after(self.parts.timing.renew_interval)
+        boot_now().after(member.timing().renew_interval)
     }
 
     fn was_suspended(&mut self) -> bool {

@@ -72,20 +72,17 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
     let opened = store::open_on(Box::new(parts.disk.clone()), &parts.dir);
     let (opened, writer) = opened.map_err(|error| error.to_string())?;
     tokio::spawn(Paced::new(writer, parts.disk.clone()));
-    let timing = parts.timing;
     let settings = GroupSettings {
         node: parts.node,
         name: format!("host-{}", parts.host()),
         address: address_of(parts.host()),
-        heartbeat: timing.heartbeat,
-        election_min: timing.election_min,
-        election_max: timing.election_max,
+        timing: parts.timing,
     };
     let wires: Arc<dyn Channels> =
         Arc::new(Wires { life: parts.life, network: parts.network.clone() });
     let group = Group::start(settings, opened, wires.clone());
     let group = group.await.map_err(|error| error.to_string())?;
-    let governor = governor::spawn(group.clone(), timing);
+    let governor = governor::spawn(group.clone());
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
         raft: group.raft_service(Some(Arc::new(calling_node))),
         lease: LeaseServer::new(LeaseService {
@@ -95,10 +92,10 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
         }),
     });
     if parts.plant != Some(Plant::LeaderUnreached) {
-        tokio::spawn(group.clone().stay_reachable(timing));
+        tokio::spawn(group.clone().stay_reachable());
     }
     tokio::spawn(note_leadership(parts.clone(), group.clone(), governor.clone()));
-    let to_leader = ToLeader::new(governor, &group, wires, timing.ttl);
+    let to_leader = ToLeader::new(governor, &group, wires);
     tokio::spawn(machine::run(parts.clone(), group.clone(), to_leader));
     tokio::spawn(clerk::run(parts.clone(), group.clone(), errands));
     Ok(group.fatal().await)

@@ -116,6 +116,7 @@ impl Simulation {
     fn operate(&self) {
         for asked in &self.hosts {
             asked.ask(Errand::RestoreAddress);
+            asked.ask(Errand::Retime(None));
             for host in 0..self.hosts.len() {
                 asked.ask(Errand::Drain(host, self.handicap.is_some_and(|one| one.drains(host))));
             }

@@ -110,7 +110,8 @@ fn shown(rounds: &[Option<f64>]) -> String {
 /// Where either does not come up, or does not take the real servers in.
 pub fn run(binary: PathBuf, checkers: &[Checker], rounds: usize) -> Result<Report> {
     let cases = Case::all(checkers);
-    let cluster = Cluster::start(&Plan { subnet: SUBNET, directors: 1, ..Plan::new(binary) })?;
+    let cluster =
+        Cluster::start(&Plan { subnet: SUBNET, directors: 1, ..Plan::as_shipped(binary) })?;
     let (director, other) = (&cluster.nodes()[0].host, Host::new("ka")?);
     cluster.lan.attach(&other, "eth0", KEEPALIVED)?;
     let mut target = Target::start(&cluster.lan, TARGET, &cases, &[director, &other])?;

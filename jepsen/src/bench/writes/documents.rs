@@ -65,7 +65,7 @@ pub fn documents(
             "--services {wrong}: 1 to {VIRTUAL_SERVERS_MAX} are possible"
         )));
     }
-    let cluster = Cluster::start(&Plan::new(binary))?;
+    let cluster = Cluster::start(&Plan::as_shipped(binary))?;
     for number in numbers {
         each(&measure(&cluster, *number)?);
     }

@@ -118,7 +118,7 @@ pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()
             row(&runtime.block_on(measure(what, store.clone(), &members)));
         }
     }
-    let cluster = Cluster::start(&ClusterPlan::new(binary))?;
+    let cluster = Cluster::start(&ClusterPlan::as_shipped(binary))?;
     let leader = cluster.wait_for("a leader", Cluster::leader)?;
     let data_dir = &cluster.nodes()[leader].data_dir;
     let store = runtime.block_on(leasehold::Client::connect(data_dir, document))?;

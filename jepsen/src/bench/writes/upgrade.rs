@@ -86,7 +86,7 @@ struct Upgrade<'a> {
 /// If a step can't be done, changes do not get through after it, or the members end up different.
 pub fn run(old: &Path, new: &Path, mut row: impl FnMut(&Row)) -> Result<()> {
     let old = old.canonicalize().map_err(|error| failed(format!("{}: {error}", old.display())))?;
-    let cluster = Cluster::start(&Plan::new(old.clone()))?;
+    let cluster = Cluster::start(&Plan::as_shipped(old.clone()))?;
     cluster.apply("toml", &document())?;
     let observer = cluster.lan.observe(&cluster.client, &VIPS.map(IpAddr::from))?;
     observer.wait_for_all(SOON)?;

@@ -96,6 +96,7 @@ impl Chronicler {
 
     pub fn handle_applied(&mut self, state: &Arc<State>, now: BootNanos) {
         let before = std::mem::replace(&mut self.state, state.clone());
+        self.timing = state.longest_timing(self.timing);
         let Some(term) = &mut self.term else { return };
         // A daemon's start is in the log a moment before its first renewal.
         for (node, member) in &state.members {

@@ -38,10 +38,18 @@ pub struct QuorumWatch {
     lost: Option<NoQuorum>,
 }
 
+fn patience(timing: &Timing) -> Duration {
+    timing.ttl * 3 / 2
+}
+
 impl QuorumWatch {
     #[must_use]
     pub fn new(node: String, timing: &Timing, now: BootNanos) -> Self {
-        Self { node, patience: timing.ttl * 3 / 2, led: now, leaderless: None, lost: None }
+        Self { node, patience: patience(timing), led: now, leaderless: None, lost: None }
+    }
+
+    pub fn handle_timing(&mut self, timing: &Timing) {
+        self.patience = patience(timing);
     }
 
     /// This member has a leader, which it heard `ago`.

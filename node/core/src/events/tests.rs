@@ -88,7 +88,7 @@ impl Bench {
 }
 
 fn timing() -> Timing {
-    Timing::profile(Profile::Default)
+    Timing::profile(Profile::Relaxed)
 }
 
 fn at(ms: u64) -> BootNanos {

@@ -161,6 +161,10 @@ fn of_act(author: &str, act: &Act) -> String {
             format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
         }
         Act::EndSilence => format!("{author} ended the silence"),
+        Act::Timing { timing, auto: false } => format!("{author} set the timing to {timing}"),
+        Act::Timing { timing, auto: true } => {
+            format!("{author} set the timing to {timing}, as measured")
+        }
     }
 }
 

@@ -13,6 +13,7 @@ pub(super) enum Subject {
     /// The group's holder is asked to hand over.
     Asks(GroupId),
     Retires,
+    Shortens,
 }
 
 /// One change that is to be proposed.

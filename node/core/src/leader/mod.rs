@@ -17,6 +17,7 @@ mod patience;
 mod progress;
 mod propose;
 mod reports;
+mod retime;
 mod situation;
 #[cfg(test)]
 mod tests;
@@ -50,7 +51,14 @@ pub type Leases = Vec<(GroupId, Epoch)>;
 #[derive(Clone, Debug)]
 pub struct Leader {
     node: NodeId,
+    /// The longest that a holder may use.
     timing: Timing,
+    /// The log index of a change to a shorter ttl, and since when all holders have applied it.
+    adopted: Option<(u64, BootNanos)>,
+    /// The end of the log that this node was elected with.
+    inherited: u64,
+    /// When a quorum last confirmed this leadership.
+    confirmed: Option<BootNanos>,
     state: Arc<State>,
     /// The term that this node leads in.
     term: Option<u64>,
@@ -77,6 +85,9 @@ impl Leader {
         Self {
             node,
             timing,
+            adopted: None,
+            inherited: 0,
+            confirmed: None,
             state: Arc::default(),
             term: None,
             elected: now,
@@ -100,8 +111,15 @@ impl Leader {
         if !Arc::ptr_eq(&self.state, &state) {
             self.progress.handle_applied(&state, now);
             self.state = state;
+            self.follow_timing();
             self.follow_state(now);
         }
+    }
+
+    /// This node's log ends at `index`. Call this before each change of leadership: a leader decides
+    /// nothing until it has applied that much, as an earlier leader may have set a longer ttl.
+    pub fn handle_inherited(&mut self, index: u64) {
+        self.inherited = index;
     }
 
     /// This node leads in `term`, or does not lead.
@@ -110,6 +128,7 @@ impl Leader {
             return;
         }
         (self.term, self.elected, self.last_transfer) = (term, now, now);
+        self.confirmed = None;
         self.reports = Reports::default();
         self.placer = Placer::new();
         for request in self.in_flight.abandon() {
@@ -156,11 +175,17 @@ impl Leader {
             // The member may have dropped an address that another director waits for.
             self.look.now();
         }
+        // Without leases there is nothing to prove. A recent round shows that a quorum is there.
+        let is_recent = |at| now.since(at) < self.timing.report_interval();
+        if leases.is_empty() && self.confirmed.is_some_and(is_recent) {
+            return self.answer(Some(request), Reply::Confirmed(leases));
+        }
         self.grantor.handle_renew(request, from, leases, now);
     }
 
     /// The result of [`LeaderCommand::Confirm`].
     pub fn handle_confirmed(&mut self, round: u64, ok: bool, now: BootNanos) {
+        self.confirmed = ok.then_some(now);
         self.grantor.handle_confirm_result(round, ok, &self.state, now);
     }
 
@@ -190,7 +215,11 @@ impl Leader {
             self.publish();
         }
         self.judge_lags(now);
-        if self.look.is_due(now) {
+        self.shorten_timing(now);
+        if self.look.is_due(now) && self.state.applied < self.inherited {
+            // The next entry that is applied makes a look due again.
+            self.look.made(None, now);
+        } else if self.look.is_due(now) {
             let again = self.decide(now);
             self.balance_leadership(now);
             self.look.made(again, now);

@@ -45,6 +45,10 @@ impl Progress {
         Self { ttl, recent: VecDeque::new(), due: 0, members: BTreeMap::new() }
     }
 
+    pub(super) fn handle_ttl(&mut self, ttl: Duration) {
+        self.ttl = ttl;
+    }
+
     pub(super) fn handle_applied(&mut self, state: &State, now: BootNanos) {
         self.recent.push_back((state.applied, now));
         self.members.retain(|node, _| state.members.contains_key(node));

@@ -146,7 +146,7 @@ impl Leader {
 
     /// Proposes these changes in as few entries as all members can read. `request` is answered when
     /// the last is settled.
-    fn propose(&mut self, changes: &[Change], request: Option<u64>) {
+    pub(super) fn propose(&mut self, changes: &[Change], request: Option<u64>) {
         let Some(term) = self.term else { return };
         for change in changes {
             if let Subject::Ends(group) = change.subject {

@@ -58,6 +58,7 @@ pub struct Settings {
     /// This director's name in the configuration.
     pub name: String,
     pub incarnation: u64,
+    /// Until the log changes it.
     pub timing: Timing,
     pub fencing: Fencing,
 }
@@ -161,6 +162,7 @@ impl Member {
             && !state.config.instances.values().any(yields);
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
+        self.holder.handle_timing(self.state.timing(self.settings.timing), now);
         if !same_addresses {
             self.fence_addresses();
         }
@@ -242,6 +244,11 @@ impl Member {
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    #[must_use]
+    pub fn timing(&self) -> &Timing {
+        self.holder.timing()
     }
 
     /// The addresses behind the fence.

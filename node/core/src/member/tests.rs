@@ -18,7 +18,7 @@ struct Bench {
 impl Bench {
     /// It was granted one VIP, and has opened it.
     fn holding(fencing: Fencing) -> Self {
-        let (name, timing) = ("ds1".to_owned(), Timing::profile(Profile::Default));
+        let (name, timing) = ("ds1".to_owned(), Timing::profile(Profile::Relaxed));
         let settings = Settings { node: NODE, name: name.clone(), incarnation: 1, timing, fencing };
         let now = BootNanos(1_000_000_000);
         let mut bench = Self {

@@ -83,7 +83,8 @@ pub(crate) enum Member {
 pub(crate) enum ClientRole {
     /// status, explain, events, history, ipvs and the lists of members and real servers.
     View,
-    /// Also move, unpin, drain, undrain, silence, and rs drain, disable, enable and weight.
+    /// Also move, unpin, drain, undrain, silence, timing --measure, and rs drain, disable, enable
+    /// and weight.
     Operate,
     /// Everything.
     Administer,

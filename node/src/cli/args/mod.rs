@@ -145,6 +145,8 @@ pub(super) enum Command {
     },
     /// Hold back mail and alerts during maintenance. Events are kept, and scripts still run.
     Silence(Silence),
+    /// Show or change how quickly the cluster fails over. A change moves no VIP.
+    Timing(Timing),
     /// Add, change and remove virtual servers, in words of ipvsadm, keepalived and the document.
     Vs {
         #[command(subcommand)]

@@ -14,9 +14,25 @@ pub(crate) struct Init {
     /// Where this node listens, and its peers reach it.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: String,
-    /// How quickly the cluster reacts, and how much jitter it bears.
-    #[arg(long, default_value = "default", value_name = "default|fast|wan|lifetime")]
+    /// How quickly the cluster reacts, and how much jitter it bears. `leasehold timing` changes it
+    /// later.
+    #[arg(long, default_value = "default", value_name = "fast|brisk|default|relaxed|wan|lifetime")]
     pub(crate) profile: Profile,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Timing {
+    /// Change to this profile: fast, brisk, default, relaxed, wan or lifetime.
+    #[arg(conflicts_with_all = ["auto", "measure"])]
+    pub(crate) profile: Option<Profile>,
+    /// Change to the profile that this site bears, and keep to that as the site changes.
+    #[arg(long, conflicts_with = "measure")]
+    pub(crate) auto: bool,
+    /// Measure round trips, syncs and lateness on all members, and change nothing.
+    #[arg(long)]
+    pub(crate) measure: bool,
+    #[command(flatten)]
+    pub(crate) output: super::Output,
 }
 
 #[derive(Debug, Args)]
@@ -37,8 +53,8 @@ pub(crate) struct Join {
 
 #[derive(Debug, Args)]
 pub(crate) struct Run {
-    /// Refuse to start unless the cluster was made with this timing.
-    #[arg(long, value_name = "default|fast|wan|lifetime")]
+    /// Refuse to start unless the cluster was made with this timing, or has changed its timing since.
+    #[arg(long, value_name = "fast|brisk|default|relaxed|wan|lifetime")]
     pub(crate) profile: Option<Profile>,
     /// What silences a VIP when its lease ends. address-lifetime is for kernels without BPF: it is
     /// less safe, and needs the lifetime profile.

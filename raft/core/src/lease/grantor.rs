@@ -121,6 +121,11 @@ impl Grantor {
         leading.earlier = leading.earlier.min(latest_ack.max(leading.own_before));
     }
 
+    /// No holder answers any more by a longer timing than this.
+    pub fn handle_timing(&mut self, timing: Timing) {
+        self.timing = timing;
+    }
+
     /// This node leads no longer.
     pub fn handle_deposed(&mut self, _now: BootNanos) {
         self.stop_leading();

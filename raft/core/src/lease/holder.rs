@@ -196,6 +196,20 @@ impl Holder {
         self.renew_if_due(now);
     }
 
+    /// The applied state has this timing. Renewals in flight are discarded if it is new: a leader
+    /// may have approved them for a shorter ttl.
+    pub fn handle_timing(&mut self, timing: Timing, now: BootNanos) {
+        if std::mem::replace(&mut self.timing, timing) != timing {
+            self.in_flight.clear();
+            self.renew_at = now;
+        }
+    }
+
+    #[must_use]
+    pub fn timing(&self) -> &Timing {
+        &self.timing
+    }
+
     /// There is a new leader to renew with.
     pub fn handle_leader_changed(&mut self, now: BootNanos) {
         self.close_expired(now);
@@ -368,7 +382,9 @@ impl Holder {
         }
         self.in_flight.insert(now, leases.iter().copied().collect());
         self.last_sent = Some(now);
-        self.renew_at = now.after(self.timing.renew_interval);
+        let Timing { renew_interval, .. } = self.timing;
+        let pause = if leases.is_empty() { self.timing.report_interval() } else { renew_interval };
+        self.renew_at = now.after(pause);
         self.commands.push_back(HolderCommand::Renew { sent: now, leases });
     }
 }

@@ -96,10 +96,22 @@
 //! By then it has removed every address that left before the grant, and the list names it for
 //! every address that leaves afterwards.
 //!
+//! # When the timing changes
+//!
+//! A holder uses the timing of its applied state, and discards its renewals in flight when that
+//! changes. The leader must never count with a shorter ttl than the holder did:
+//!
+//! * *A longer ttl.* The holder had applied the change before it sent the renewal, so the leader
+//!   has applied it when it approves (rule 2). A later leader has the change in its log, and ends no
+//!   lease before it has applied the log that it was elected with.
+//! * *A shorter ttl.* The leader keeps counting with the longer one until every holder of an earlier
+//!   epoch has reported the change as applied, and that ttl has passed since. Then a second entry
+//!   ends the wait. The holder of a later epoch applies the change before its grant.
+//!
 //! # Assumptions
 //!
 //! * The clock *rates* of any two members differ by at most `max_clock_drift_ppm`.
-//! * All members use the same ttl.
+//! * All members begin with the same timing.
 //! * Leaders' quorums intersect as in Raft, and a vote that has been cast is on disk.
 //! * One thread executes the holder's commands in order, and the fence compares absolute times, so
 //!   a delayed write cannot open a lease whose deadline has passed.

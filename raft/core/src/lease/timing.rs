@@ -12,15 +12,20 @@ const MILLION: u128 = 1_000_000;
 /// The largest `max_clock_drift_ppm` that makes sense: a clock a tenth off is broken.
 const DRIFT_PPM_MAX: u32 = 100_000;
 
-/// All members must use the same timing: a holder with a longer ttl than its leader's would still
-/// answer when the leader reassigns its lease.
+/// No holder may use a longer ttl than its leader: it would still answer when the leader reassigns
+/// its lease. [`Retimed`](crate::state::Retimed) ensures that while the timing changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timing {
     /// How long a confirmed renewal is good for, from the instant it was sent.
     pub ttl: Duration,
     pub renew_interval: Duration,
-    /// Raft's: from the leader to each follower.
+    /// The pause before a failed renewal is repeated, and the most that large messages may delay
+    /// a heartbeat.
     pub heartbeat: Duration,
+    /// How long a leader goes without a round to its followers, if not `heartbeat`. When this is
+    /// longer than `renew_interval`, the rounds that confirm renewals are the only heartbeats.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_heartbeat: Option<Duration>,
     /// Raft's: a follower stands for election after a random time between these two.
     pub election_min: Duration,
     pub election_max: Duration,
@@ -34,13 +39,17 @@ pub struct Timing {
 }
 
 /// A set of timings that fit each other.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
+    /// For dedicated machines with quick disks on a quiet LAN.
+    Fast,
+    /// For a quiet LAN. Version 0.1.0 called this `fast`.
+    Brisk,
     #[default]
     Default,
-    /// For a quiet LAN.
-    Fast,
+    /// For machines that stall, and for slow disks. Version 0.1.0 called this `default`.
+    Relaxed,
     /// For members that are tens of milliseconds apart.
     Wan,
     /// For a LAN where a lease is fenced by the lifetime of its addresses, which the kernel
@@ -49,7 +58,19 @@ pub enum Profile {
 }
 
 impl Profile {
-    pub const ALL: [Self; 4] = [Self::Default, Self::Fast, Self::Wan, Self::Lifetime];
+    /// By ttl, the shortest first.
+    pub const ALL: [Self; 6] =
+        [Self::Fast, Self::Brisk, Self::Default, Self::Relaxed, Self::Wan, Self::Lifetime];
+
+    /// The profile that version 0.1.0 meant by this one's name.
+    #[must_use]
+    pub fn in_first_release(self) -> Self {
+        match self {
+            Self::Fast => Self::Brisk,
+            Self::Default => Self::Relaxed,
+            Self::Brisk | Self::Relaxed | Self::Wan | Self::Lifetime => self,
+        }
+    }
 }
 
 /// A setting that breaks a rule the protocol relies on.
@@ -62,54 +83,33 @@ pub struct UnsafeTiming {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no profile: use default, fast, wan or lifetime")]
+#[error("{0:?} is no profile: use fast, brisk, default, relaxed, wan or lifetime")]
 pub struct UnknownProfile(String);
 
 impl Timing {
     #[must_use]
     pub fn profile(profile: Profile) -> Self {
         let ms = Duration::from_millis;
-        match profile {
-            Profile::Default => Self {
-                ttl: ms(1000),
-                renew_interval: ms(150),
-                heartbeat: ms(50),
-                election_min: ms(150),
-                election_max: ms(300),
-                margin: ms(20),
-                slack: ms(150),
-                max_clock_drift_ppm: 10_000,
-            },
-            Profile::Fast => Self {
-                ttl: ms(250),
-                renew_interval: ms(40),
-                heartbeat: ms(15),
-                election_min: ms(35),
-                election_max: ms(70),
-                margin: ms(8),
-                slack: ms(50),
-                max_clock_drift_ppm: 10_000,
-            },
-            Profile::Wan => Self {
-                ttl: ms(6000),
-                renew_interval: ms(1000),
-                heartbeat: ms(500),
-                election_min: ms(1200),
-                election_max: ms(2000),
-                margin: ms(100),
-                slack: ms(800),
-                max_clock_drift_ppm: 10_000,
-            },
-            Profile::Lifetime => Self {
-                ttl: ms(6000),
-                renew_interval: ms(500),
-                heartbeat: ms(100),
-                election_min: ms(300),
-                election_max: ms(600),
-                margin: ms(100),
-                slack: ms(400),
-                max_clock_drift_ppm: 10_000,
-            },
+        let [ttl, renew_interval, heartbeat, election_min, election_max, margin, slack] =
+            match profile {
+                Profile::Fast => [100, 20, 8, 16, 30, 4, 20],
+                Profile::Brisk => [250, 40, 15, 35, 70, 8, 50],
+                Profile::Default => [560, 100, 50, 110, 185, 10, 90],
+                Profile::Relaxed => [1000, 150, 50, 150, 300, 20, 150],
+                Profile::Wan => [6000, 1000, 500, 1200, 2000, 100, 800],
+                Profile::Lifetime => [6000, 500, 100, 300, 600, 100, 400],
+            }
+            .map(ms);
+        Self {
+            ttl,
+            renew_interval,
+            heartbeat,
+            idle_heartbeat: (profile == Profile::Default).then_some(ms(110)),
+            election_min,
+            election_max,
+            margin,
+            slack,
+            max_clock_drift_ppm: 10_000,
         }
     }
 
@@ -117,6 +117,18 @@ impl Timing {
     #[must_use]
     pub fn name(&self) -> Option<Profile> {
         Profile::ALL.into_iter().find(|profile| Self::profile(*profile) == *self)
+    }
+
+    /// The longest pause between two rounds of a leader to its followers.
+    #[must_use]
+    pub fn round_interval(&self) -> Duration {
+        self.idle_heartbeat.unwrap_or(self.heartbeat)
+    }
+
+    /// How often a member reports to the leader while it holds nothing.
+    #[must_use]
+    pub fn report_interval(&self) -> Duration {
+        self.renew_interval.saturating_mul(2)
     }
 
     /// How long a healthy holder may go without a confirmed renewal because a leader was lost.
@@ -183,6 +195,11 @@ impl Timing {
         demand(&mut broken, two <= self.election_min, "heartbeat", self.heartbeat, || {
             format!("at most half of election_min, {:?}", self.election_min / 2)
         });
+        // Else the leader would refuse writes between two rounds, for lack of a recent quorum.
+        let round = self.idle_heartbeat.unwrap_or_default();
+        demand(&mut broken, round <= self.election_min, "idle_heartbeat", round, || {
+            format!("at most election_min, {:?}", self.election_min)
+        });
         let spread = self.election_min < self.election_max;
         demand(&mut broken, spread, "election_min", self.election_min, || {
             format!("less than election_max, {:?}", self.election_max)
@@ -218,12 +235,17 @@ impl FromStr for Profile {
     type Err = UnknownProfile;
 
     fn from_str(name: &str) -> Result<Self, UnknownProfile> {
-        match name {
-            "default" => Ok(Self::Default),
-            "fast" => Ok(Self::Fast),
-            "wan" => Ok(Self::Wan),
-            "lifetime" => Ok(Self::Lifetime),
-            other => Err(UnknownProfile(other.to_owned())),
+        let named = Self::ALL.into_iter().find(|profile| profile.to_string() == name);
+        named.ok_or_else(|| UnknownProfile(name.to_owned()))
+    }
+}
+
+/// The profile's name and the ttl.
+impl fmt::Display for Timing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.name() {
+            Some(profile) => write!(f, "{profile} (ttl {} ms)", self.ttl.as_millis()),
+            None => write!(f, "custom (ttl {} ms)", self.ttl.as_millis()),
         }
     }
 }
@@ -231,8 +253,10 @@ impl FromStr for Profile {
 impl fmt::Display for Profile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Default => "default",
             Self::Fast => "fast",
+            Self::Brisk => "brisk",
+            Self::Default => "default",
+            Self::Relaxed => "relaxed",
             Self::Wan => "wan",
             Self::Lifetime => "lifetime",
         })

@@ -73,6 +73,8 @@ impl State {
                 news.iter().for_each(|one| journal.record(one));
                 Outcome::Done
             }
+            Command::Retime { from, to, choice } => self.retime(index, (**from, **to), *choice),
+            Command::Shortened { index } => self.shorten(*index),
             Command::Silence(silence) => {
                 self.silence.clone_from(silence);
                 Outcome::Done

@@ -6,7 +6,8 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
-use super::{Cause, News, Note, Origin, Part, Retiring, Silence};
+use super::{Cause, Choice, News, Note, Origin, Part, Retiring, Silence};
+use crate::lease::Timing;
 
 /// A [`Command`] and when its proposer's wall clock said it was. The time is for people to read
 /// and for tokens to expire by; no lease depends on it.
@@ -127,7 +128,7 @@ pub enum Command {
     Remove {
         node: NodeId,
     },
-    /// An operator's command, with who gave it. Since format 4, and for commands up to that format.
+    /// An operator's command, with who gave it. Since format 4.
     Asked {
         author: String,
         command: Box<Command>,
@@ -138,6 +139,17 @@ pub enum Command {
     },
     /// Begin a silence, or end it. Since format 4.
     Silence(Option<Silence>),
+    /// Change the timing. Since format 5.
+    Retime {
+        /// The timing until now. It is used only for the first change: the log lacks it until then.
+        from: Box<Timing>,
+        to: Box<Timing>,
+        choice: Choice,
+    },
+    /// No holder answers any more by a longer ttl than the change at `index` set. Since format 5.
+    Shortened {
+        index: u64,
+    },
 }
 
 /// What an entry did.

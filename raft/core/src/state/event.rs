@@ -152,6 +152,11 @@ pub enum Act {
         message: String,
     },
     EndSilence,
+    /// `timing` is the profile's name and its ttl.
+    Timing {
+        timing: String,
+        auto: bool,
+    },
 }
 
 /// What a member adds to the journal.

@@ -18,8 +18,12 @@ use super::{Command, Member, State};
 ///    and `track_gateway`;
 /// 3. [`Command::Revise`], [`Command::Discard`], [packed](State::pack) snapshots, `script_at`,
 ///    `lo`, `leasehold bfd`, and documents that earlier versions refuse;
-/// 4. [`Command::Asked`], [`Command::Record`], [`Command::Silence`] and shared instances.
-pub const FORMAT: u8 = 4;
+/// 4. [`Command::Asked`], [`Command::Record`], [`Command::Silence`] and shared instances;
+/// 5. [`Command::Retime`] and [`Command::Shortened`].
+pub const FORMAT: u8 = 5;
+
+/// The first format in which the timing can change.
+const TIMING: u8 = 5;
 
 /// The first format in which members add to the journal.
 pub const EVENTS: u8 = 4;
@@ -48,7 +52,9 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
-            Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
+            Self::Retime { .. } | Self::Shortened { .. } => TIMING,
+            Self::Asked { command, .. } => command.format().max(EVENTS),
+            Self::Record { .. } | Self::Silence(_) => EVENTS,
             Self::Revise(part) if part.changes.iter().any(writes_shared) => SHARED,
             Self::Revise(_) | Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
@@ -171,6 +177,9 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.retimed.is_some() {
+            return TIMING;
+        }
         if self.draft.is_some() || self.history.is_shared() {
             let draft = self.draft.iter().map(|draft| &*draft.config);
             let mut all = self.history.documents().chain(draft).chain([&*self.config]);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use leasehold_model::{Cause, Epoch, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Account, Act, Command, Event, Move, News, State, What};
+use super::{Account, Act, Choice, Command, Event, Move, News, State, What};
 
 /// Events that are kept, apart from the [routine](What::is_routine) ones.
 pub const EVENTS_KEPT: usize = 1000;
@@ -245,6 +245,9 @@ impl State {
                 Act::Silence { until_unix_ms: *until_unix_ms, message: message.clone() }
             }
             Command::Silence(None) => Act::EndSilence,
+            Command::Retime { to, choice, .. } => {
+                Act::Timing { timing: to.to_string(), auto: *choice != Choice::Manual }
+            }
             Command::Found { .. }
             | Command::Apply { .. }
             | Command::Revise(_)
@@ -258,6 +261,7 @@ impl State {
             | Command::AddToken { .. }
             | Command::Address { .. }
             | Command::Asked { .. }
+            | Command::Shortened { .. }
             | Command::Record { .. } => return None,
         })
     }

@@ -15,6 +15,7 @@ mod lease;
 mod packed;
 mod recover;
 mod shares;
+mod timing;
 mod view;
 
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use recover::RECOVERY_GAP;
 pub use shares::Shares;
+pub use timing::{Choice, Retimed};
 pub use view::{Elsewhere, Held};
 
 /// Everything the group agrees on.
@@ -82,6 +84,9 @@ pub struct State {
     /// The latest silence, which may have ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
+    /// Absent while the cluster has the timing that it was founded with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retimed: Option<Retimed>,
 }
 
 /// A node that was admitted and not removed.

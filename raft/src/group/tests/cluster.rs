@@ -12,6 +12,7 @@ use leasehold_proto::peer::{
     ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
     RenewResponse,
 };
+use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Outcome};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -39,7 +40,7 @@ impl Node {
     pub(super) fn kill(self) -> Memory {
         self.server.abort();
         self.group.inner.end_tasks();
-        let raft = self.group.inner.raft.clone();
+        let raft = self.group.engine().raft.clone();
         tokio::spawn(async move { raft.shutdown().await });
         self.disk
     }
@@ -77,9 +78,12 @@ impl Cluster {
             node: NodeId(id),
             name: format!("ds{id}"),
             address: address.clone(),
-            heartbeat: Duration::from_millis(75),
-            election_min: Duration::from_millis(200),
-            election_max: Duration::from_millis(400),
+            timing: Timing {
+                heartbeat: Duration::from_millis(75),
+                election_min: Duration::from_millis(200),
+                election_max: Duration::from_millis(400),
+                ..Timing::profile(Profile::Relaxed)
+            },
         };
         let channels = Plain { me: NodeId(id), wires: Arc::clone(&self.wires) };
         let group = Group::start(settings, disk.open(), Arc::new(channels)).await.unwrap();

@@ -63,7 +63,7 @@ impl Site {
         };
         let directors = [DS1, DS2, DS3].map(|node| (node, director.clone())).into();
         let now = BootNanos(1_000_000_000_000);
-        let mut leader = Leader::new(DS3, Timing::profile(Profile::Default), now);
+        let mut leader = Leader::new(DS3, Timing::profile(Profile::Relaxed), now);
         leader.handle_applied(state.clone(), now);
         leader.handle_leadership(Some(1), now);
         let mut site = Self { leader, state, directors, now, transfers: Vec::new() };

@@ -18,7 +18,7 @@ pub(super) const C: NodeId = NodeId(3);
 pub(super) const G: GroupId = GroupId(1);
 
 pub(super) fn timing() -> Timing {
-    Timing::profile(Profile::Default)
+    Timing::profile(Profile::Relaxed)
 }
 
 /// An instant, in milliseconds.

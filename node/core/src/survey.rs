@@ -1,0 +1,187 @@
+//! Which timing profile a site bears, judged by what its members measure, and when the leader
+//! changes the timing by itself.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use leasehold_raft_core::lease::{Profile, Timing};
+use serde::{Deserialize, Serialize};
+
+/// Between the loss of a leader and a confirmed renewal lie this many round trips (pre-vote, vote,
+/// first entry, renewal, its round) and syncs (two votes, first entry).
+const ROUND_TRIPS: u32 = 5;
+const SYNCS: u32 = 3;
+
+/// The pause between the surveys of a leader that keeps the timing to the site.
+pub const SURVEY_EVERY: Duration = Duration::from_secs(15);
+/// So many surveys in a row must allow a shorter ttl: ten minutes.
+const CALM_SURVEYS: usize = 40;
+
+/// What one member measured. Times are the longest seen, in microseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Conditions {
+    /// To each other member; `None` if that did not answer.
+    pub round_trips_us: BTreeMap<String, Option<u64>>,
+    pub sync_us: u64,
+    /// How late the lease thread woke up recently.
+    pub late_us: u64,
+    /// The profiles that this member can't run with, and why.
+    pub unfit: BTreeMap<Profile, String>,
+}
+
+/// The conditions of every member; `None` for one that did not answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    pub members: BTreeMap<String, Option<Conditions>>,
+}
+
+impl Survey {
+    /// The longest round trip, sync and lateness of any member.
+    #[must_use]
+    pub fn worst(&self) -> [Duration; 3] {
+        let all = || self.members.values().flatten();
+        let round_trip = all().flat_map(|one| one.round_trips_us.values().flatten().copied()).max();
+        [round_trip, all().map(|one| one.sync_us).max(), all().map(|one| one.late_us).max()]
+            .map(|micros| Duration::from_micros(micros.unwrap_or(0)))
+    }
+
+    /// The [`Timing::slack`] with which the loss of a leader costs no holder its lease.
+    #[must_use]
+    pub fn slack_needed(&self) -> Duration {
+        let [round_trip, sync, late] = self.worst();
+        round_trip * ROUND_TRIPS + sync * SYNCS + late
+    }
+
+    /// The quickest profile that has enough slack and suits every member, or else the one with the
+    /// most slack that suits them.
+    #[must_use]
+    pub fn bears(&self) -> Profile {
+        let slack = |profile: &Profile| Timing::profile(*profile).slack;
+        let fit = || Profile::ALL.into_iter().filter(|one| self.unfit(*one).is_none());
+        let enough = fit().find(|one| slack(one) >= self.slack_needed());
+        enough.or_else(|| fit().max_by_key(slack)).unwrap_or(Profile::Lifetime)
+    }
+
+    /// What could not be measured, if anything.
+    #[must_use]
+    pub fn gap(&self) -> Option<String> {
+        let silent = self.members.iter().find(|(_, one)| one.is_none());
+        let silent = silent.map(|(name, _)| format!("{name} did not answer"));
+        silent.or_else(|| {
+            self.answers().find_map(|(from, one)| {
+                let (to, _) = one.round_trips_us.iter().find(|(_, time)| time.is_none())?;
+                Some(format!("{from} does not reach {to}"))
+            })
+        })
+    }
+
+    /// Why the cluster may not change from `current` to `profile`.
+    #[must_use]
+    pub fn objection(&self, current: &Timing, profile: Profile) -> Option<String> {
+        let is_shorter = Timing::profile(profile).ttl < current.ttl;
+        let gap = self.gap().filter(|_| is_shorter);
+        let gap = gap.map(|gap| format!("{gap}, and a shorter ttl needs every member up"));
+        self.unfit(profile).or(gap)
+    }
+
+    fn unfit(&self, profile: Profile) -> Option<String> {
+        self.answers().find_map(|(name, one)| Some(format!("{name} {}", one.unfit.get(&profile)?)))
+    }
+
+    fn answers(&self) -> impl Iterator<Item = (&String, &Conditions)> {
+        self.members.iter().filter_map(|(name, one)| Some((name, one.as_ref()?)))
+    }
+}
+
+/// Lengthens the ttl at the first survey that asks for it, and shortens it only after a calm spell.
+#[derive(Debug, Default)]
+pub struct Tuner {
+    /// What the latest complete surveys bore.
+    recent: VecDeque<Profile>,
+}
+
+impl Tuner {
+    /// Returns the profile to change to.
+    pub fn handle_survey(&mut self, survey: &Survey, current: &Timing) -> Option<Profile> {
+        let ttl = |profile: &Profile| Timing::profile(*profile).ttl;
+        let bears = survey.bears();
+        if survey.gap().is_some() {
+            self.recent.clear();
+        } else {
+            self.recent.push_back(bears);
+            self.recent.drain(..self.recent.len().saturating_sub(CALM_SURVEYS));
+        }
+        if ttl(&bears) > current.ttl {
+            return Some(bears);
+        }
+        let longest = self.recent.iter().copied().max_by_key(ttl);
+        longest.filter(|one| self.recent.len() == CALM_SURVEYS && ttl(one) < current.ttl)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two members, of which ds2 measured these milliseconds.
+    fn survey(round_trip: u64, sync: u64, late: u64) -> Survey {
+        let conditions = Conditions {
+            round_trips_us: [("ds1".to_owned(), Some(round_trip * 1000))].into(),
+            sync_us: sync * 1000,
+            late_us: late * 1000,
+            unfit: BTreeMap::new(),
+        };
+        let members = [("ds1", Conditions::default()), ("ds2", conditions)];
+        Survey { members: members.map(|(name, one)| (name.to_owned(), Some(one))).into() }
+    }
+
+    fn without_ds1(mut survey: Survey) -> Survey {
+        survey.members.insert("ds1".to_owned(), None);
+        survey
+    }
+
+    #[test]
+    fn the_worst_member_decides_by_network_disk_or_lateness() {
+        for (survey, bears) in [
+            (survey(1, 4, 3), Profile::Fast),
+            (survey(1, 4, 4), Profile::Brisk),
+            (survey(1, 20, 1), Profile::Default),
+            (survey(1, 1, 100), Profile::Relaxed),
+            (survey(40, 1, 1), Profile::Wan),
+            (survey(900, 1, 1), Profile::Wan),
+        ] {
+            assert_eq!(survey.bears(), bears, "{survey:?}");
+        }
+    }
+
+    #[test]
+    fn a_profile_that_a_member_cannot_run_is_neither_named_nor_allowed() {
+        let mut survey = survey(1, 1, 1);
+        let conditions = survey.members.get_mut("ds2").unwrap().as_mut().unwrap();
+        conditions.unfit.insert(Profile::Fast, "has a slow watchdog".to_owned());
+        assert_eq!(survey.bears(), Profile::Brisk);
+        let objection = survey.objection(&Timing::profile(Profile::Wan), Profile::Fast);
+        assert_eq!(objection.as_deref(), Some("ds2 has a slow watchdog"));
+    }
+
+    #[test]
+    fn without_a_member_the_ttl_may_only_grow() {
+        let (survey, current) = (without_ds1(survey(1, 1, 1)), Timing::profile(Profile::Default));
+        assert_eq!(survey.objection(&current, Profile::Relaxed), None);
+        assert!(survey.objection(&current, Profile::Brisk).unwrap().starts_with("ds1 did not"));
+    }
+
+    #[test]
+    fn the_tuner_lengthens_at_once_and_shortens_after_a_calm_spell() {
+        let (mut tuner, calm) = (Tuner::default(), survey(1, 1, 1));
+        let (default, wan) = (Timing::profile(Profile::Default), Timing::profile(Profile::Wan));
+        assert_eq!(tuner.handle_survey(&survey(40, 1, 1), &default), Some(Profile::Wan));
+        assert_eq!(tuner.handle_survey(&survey(1, 20, 1), &wan), None);
+        for _ in 2..CALM_SURVEYS {
+            assert_eq!(tuner.handle_survey(&calm, &wan), None);
+        }
+        assert_eq!(tuner.handle_survey(&calm, &wan), Some(Profile::Default));
+        assert_eq!(tuner.handle_survey(&without_ds1(calm.clone()), &default), None);
+        assert_eq!(tuner.handle_survey(&calm, &default), None, "the spell starts again");
+    }
+}

@@ -1,0 +1,72 @@
+//! `timing`: shows, measures and changes the cluster's timing.
+
+use anyhow::ensure;
+use leasehold_node_core::survey::{Conditions, Survey};
+use leasehold_proto::control::{SetTimingRequest, StatusRequest, SurveyRequest};
+use serde_json::Value;
+
+use super::args::Timing;
+use super::client::Target;
+use super::members::ask;
+use super::progress::waiting;
+use super::show::align;
+use crate::out;
+
+pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
+    let named = args.profile.map(|profile| profile.to_string());
+    if let Some(profile) = named.or_else(|| args.auto.then(|| "auto".to_owned())) {
+        return ask(target, "changing the timing", args.output, async |mut client| {
+            client.set_timing(SetTimingRequest { profile }).await
+        });
+    }
+    if args.measure {
+        let json = survey(target)?;
+        return out::data(&if args.output.json {
+            json
+        } else {
+            table(&serde_json::from_str(&json)?)
+        });
+    }
+    let status = target.call(async |mut client| client.status(StatusRequest {}).await)?;
+    let status: Value = serde_json::from_str(&status.get_ref().json)?;
+    let timing = &status["cluster"]["timing"];
+    ensure!(timing.is_object(), "this daemon is of an earlier version: restart it first");
+    out::data(&if args.output.json { timing.to_string() } else { describe(timing) })
+}
+
+pub(super) fn survey(target: &Target) -> anyhow::Result<String> {
+    let request = SurveyRequest { local: false };
+    let answer = target.call(async |mut client| waiting("measuring", client.survey(request)).await);
+    Ok(answer?.into_inner().json)
+}
+
+fn describe(timing: &Value) -> String {
+    let auto = if timing["auto"] == true { " (automatic)" } else { "" };
+    let mut text = format!(
+        "profile {}{auto}: ttl {} ms, renewals every {} ms",
+        timing["profile"].as_str().unwrap_or("custom"),
+        timing["ttl_ms"],
+        timing["renew_ms"]
+    );
+    if let Some(longer) = timing["longer_ttl_ms"].as_u64() {
+        text += &format!("\nthe ttl of {longer} ms counts until every holder has the new one");
+    }
+    text
+}
+
+fn table(survey: &Survey) -> String {
+    let ms = |micros: u64| format!("{}.{} ms", micros / 1000, micros % 1000 / 100);
+    let row = |(name, conditions): (&String, &Option<Conditions>)| {
+        let Some(one) = conditions else {
+            return [name.as_str(), "-", "-", "no answer"].map(str::to_owned);
+        };
+        let round_trips = one
+            .round_trips_us
+            .iter()
+            .map(|(to, time)| format!("{to} {}", time.map_or_else(|| "no answer".to_owned(), ms)));
+        [name.clone(), ms(one.sync_us), ms(one.late_us), round_trips.collect::<Vec<_>>().join(", ")]
+    };
+    let heading = ["NODE", "SYNC", "LATE", "ROUND TRIPS"].map(str::to_owned);
+    let rows: Vec<_> = [heading].into_iter().chain(survey.members.iter().map(row)).collect();
+    format!("{}\n\nthis site bears the profile {}", align(&rows).trim_end(), survey.bears())
+}

@@ -1,0 +1,73 @@
+//! The timing of a cluster that has changed it. The [lease protocol](crate::lease) says why a change
+//! is safe.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Outcome, State};
+use crate::lease::Timing;
+
+/// The result of the latest change of timing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retimed {
+    pub timing: Timing,
+    /// The log index of the change.
+    pub index: u64,
+    /// An earlier timing with a longer ttl, by which a holder may still answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longer: Option<Timing>,
+    /// The leader keeps to the profile that the site bears.
+    pub auto: bool,
+}
+
+/// Who chose a timing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Choice {
+    /// An operator, who thereby ends automatic changes.
+    Manual,
+    /// An operator, who leaves later changes to the leader.
+    Auto,
+    /// The leader. Without effect if an operator has ended automatic changes meanwhile.
+    Measured,
+}
+
+impl State {
+    /// The timing that holders and Raft use. `first` applies until the log changes it.
+    #[must_use]
+    pub fn timing(&self, first: Timing) -> Timing {
+        self.retimed.map_or(first, |one| one.timing)
+    }
+
+    /// The timing with the longest ttl that a holder may still use. The leader counts with it.
+    #[must_use]
+    pub fn longest_timing(&self, first: Timing) -> Timing {
+        self.retimed.map_or(first, |one| one.longer.unwrap_or(one.timing))
+    }
+
+    pub(super) fn retime(
+        &mut self,
+        index: u64,
+        (first, timing): (Timing, Timing),
+        choice: Choice,
+    ) -> Outcome {
+        if choice == Choice::Measured && !self.retimed.is_some_and(|one| one.auto) {
+            return Outcome::Refused("the timing is no longer automatic".to_owned());
+        }
+        if let Some(broken) = timing.check().err().and_then(|all| all.into_iter().next()) {
+            return Outcome::Refused(format!("this timing is unsafe: {broken}"));
+        }
+        let longer = Some(self.longest_timing(first)).filter(|longest| longest.ttl > timing.ttl);
+        self.retimed = Some(Retimed { timing, index, longer, auto: choice != Choice::Manual });
+        Outcome::Done
+    }
+
+    pub(super) fn shorten(&mut self, index: u64) -> Outcome {
+        match &mut self.retimed {
+            Some(retimed) if retimed.index == index => {
+                retimed.longer = None;
+                Outcome::Done
+            }
+            Some(_) | None => Outcome::Stale,
+        }
+    }
+}

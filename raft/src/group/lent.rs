@@ -1,0 +1,68 @@
+//! Lends the state machine to openraft, which drops it when it stops, and gets it back for the next
+//! start.
+
+use std::io;
+
+use futures::Stream;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use tokio::sync::oneshot;
+
+use crate::TypeConfig as C;
+
+/// Empty only during `drop`.
+pub(crate) struct Lent<SM>(Option<(SM, oneshot::Sender<SM>)>);
+
+impl<SM> Lent<SM> {
+    pub(super) fn new(machine: SM) -> (Self, oneshot::Receiver<SM>) {
+        let (owner, returned) = oneshot::channel();
+        (Self(Some((machine, owner))), returned)
+    }
+
+    fn machine(&mut self) -> &mut SM {
+        &mut self.0.as_mut().expect("only `drop` takes it").0
+    }
+}
+
+impl<SM> Drop for Lent<SM> {
+    fn drop(&mut self) {
+        if let Some((machine, owner)) = self.0.take() {
+            // The owner is gone if the group has stopped for good.
+            let _ = owner.send(machine);
+        }
+    }
+}
+
+impl<SM: RaftStateMachine<C>> RaftStateMachine<C> for Lent<SM> {
+    type SnapshotData = SM::SnapshotData;
+    type SnapshotBuilder = SM::SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<C>>, StoredMembershipOf<C>)> {
+        self.machine().applied_state().await
+    }
+
+    async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
+    where
+        Strm: Stream<Item = io::Result<EntryResponder<C>>> + Unpin + Send,
+    {
+        self.machine().apply(entries).await
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
+        self.machine().get_snapshot_builder().await
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMetaOf<C>,
+        snapshot: Self::SnapshotData,
+    ) -> io::Result<()> {
+        self.machine().install_snapshot(meta, snapshot).await
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<SnapshotOf<C, Self::SnapshotData>>> {
+        self.machine().get_current_snapshot().await
+    }
+}
