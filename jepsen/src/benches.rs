@@ -7,8 +7,8 @@ use clap::{Subcommand, ValueEnum};
 use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
-    adverts, checks, convergence, crowd, durability, failover, migration, quorum, removal, spread,
-    steady, writes,
+    adverts, checks, convergence, crowd, durability, failover, idle, migration, quorum, removal,
+    spread, steady, writes,
 };
 use leasehold_lab::{LabError, find_binary};
 
@@ -100,6 +100,8 @@ pub(super) enum Bench {
     },
     /// CPU, memory and takeover time with 1, 100 and 1,000 VIPs held
     Steady,
+    /// What holder, leader and third member cost while nothing happens; beside keepalived
+    Idle,
     /// How evenly many instances on one director advertise, and the cost; beside keepalived
     Adverts {
         #[arg(long, default_value_t = 250)]
@@ -244,6 +246,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
             Ok(true)
         }
         Bench::Steady => steadiness(&binary),
+        Bench::Idle => idleness(&binary),
     }
 }
 
@@ -294,6 +297,14 @@ fn steadiness(binary: &Path) -> Result<bool, LabError> {
         good &= cost.duplicates == 0;
     }
     Ok(good)
+}
+
+fn idleness(binary: &Path) -> Result<bool, LabError> {
+    println!("{}", idle::HEAD);
+    for vips in [1, 1000] {
+        idle::run(binary.to_owned(), vips, |row| println!("{row}"))?;
+    }
+    Ok(true)
 }
 
 fn evenness(binary: PathBuf, instances: usize, span: Duration) -> Result<bool, LabError> {

@@ -62,16 +62,15 @@ pub(crate) fn raise() {
     }
 }
 
-fn is_raised() -> bool {
+/// False if an operator has set the priority, or the kernel refused a higher one.
+pub(crate) fn is_raised() -> bool {
     RAISED.load(Ordering::Relaxed)
 }
 
-/// The guard inherits its daemon's nice value, and shares its choice.
+/// The guard inherits its daemon's nice value, and is told whether that was [raised](is_raised).
 pub(crate) fn raise_guard() {
-    if getpriority_process(None) == Ok(URGENT) && sys::is_time_shared() {
-        // The daemon logs a refusal.
-        let _ = sys::set_real_time(gettid(), Some(Rank::Guard as i32));
-    }
+    // The daemon logs a refusal.
+    let _ = sys::set_real_time(gettid(), Some(Rank::Guard as i32));
 }
 
 /// Keeps the program's pages in memory from their first use on, so that a shortage of memory does

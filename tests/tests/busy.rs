@@ -52,3 +52,35 @@ fn scripts_run_below_the_daemon() -> Result<()> {
     let told = || std::fs::read_to_string(&file).unwrap_or_default();
     cluster.wait_for("a script at nice -5", |_| told().lines().any(|one| one == "-5").then_some(()))
 }
+
+/// The real-time priority of each thread of the process that has one, with the thread's name.
+fn real_time(pid: &str) -> Vec<(String, u32)> {
+    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let priority = |task: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(task.path().join("stat")).ok()?;
+        let (name, fields) = stat.split_once(" (")?.1.rsplit_once(") ")?;
+        // Field 40 of proc_pid_stat(5).
+        Some((name.to_owned(), fields.split(' ').nth(37)?.parse().ok()?))
+    };
+    tasks.filter_map(priority).filter(|(_, priority)| *priority > 0).collect()
+}
+
+#[test]
+fn urgent_threads_run_in_real_time_where_the_kernel_allows_it() -> Result<()> {
+    let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
+    let pid = cluster.daemon(0)?.pid().to_string();
+    let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).expect(file);
+    let guard = read(&format!("task/{pid}/children"));
+    if cluster.client.run("chrt", &["--rr", "1", "true"]).is_err() {
+        assert_eq!(real_time(&pid), []);
+        return Ok(());
+    }
+    cluster.wait_for("real-time priorities", |_| {
+        let mut all = real_time(&pid);
+        all.extend(real_time(guard.trim()));
+        all.sort();
+        all.dedup();
+        let wanted = [("lease", 2), ("leasehold", 3), ("tokio-rt-worker", 1)];
+        (all == wanted.map(|(name, priority)| (name.to_owned(), priority))).then_some(())
+    })
+}

@@ -48,6 +48,12 @@ fn five_directors_of_the_fast_profile_keep_their_promises() {
 }
 
 #[test]
+fn the_timing_changes_among_the_faults() {
+    let run = simulate(&["--seed", "5", "--hours", "0.02", "--trace"]);
+    assert!(run.status.success() && text(&run).contains("(\"retimed\", "), "{}", text(&run));
+}
+
+#[test]
 fn several_directors_answer_for_a_shared_address() {
     let run = simulate(&["--seed", "5", "--hours", "0.002", "--trace"]);
     assert!(run.status.success() && text(&run).contains("(\"shared\", "), "{}", text(&run));

@@ -35,11 +35,8 @@ pub struct Cost {
     pub duplicates: usize,
 }
 
-/// Measures with so many VIPs, held by one director.
-///
-/// # Errors
-/// Where the cluster does not come up or the VIPs do not move.
-pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
+/// Three directors, of which the first is to hold so many VIPs, and these.
+pub(super) fn held_by_first(binary: PathBuf, vips: u16) -> Result<(Cluster, Vec<IpAddr>)> {
     let plan = Plan { subnet: "10.99.0.0/16", ..Plan::as_shipped(binary) };
     let cluster = Cluster::start(&plan)?;
     let addresses: Vec<IpAddr> =
@@ -51,6 +48,15 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
         text += &format!("[instance.many{nth}.director.ds1]\npriority = 200\n");
     }
     cluster.apply("toml", &text)?;
+    Ok((cluster, addresses))
+}
+
+/// Measures with so many VIPs, held by one director.
+///
+/// # Errors
+/// Where the cluster does not come up or the VIPs do not move.
+pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
+    let (cluster, addresses) = held_by_first(binary, vips)?;
     let holder = 0;
     let mac = cluster.nodes()[holder].port.mac;
     // Probe only a sample: probing every VIP every 2 ms would measure the observer's own load.
@@ -94,13 +100,13 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
 }
 
 /// What has passed a host's interface, both ways.
-struct Wire {
-    packets: u64,
+pub(super) struct Wire {
+    pub(super) packets: u64,
     bytes: u64,
 }
 
 impl Wire {
-    fn of(host: &Host) -> Result<Wire> {
+    pub(super) fn of(host: &Host) -> Result<Wire> {
         let text = host.ip("-s -j link show dev eth0")?;
         let all: serde_json::Value =
             serde_json::from_str(&text).map_err(|error| LabError::Argument(error.to_string()))?;

@@ -77,6 +77,10 @@ pub(super) fn rss_mib(pid: i32) -> Result<f64> {
     memory_mib(pid, "VmRSS:")
 }
 
+pub(super) fn anonymous_mib(pid: i32) -> Result<f64> {
+    memory_mib(pid, "RssAnon:")
+}
+
 /// The most that a process has had resident since its start.
 pub(super) fn peak_mib(pid: i32) -> Result<f64> {
     memory_mib(pid, "VmHWM:")

@@ -17,6 +17,9 @@ pub const SURVEY_EVERY: Duration = Duration::from_secs(15);
 /// So many surveys in a row must allow a shorter ttl: ten minutes.
 const CALM_SURVEYS: usize = 40;
 
+/// A disk that takes this long for a sync is stalled.
+const STALLED: Duration = Duration::from_secs(1);
+
 /// What one member measured. Times are the longest seen, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conditions {
@@ -79,8 +82,11 @@ impl Survey {
     #[must_use]
     pub fn objection(&self, current: &Timing, profile: Profile) -> Option<String> {
         let is_shorter = Timing::profile(profile).ttl < current.ttl;
-        let gap = self.gap().filter(|_| is_shorter);
-        let gap = gap.map(|gap| format!("{gap}, and a shorter ttl needs every member up"));
+        // A silent member may have no BPF.
+        let leaves_lifetime =
+            current.name() == Some(Profile::Lifetime) && profile != Profile::Lifetime;
+        let gap = self.gap().filter(|_| is_shorter || leaves_lifetime);
+        let gap = gap.map(|gap| format!("{gap}, and this change needs every member up"));
         self.unfit(profile).or(gap)
     }
 
@@ -105,6 +111,12 @@ impl Tuner {
     pub fn handle_survey(&mut self, survey: &Survey, current: &Timing) -> Option<Profile> {
         let ttl = |profile: &Profile| Timing::profile(*profile).ttl;
         let bears = survey.bears();
+        // VIPs survive stalled disks only while the log is idle, and a change is an entry.
+        let [_, sync, _] = survey.worst();
+        if sync >= STALLED {
+            self.recent.clear();
+            return None;
+        }
         if survey.gap().is_some() {
             self.recent.clear();
         } else {
@@ -169,12 +181,14 @@ mod tests {
         let (survey, current) = (without_ds1(survey(1, 1, 1)), Timing::profile(Profile::Default));
         assert_eq!(survey.objection(&current, Profile::Relaxed), None);
         assert!(survey.objection(&current, Profile::Brisk).unwrap().starts_with("ds1 did not"));
+        assert!(survey.objection(&Timing::profile(Profile::Lifetime), Profile::Wan).is_some());
     }
 
     #[test]
     fn the_tuner_lengthens_at_once_and_shortens_after_a_calm_spell() {
         let (mut tuner, calm) = (Tuner::default(), survey(1, 1, 1));
         let (default, wan) = (Timing::profile(Profile::Default), Timing::profile(Profile::Wan));
+        assert_eq!(tuner.handle_survey(&survey(1, 2000, 1), &default), None, "a stalled disk");
         assert_eq!(tuner.handle_survey(&survey(40, 1, 1), &default), Some(Profile::Wan));
         assert_eq!(tuner.handle_survey(&survey(1, 20, 1), &wan), None);
         for _ in 2..CALM_SURVEYS {

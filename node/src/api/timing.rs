@@ -29,7 +29,7 @@ impl ControlService {
         }
         let index = self.propose_for(author, self.retime(timing, choice)).await?.index;
         let mut said = format!("the timing is {timing}");
-        if timeout(DONE_WITHIN, self.until_in_force(index)).await.is_err() {
+        if timeout(DONE_WITHIN + current.ttl, self.until_in_force(index)).await.is_err() {
             said += "; the longer ttl counts until every holder has it: `leasehold timing` tells";
         }
         if choice == Choice::Auto {

@@ -57,7 +57,9 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
 
 pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
     log::start(None)?;
-    priority::raise_guard();
+    if args.real_time {
+        priority::raise_guard();
+    }
     priority::lock_code();
     last_words(guard::run(&guard::Settings {
         data_dir,

@@ -36,7 +36,7 @@ pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
             "--fence address-lifetime ends an address up to {:?} before its lease, so with this \
              cluster's timing{name} it needs a ttl of at least {least:?}, and that is {:?}: make \
              the cluster with `leasehold init --profile lifetime`, or run `leasehold timing \
-             lifetime`",
+             lifetime` before this director joins",
             timing.margin + LATE + ROUNDING,
             timing.ttl
         );

@@ -6,8 +6,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::error::Fatal;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::alias::VoteOf;
 use tokio::sync::{oneshot, watch};
@@ -135,22 +138,35 @@ impl<LS: RaftLogStorage<TypeConfig> + Clone> Frame<LS> {
         loop {
             let old = engines.borrow().clone();
             let running = old.settings.timing;
-            state.wait_for(|state| state.timing(running) != running).await.map(drop).ok()?;
+            let wanted = state.wait_for(|state| state.timing(running) != running).await;
+            let wanted = wanted.map(|state| state.timing(running)).ok()?;
             // Holders renew with the new ttl first, so that their leases outlast the restarts.
-            tokio::time::sleep(running.election_max).await;
-            Group { inner: group.upgrade()? }.make_way().await;
+            let pause = running.election_max.max(wanted.election_max);
+            tokio::time::sleep(pause).await;
+            Group { inner: group.upgrade()? }.make_way(pause).await;
             let timing = state.borrow().timing(running);
             if timing == running {
                 continue;
             }
+            tracing::info!("restarting consensus with the timing {timing}");
             old.is_replaced.store(true, Ordering::SeqCst);
             old.stop().await;
+            if old.raft.metrics().borrow_watched().running_state != Err(Fatal::Stopped) {
+                return None;
+            }
+            // A follower keeps renewing with its leader meanwhile.
+            self.leadership.send_if_modified(|now| {
+                let led = now.is_leader;
+                if led {
+                    *now = Leadership { term: now.term, since: now.since, ..Leadership::default() };
+                }
+                led
+            });
             let settings = GroupSettings { timing, ..old.settings.clone() };
             let started = self.restart(settings, returned.await.ok()?).await;
             let (engine, lent) = started.inspect_err(|error| tracing::error!("{error}")).ok()?;
             returned = lent;
             engines.send_replace(engine);
-            tracing::info!("this node has the timing {timing} now");
         }
     }
 
@@ -174,11 +190,11 @@ impl<LS: RaftLogStorage<TypeConfig> + Clone> Frame<LS> {
 
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// A leader lets its followers restart first, and then has one of them lead.
-    async fn make_way(&self) {
+    async fn make_way(&self, pause: Duration) {
         if !self.leadership().borrow().is_leader {
             return;
         }
-        tokio::time::sleep(self.timing().election_max).await;
+        tokio::time::sleep(pause).await;
         if let Some(to) = self.successor()
             && let Err(error) = self.transfer_leadership(to).await
         {

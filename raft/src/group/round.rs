@@ -59,7 +59,10 @@ impl<SM: RaftStateMachine<TypeConfig>> Round<SM> {
     }
 
     async fn prove(&self) -> Result<(), NotLeader> {
-        self.last.note();
+        // An only voter confirms itself without a message, but its learners need heartbeats.
+        if self.raft.voter_ids().any(|voter| voter != *self.raft.node_id()) {
+            self.last.note();
+        }
         let read_index =
             LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.limit);
         let linearizer =

@@ -6,3 +6,4 @@ mod links;
 mod membership;
 mod speed;
 mod store;
+mod timing;

@@ -144,7 +144,8 @@ impl std::fmt::Debug for Peers {
 pub fn tuned(endpoint: Endpoint, silence: Duration) -> Endpoint {
     endpoint
         .connect_timeout(silence)
-        .http2_keep_alive_interval(silence / 2)
+        // Longer than the pause between two heartbeats, which need no pings beside them.
+        .http2_keep_alive_interval(silence * 3 / 4)
         .keep_alive_timeout(silence)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(10)))

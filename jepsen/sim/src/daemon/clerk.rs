@@ -150,7 +150,8 @@ async fn carry_out(parts: Parts, group: Group, errand: Errand) {
                 return;
             }
             let (from, to) = (Box::new(parts.timing), Box::new(to));
-            propose(&group, Command::Retime { from, to, choice: Choice::Manual }).await.map(drop)
+            let done = propose(&group, Command::Retime { from, to, choice: Choice::Manual }).await;
+            done.map(|_| parts.world.lock().note(parts.host(), "retimed", &json!(profile)))
         }
         Errand::Transfer => match group.successor() {
             Some(to) => group.transfer_leadership(to).await.map_err(|error| error.to_string()),

@@ -2,6 +2,7 @@
 
 mod shares;
 mod site;
+mod timing;
 
 use std::time::Duration;
 

@@ -122,6 +122,9 @@ pub(crate) struct Guard {
     pub(crate) daemon: i32,
     #[arg(long)]
     pub(crate) hung_after_ms: u64,
+    /// Run at a real-time priority.
+    #[arg(long)]
+    pub(crate) real_time: bool,
     #[arg(long)]
     pub(crate) pin_dir: Option<PathBuf>,
     #[arg(long)]

@@ -17,6 +17,7 @@ mod history;
 mod journal;
 mod overrides;
 mod shares;
+mod timing;
 mod zones;
 
 const A: NodeId = NodeId(1);

@@ -209,12 +209,16 @@ const MACHINERY: &[Row] = &[
         "each address of a group is a service of its own",
     ),
     ("vrrp_priority checker_priority bfd_priority", NoMeaning, "use Nice= of the systemd unit"),
-    ("vrrp_no_swap checker_no_swap bfd_no_swap", NoMeaning, "a late page can't open the fence"),
+    (
+        "vrrp_no_swap checker_no_swap bfd_no_swap",
+        NoMeaning,
+        "the program is locked in memory anyway",
+    ),
     (
         "vrrp_rt_priority checker_rt_priority bfd_rt_priority max_auto_priority \
          min_auto_priority_delay",
         NoMeaning,
-        "a late timer can't open the fence; use CPUSchedulingPolicy= of the systemd unit",
+        "the urgent threads run in real time anyway",
     ),
     (
         "vrrp_cpu_affinity checker_cpu_affinity bfd_cpu_affinity",

@@ -2,7 +2,7 @@
 
 use leasehold_model::{BootNanos, Epoch};
 
-use super::super::{Closed, Holder, HolderCommand, HolderWake};
+use super::super::{Closed, Holder, HolderCommand, HolderWake, Profile, Timing};
 use super::{G, at, lease, timing};
 use HolderCommand::{Close, OpenUntil, Release, Renew};
 
@@ -397,4 +397,15 @@ fn summary(holder: &mut Holder) -> String {
         }
     };
     if said.is_empty() { phase } else { format!("{phase}: {}", said.join(", ")) }
+}
+
+#[test]
+fn a_renewal_sent_under_a_shorter_ttl_does_not_count_for_a_longer_one() {
+    let mut holder = granted();
+    holder.handle_timing(Timing::profile(Profile::Wan), at(1005));
+    holder.handle_confirmed(at(1000), &[lease(7)], at(1010));
+    holder.handle_timeout(at(1010));
+    assert_eq!(drain(&mut holder), [renew(at(1010), &[7])]);
+    holder.handle_confirmed(at(1010), &[lease(7)], at(1020));
+    assert_eq!(drain(&mut holder), [open(7, at(6910), true)]);
 }

@@ -1,0 +1,59 @@
+//! What each member of an idle cluster costs, beside a keepalived master with the same VIPs.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, SOON};
+use leasehold_lab::peers::keepalived::{Keepalived, Vrrp};
+use leasehold_lab::{Host, Lan, Process, Result};
+
+use super::pass;
+use super::steady::{Wire, held_by_first};
+use super::usage::{Meter, anonymous_mib, rss_mib};
+
+/// Longer than gratuitous ARP is repeated after a takeover.
+const SETTLE: Duration = Duration::from_secs(8);
+const SPAN: Duration = Duration::from_secs(20);
+
+pub const HEAD: &str = "| VIPs | who | CPU % | RSS MiB | anonymous MiB | packets/s |\n\
+                        | --- | --- | --- | --- | --- | --- |";
+
+/// Gives a table row for each member, and one for keepalived. CPU time is that of all their processes,
+/// and memory that of the largest.
+///
+/// # Errors
+/// Where the cluster or keepalived does not come up.
+pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()> {
+    let (cluster, addresses) = held_by_first(binary, vips)?;
+    let serves = |this: &Cluster| this.leader().filter(|one| *one != 0);
+    let leader = cluster.wait_for("a leader that holds nothing", serves)?;
+    let observer = cluster.lan.observe(&cluster.client, &addresses[..1])?;
+    observer.wait_for(addresses[0], Some(cluster.nodes()[0].port.mac), SOON)?;
+    observer.stop()?;
+    let mut subjects = Vec::new();
+    for (who, index) in [("holder", 0), ("leader", leader), ("third member", 3 - leader)] {
+        subjects.push((who, cluster.daemon(index)?, &cluster.nodes()[index].host));
+    }
+    let (lan, host) = (Lan::new("peer", "10.99.0.0/16", None)?, Host::new("ka")?);
+    lan.attach(&host, "eth0", 1)?;
+    let vrrp =
+        Vrrp { interface: "eth0", version: 2, advert_int: 1.0, priority: 100, vips: &addresses };
+    let keepalived = Keepalived::start(&host, &vrrp.config())?;
+    subjects.push(("keepalived", keepalived.process(), &host));
+    // keepalived waits three adverts before it takes over.
+    pass(SETTLE + Duration::from_secs(4))?;
+    let start =
+        |(_, process, host): &(_, &Process, &Host)| Ok((Meter::start(process), Wire::of(host)?));
+    let starts: Vec<_> = subjects.iter().map(start).collect::<Result<_>>()?;
+    pass(SPAN)?;
+    for ((who, process, host), (meter, wire)) in subjects.into_iter().zip(starts) {
+        let packets = (Wire::of(host)?.packets - wire.packets) as f64 / SPAN.as_secs_f64();
+        let largest = |mib: fn(i32) -> Result<f64>| {
+            process.tree().into_iter().filter_map(|pid| mib(pid).ok()).fold(0.0, f64::max)
+        };
+        let (cpu, rss) = (meter.cpu_percent(process), largest(rss_mib));
+        let anonymous = largest(anonymous_mib);
+        row(format!("| {vips} | {who} | {cpu:.1} | {rss:.0} | {anonymous:.0} | {packets:.0} |"));
+    }
+    Ok(())
+}

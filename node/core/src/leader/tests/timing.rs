@@ -1,0 +1,68 @@
+//! What the leader does while the timing changes, and what it saves while idle.
+
+use leasehold_raft_core::lease::Profile;
+use leasehold_raft_core::state::Choice;
+
+use super::*;
+
+impl Site {
+    fn retime(&mut self, to: Profile) {
+        let [from, to] = [Profile::Relaxed, to].map(|one| Box::new(Timing::profile(one)));
+        self.commit(Command::Retime { from, to, choice: Choice::Manual });
+    }
+
+    fn is_shortened(&self) -> bool {
+        self.state.retimed.unwrap().longer.is_none()
+    }
+}
+
+#[test]
+fn the_longer_ttl_counts_until_the_holder_has_the_shorter_one_and_for_that_ttl_more() {
+    let mut site = Site::new(1);
+    site.director(DS1).delay = TICK * 2 * TTL;
+    site.retime(Profile::Default);
+    site.run(3 * TTL);
+    assert!(!site.is_shortened());
+    site.run(1);
+    assert!(site.is_shortened());
+    assert_eq!(site.server(), Some(DS1));
+}
+
+#[test]
+fn a_holder_that_is_lost_during_a_change_keeps_its_lease_for_the_longer_ttl() {
+    let mut site = Site::new(1);
+    site.directors.remove(&DS1);
+    site.retime(Profile::Default);
+    site.run(TTL);
+    assert_eq!(site.state.leases[&GROUP].holder, Some(DS1));
+    site.run(2 * TTL);
+    assert_eq!((site.server(), site.is_shortened()), (Some(DS2), true));
+}
+
+#[test]
+fn a_new_leader_ends_no_lease_before_it_has_applied_a_longer_ttl_in_its_log() {
+    let mut site = Site::new(1);
+    site.directors.remove(&DS1);
+    site.leader.handle_inherited(site.state.applied + 1);
+    site.leader.handle_leadership(Some(2), site.now);
+    site.run(2 * TTL);
+    site.retime(Profile::Wan);
+    site.run(3 * TTL);
+    assert_eq!(site.state.leases[&GROUP].holder, Some(DS1));
+    site.run(2 * TTL);
+    assert_eq!(site.server(), Some(DS2));
+}
+
+#[test]
+fn a_report_without_leases_needs_a_round_only_if_there_was_none_lately() {
+    let Site { mut leader, now, state, .. } = Site::new(1);
+    let mut needs_round = |now| {
+        let renewal =
+            Renewal { leases: vec![], programmed: state.applied, eligibility: Box::default() };
+        leader.handle_renew(1, DS2, renewal, Contact { answers: true, votes: true }, now);
+        let commands: Vec<_> = std::iter::from_fn(|| leader.poll_command()).collect();
+        commands.iter().any(|one| matches!(one, LeaderCommand::Confirm { .. }))
+    };
+    assert!(!needs_round(now.after(TICK)));
+    assert!(needs_round(now.after(TICK * 3)));
+}

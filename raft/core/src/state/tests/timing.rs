@@ -1,0 +1,51 @@
+//! Changes of the timing.
+
+use super::super::Choice;
+use super::{Command, Log, Outcome, State};
+use crate::lease::Profile::{Brisk, Fast, Relaxed, Wan};
+use crate::lease::{Profile, Timing};
+
+fn log() -> Log {
+    Log { state: State::default(), index: 0 }
+}
+
+/// In a cluster that was founded with `relaxed`.
+fn retime(to: Profile, choice: Choice) -> Command {
+    let [from, to] = [Relaxed, to].map(|profile| Box::new(Timing::profile(profile)));
+    Command::Retime { from, to, choice }
+}
+
+/// The profiles of holders and of the leader.
+fn profiles(log: &Log) -> [Profile; 2] {
+    let first = Timing::profile(Relaxed);
+    [log.state.timing(first), log.state.longest_timing(first)].map(|one| one.name().unwrap())
+}
+
+#[test]
+fn a_longer_ttl_counts_at_once() {
+    let mut log = log();
+    log.apply(retime(Wan, Choice::Manual));
+    assert_eq!(profiles(&log), [Wan, Wan]);
+    assert_eq!((log.state.format(), retime(Wan, Choice::Manual).format()), (5, 5));
+}
+
+#[test]
+fn the_longest_ttl_counts_until_the_latest_change_is_complete() {
+    let mut log = log();
+    log.apply(retime(Brisk, Choice::Manual));
+    log.apply(retime(Fast, Choice::Manual));
+    assert_eq!(log.apply(Command::Shortened { index: 1 }), Outcome::Stale);
+    assert_eq!(profiles(&log), [Fast, Relaxed]);
+    assert_eq!(log.apply(Command::Shortened { index: 2 }), Outcome::Done);
+    assert_eq!(profiles(&log), [Fast, Fast]);
+}
+
+#[test]
+fn an_operator_ends_automatic_changes() {
+    let mut log = log();
+    log.apply(retime(Relaxed, Choice::Auto));
+    assert_eq!(log.apply(retime(Wan, Choice::Measured)), Outcome::Done);
+    log.apply(retime(Wan, Choice::Manual));
+    assert!(matches!(log.apply(retime(Fast, Choice::Measured)), Outcome::Refused(_)));
+    assert_eq!(profiles(&log), [Wan, Wan]);
+}

@@ -1,0 +1,109 @@
+//! `leasehold timing`: a running cluster changes its timing.
+
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, try_fault};
+use leasehold_lab::{Result, Returns, Signal, find_binary, now_ns};
+use leasehold_tests::{INSTANCE, serving, settings};
+use serde_json::Value;
+
+fn json(cluster: &Cluster, index: usize, words: &[&str]) -> Result<Value> {
+    Ok(serde_json::from_str(&cluster.cli(index, words)?).expect("JSON"))
+}
+
+/// Until every member has restarted its Raft with `profile`, and no longer ttl counts.
+fn wait_for(cluster: &Cluster, profile: &str) -> Result<()> {
+    cluster.wait_longer_for(&format!("the profile {profile}"), Duration::from_secs(60), || {
+        let has = |index| {
+            let timing = json(cluster, index, &["timing", "--json"]).unwrap_or_default();
+            timing["profile"] == profile && timing["longer_ttl_ms"].is_null()
+        };
+        (0..cluster.nodes().len()).filter(|index| cluster.is_up(*index)).all(has).then_some(())
+    })
+}
+
+#[test]
+fn a_change_moves_no_vip_and_decides_how_long_a_link_cut_takes() -> Result<()> {
+    let (mut cluster, vip) = serving()?;
+    let epoch = |cluster: &Cluster| cluster.instance(INSTANCE).map(|one| one["epoch"].clone());
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    observer.wait_for(vip, None, SOON)?;
+    let (before, begun) = (epoch(&cluster), now_ns());
+    for (index, profile) in ["wan", "relaxed", "wan"].into_iter().enumerate() {
+        let said = cluster.cli(index, &["timing", profile])?;
+        assert!(said.starts_with(&format!("the timing is {profile} (ttl ")), "{said}");
+        wait_for(&cluster, profile)?;
+    }
+    let seen = observer.stop()?;
+    assert_eq!(epoch(&cluster), before);
+    assert_eq!(seen.duplicates(vip, Returns::AtMost(0)), []);
+    let longest = seen.worst_outage(begun).map_or(0, |outage| outage.length_ns);
+    assert!(longest < 1_000_000_000, "silent for {longest} ns");
+    let events = cluster.cli(0, &["events"])?;
+    assert!(events.contains("set the timing to relaxed (ttl 1000 ms)"), "{events}");
+
+    let slow = try_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
+    assert!(slow.outage_ms() > 4500.0 && slow.duplicates == 0, "{slow:?}");
+    cluster.wait_for("a shorter ttl", |this| this.cli(0, &["timing", "relaxed"]).ok())?;
+    wait_for(&cluster, "relaxed")?;
+    let quick = try_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
+    assert!(quick.outage_ms() < 4500.0 && quick.duplicates == 0, "{quick:?}");
+    Ok(())
+}
+
+#[test]
+fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
+    let (mut cluster, _) = serving()?;
+    cluster.stop(2)?;
+    let refusal = cluster.cli(0, &["timing", "brisk"]).unwrap_err().to_string();
+    assert!(refusal.contains("stays relaxed (ttl 1000 ms): ds3 did not answer"), "{refusal}");
+    cluster.cli(0, &["timing", "lifetime"])?;
+    cluster.run(2)?;
+    cluster.add("ds4", "director", "lifetime")?;
+    wait_for(&cluster, "lifetime")?;
+    cluster.wait_for("the timing in every node.json", |this| {
+        let mut all = this.nodes().iter().map(|node| settings(&node.data_dir));
+        all.all(|one| one["timing"]["ttl"]["secs"] == 6).then_some(())
+    })?;
+    // A unit that names the first profile still starts.
+    cluster.stop(2)?;
+    cluster.run_with(2, &["--profile", "relaxed", "--fence", "address-lifetime"])?;
+    cluster.wait_for_voters()?;
+    let refusal = cluster.cli(0, &["timing", "wan"]).unwrap_err().to_string();
+    assert!(refusal.contains("ds3 runs with --fence address-lifetime"), "{refusal}");
+    Ok(())
+}
+
+#[test]
+fn a_stall_is_measured_and_makes_an_automatic_timing_longer() -> Result<()> {
+    let cluster = Cluster::start(&Plan { profile: "wan", ..Plan::new(find_binary()?) })?;
+    let survey = json(&cluster, 1, &["timing", "--measure", "--json"])?;
+    assert!(survey["members"]["ds3"]["round_trips_us"]["ds1"].as_u64() > Some(0), "{survey}");
+    assert!(survey["members"]["ds1"]["sync_us"].as_u64() > Some(0), "{survey}");
+    let said = cluster.cli(0, &["timing", "--auto"])?;
+    assert!(said.ends_with("it follows what the leader measures\n"), "{said}");
+    // Long enough to delay a wake-up by more than the slack of `relaxed`.
+    cluster.wait_longer_for("a late wake-up", Duration::from_secs(60), || {
+        cluster.daemon(2).ok()?.kill(Signal::SIGSTOP).ok()?;
+        // Sleeps for the length of the stall, which is shorter than the guard's patience.
+        std::thread::sleep(Duration::from_millis(300));
+        cluster.daemon(2).ok()?.kill(Signal::SIGCONT).ok()?;
+        let survey = json(&cluster, 0, &["timing", "--measure", "--json"]).ok()?;
+        (survey["members"]["ds3"]["late_us"].as_u64() > Some(150_000)).then_some(())
+    })?;
+    let table = cluster.cli(0, &["timing", "--measure"])?;
+    assert!(table.ends_with("this site bears the profile wan\n"), "{table}");
+    wait_for(&cluster, "wan")?;
+    let shown = cluster.cli(0, &["timing"])?;
+    assert_eq!(shown, "profile wan (automatic): ttl 6000 ms, renewals every 1000 ms\n");
+    Ok(())
+}
+
+#[test]
+fn a_cluster_of_the_first_release_starts_under_its_old_profile_name() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
+    cluster.stop(0)?;
+    cluster.run_with(0, &["--profile", "default"])?;
+    assert_eq!(json(&cluster, 0, &["timing", "--json"])?["ttl_ms"], 1000);
+    Ok(())
+}
