@@ -78,9 +78,10 @@ fn urgent_threads_run_in_real_time_where_the_kernel_allows_it() -> Result<()> {
     cluster.wait_for("real-time priorities", |_| {
         let mut all = real_time(&pid);
         all.extend(real_time(guard.trim()));
-        all.sort();
+        all.sort_by_key(|(_, priority)| *priority);
         all.dedup();
-        let wanted = [("lease", 2), ("leasehold", 3), ("tokio-rt-worker", 1)];
+        let program = read("comm");
+        let wanted = [("tokio-rt-worker", 1), ("lease", 2), (program.trim(), 3)];
         (all == wanted.map(|(name, priority)| (name.to_owned(), priority))).then_some(())
     })
 }

@@ -53,8 +53,9 @@ impl Command {
     pub fn format(&self) -> u8 {
         match self {
             Self::Retime { .. } | Self::Shortened { .. } => TIMING,
-            Self::Asked { command, .. } => command.format().max(EVENTS),
-            Self::Record { .. } | Self::Silence(_) => EVENTS,
+            // No recursion: Rust 1.95 miscompiles `command.format().max(EVENTS)` when it optimises.
+            Self::Asked { command, .. } if matches!(**command, Self::Retime { .. }) => TIMING,
+            Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
             Self::Revise(part) if part.changes.iter().any(writes_shared) => SHARED,
             Self::Revise(_) | Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,

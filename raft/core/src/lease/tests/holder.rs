@@ -73,12 +73,12 @@ fn a_lease_opens_only_once_the_kernel_follows_the_log_to_its_grant() {
 }
 
 #[test]
-fn a_node_that_holds_nothing_renews_too() {
+fn a_node_that_holds_nothing_renews_half_as_often() {
     let mut holder = Holder::new(timing(), at(0));
     assert_eq!(drain(&mut holder), [renew(at(0), &[])]);
-    assert_eq!(holder.poll_timeout(), Some((at(150), HolderWake::Renew)));
-    holder.handle_timeout(at(150));
-    assert_eq!(drain(&mut holder), [renew(at(150), &[])]);
+    assert_eq!(holder.poll_timeout(), Some((at(300), HolderWake::Renew)));
+    holder.handle_timeout(at(300));
+    assert_eq!(drain(&mut holder), [renew(at(300), &[])]);
 }
 
 #[test]
@@ -248,13 +248,13 @@ fn a_release_is_repeated_until_the_log_has_it() {
     holder.handle_timeout(at(1150));
     assert_eq!(drain(&mut holder), [renew(at(1150), &[])]);
     assert_eq!(holder.poll_timeout(), Some((at(1250), HolderWake::RepeatRelease)));
-    for ms in [1300, 1450, 1600] {
+    for ms in [1450, 1750, 2050] {
         holder.handle_timeout(at(ms));
         assert_eq!(drain(&mut holder), [release(7), renew(at(ms), &[])]);
     }
-    holder.handle_applied(&[], at(1610));
-    holder.handle_timeout(at(1750));
-    assert_eq!(drain(&mut holder), [renew(at(1750), &[])]);
+    holder.handle_applied(&[], at(2060));
+    holder.handle_timeout(at(2350));
+    assert_eq!(drain(&mut holder), [renew(at(2350), &[])]);
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn a_shared_instance_waits_for_every_member_to_know_of_them() {
     let (mut log, b) = log();
     let whole = Command::whole(web(true), None, Note::default());
     let part = Command::Revise(log.state.parts(&web(true), Note::default(), 9999).remove(0));
-    log.apply(Command::Started { node: b, incarnation: 1, format: FORMAT - 1 });
+    log.apply(Command::Started { node: b, incarnation: 1, format: 3 });
     assert!([&whole, &part].iter().all(|one| log.state.not_understood(one).is_some()));
     log.apply(Command::Started { node: b, incarnation: 2, format: FORMAT });
     assert!([&whole, &part].iter().all(|one| log.state.not_understood(one).is_none()));

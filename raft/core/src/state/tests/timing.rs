@@ -26,7 +26,9 @@ fn a_longer_ttl_counts_at_once() {
     let mut log = log();
     log.apply(retime(Wan, Choice::Manual));
     assert_eq!(profiles(&log), [Wan, Wan]);
-    assert_eq!((log.state.format(), retime(Wan, Choice::Manual).format()), (5, 5));
+    let command = Box::new(retime(Wan, Choice::Manual));
+    let signed = Command::Asked { author: "root".to_owned(), command };
+    assert_eq!((log.state.format(), signed.format()), (5, 5));
 }
 
 #[test]
