@@ -68,10 +68,10 @@ fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
     // A unit that names the first profile still starts.
     cluster.stop(2)?;
     cluster.run_with(2, &["--profile", "relaxed", "--fence", "address-lifetime"])?;
-    cluster.wait_for_voters()?;
-    let refusal = cluster.cli(0, &["timing", "wan"]).unwrap_err().to_string();
-    assert!(refusal.contains("ds3 runs with --fence address-lifetime"), "{refusal}");
-    Ok(())
+    cluster.wait_for("ds3 to answer, and to object", |this| {
+        let refusal = this.cli(0, &["timing", "wan"]).expect_err("a refusal").to_string();
+        refusal.contains("ds3 runs with --fence address-lifetime").then_some(())
+    })
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn a_shared_instance_waits_for_every_member_to_know_of_them() {
     log.apply(Command::Started { node: b, incarnation: 2, format: FORMAT });
     assert!([&whole, &part].iter().all(|one| log.state.not_understood(one).is_none()));
     log.apply(part);
-    assert_eq!(log.state.format(), FORMAT);
+    assert_eq!(log.state.format(), 4);
     let stored = serde_json::to_string(&log.state).unwrap();
     assert_eq!(serde_json::from_str::<State>(&stored).unwrap(), log.state);
 }
