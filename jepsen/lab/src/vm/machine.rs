@@ -41,8 +41,12 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
     // The VM's memory is a file in TMPDIR, which may be small or on disk, so mount a tmpfs there.
     // Guest processes are host processes too; the PID namespace ends them all with the first.
     let prepare = "mount -t tmpfs -o size=100% memory \"$TMPDIR\" && exec \"$@\"";
-    let mut command = Command::new("unshare");
+    // The VM has one processor, and each system call in it switches between two host processes.
+    // That is quicker and steadier if both stay on one processor of the host.
+    let processor = nix::sched::sched_getcpu().unwrap_or(0).to_string();
+    let mut command = Command::new("taskset");
     command
+        .args(["--cpu-list", &processor, "unshare"])
         .args(["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", prepare, "sh", KERNEL])
         .arg(format!("mem={}M", job.memory_mib))
         .args(["root=/dev/root", "rootfstype=hostfs", "rootflags=/", "ro", "noreboot", "panic=-1"])
@@ -55,7 +59,7 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(console);
-    let mut child = command.spawn().map_err(LabError::system("unshare"))?;
+    let mut child = command.spawn().map_err(LabError::system("taskset"))?;
     let output = child.stdout.take().expect("standard output was asked to be a pipe");
     let output = std::thread::spawn(move || pass_on(output));
     let mut machine = Machine(child);
