@@ -14,8 +14,8 @@ use leasehold_lab::{LabError, find_binary};
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(super) enum Profile {
+    Fastest,
     Fast,
-    Brisk,
     Default,
     Relaxed,
     Wan,
@@ -25,8 +25,8 @@ impl Profile {
     fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
+            Self::Fastest => "fastest",
             Self::Fast => "fast",
-            Self::Brisk => "brisk",
             Self::Relaxed => "relaxed",
             Self::Wan => "wan",
         }

@@ -1,9 +1,9 @@
 //! Raises the scheduling priority of the daemon and its guard, so that a machine with busy
 //! processors loses no lease. Scripts run below the daemon, so that they can't starve it either.
 //!
-//! The guard, the lease thread and the threads of Raft run in real time where the kernel allows
-//! that. Raft's threads also apply large configurations, so they give it up while the daemon is
-//! busy: they would keep the rest of the machine from the processors.
+//! With `--real-time`, the guard, the lease thread and the threads of Raft run in real time. Raft's
+//! threads also apply large configurations, so they give it up while the daemon is busy: they would
+//! keep the rest of the machine from the processors.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,6 +31,7 @@ const BUSY_FOR: Duration = Duration::from_millis(50);
 const CALM_FOR: Duration = Duration::from_secs(2);
 
 static RAISED: AtomicBool = AtomicBool::new(false);
+static REAL_TIME: AtomicBool = AtomicBool::new(false);
 /// The workers of Raft's runtime.
 static WORKERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
@@ -42,11 +43,12 @@ pub(crate) enum Rank {
     Guard = 3,
 }
 
-/// Call this on the main thread before it starts others, which inherit the value. A nice value or a
-/// policy that an operator has set is left alone.
-pub(crate) fn raise() {
+/// Call this on the main thread before it starts others, which inherit the value. A nice value that
+/// an operator has set is left alone.
+pub(crate) fn raise(real_time: bool) {
+    REAL_TIME.store(real_time, Ordering::Relaxed);
     // On Linux the nice value is per thread: this reads the caller's.
-    if getpriority_process(None) != Ok(ORDINARY) || !sys::is_time_shared() {
+    if getpriority_process(None) != Ok(ORDINARY) {
         return;
     }
     if let Err(error) = setpriority_process(None, URGENT) {
@@ -62,12 +64,15 @@ pub(crate) fn raise() {
     }
 }
 
-/// False if an operator has set the priority, or the kernel refused a higher one.
-pub(crate) fn is_raised() -> bool {
+pub(crate) fn is_real_time() -> bool {
+    REAL_TIME.load(Ordering::Relaxed)
+}
+
+fn is_raised() -> bool {
     RAISED.load(Ordering::Relaxed)
 }
 
-/// The guard inherits its daemon's nice value, and is told whether that was [raised](is_raised).
+/// Runs the guard in real time.
 pub(crate) fn raise_guard() {
     // The daemon logs a refusal.
     let _ = sys::set_real_time(gettid(), Some(Rank::Guard as i32));
@@ -82,12 +87,12 @@ pub(crate) fn lock_code() {
     }
 }
 
-/// Runs the calling thread in real time.
+/// Runs the calling thread in real time, if the daemon is to.
 pub(crate) fn make_real_time(rank: Rank) {
-    if is_raised()
+    if is_real_time()
         && let Err(error) = sys::set_real_time(gettid(), Some(rank as i32))
     {
-        tracing::info!(%error, "no real-time priority: the nice value {URGENT} applies");
+        tracing::warn!(%error, "--real-time: the kernel refuses it, so the nice value applies");
     }
 }
 
@@ -123,7 +128,7 @@ impl Load {
     /// For the lease thread, which outranks the workers and wakes several times per ttl.
     pub(crate) fn look(&mut self) {
         let now = Instant::now();
-        if !is_raised() || self.sample.is_some_and(|(at, _)| now < at + BUSY_FOR) {
+        if !is_real_time() || self.sample.is_some_and(|(at, _)| now < at + BUSY_FOR) {
             return;
         }
         let Ok(used) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) else { return };

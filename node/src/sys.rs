@@ -27,12 +27,6 @@ pub(crate) fn trim() {
     }
 }
 
-/// Whether the calling thread has the kernel's ordinary scheduling policy.
-pub(crate) fn is_time_shared() -> bool {
-    // SAFETY: the call takes no pointer.
-    unsafe { libc::sched_getscheduler(0) == libc::SCHED_OTHER }
-}
-
 /// Gives `thread` this `SCHED_RR` priority, which what it starts does not inherit. `None` gives it
 /// the ordinary policy and its nice value back.
 pub(crate) fn set_real_time(thread: Pid, priority: Option<i32>) -> nix::Result<()> {

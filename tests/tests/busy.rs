@@ -66,8 +66,9 @@ fn real_time(pid: &str) -> Vec<(String, u32)> {
 }
 
 #[test]
-fn urgent_threads_run_in_real_time_where_the_kernel_allows_it() -> Result<()> {
-    let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
+fn urgent_threads_run_in_real_time_if_asked_and_allowed() -> Result<()> {
+    let run = vec!["--real-time"];
+    let cluster = Cluster::start(&Plan { directors: 1, run, ..Plan::new(find_binary()?) })?;
     let pid = cluster.daemon(0)?.pid().to_string();
     let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).expect(file);
     let guard = read(&format!("task/{pid}/children"));

@@ -55,7 +55,7 @@ fn a_change_moves_no_vip_and_decides_how_long_a_link_cut_takes() -> Result<()> {
 fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
     let (mut cluster, _) = serving()?;
     cluster.stop(2)?;
-    let refusal = cluster.cli(0, &["timing", "brisk"]).unwrap_err().to_string();
+    let refusal = cluster.cli(0, &["timing", "fast"]).unwrap_err().to_string();
     assert!(refusal.contains("stays relaxed (ttl 1000 ms): ds3 did not answer"), "{refusal}");
     cluster.cli(0, &["timing", "lifetime"])?;
     cluster.run(2)?;

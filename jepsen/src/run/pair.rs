@@ -57,7 +57,7 @@ impl Peer {
     pub fn profile(self) -> Profile {
         match self {
             Peer::Vrrp2 => Profile::Relaxed,
-            Peer::Vrrp3 => Profile::Brisk,
+            Peer::Vrrp3 => Profile::Fast,
         }
     }
 

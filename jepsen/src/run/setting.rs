@@ -49,8 +49,8 @@ const LATE_NS: u64 = 300_000_000;
 /// How quickly the cluster reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Profile {
+    Fastest,
     Fast,
-    Brisk,
     Default,
     Relaxed,
 }
@@ -60,8 +60,8 @@ impl Profile {
     pub fn name(self) -> &'static str {
         match self {
             Profile::Default => "default",
+            Profile::Fastest => "fastest",
             Profile::Fast => "fast",
-            Profile::Brisk => "brisk",
             Profile::Relaxed => "relaxed",
         }
     }
@@ -70,8 +70,8 @@ impl Profile {
     #[must_use]
     pub fn ttl(self) -> Duration {
         match self {
-            Profile::Fast => Duration::from_millis(100),
-            Profile::Brisk => Duration::from_millis(250),
+            Profile::Fastest => Duration::from_millis(100),
+            Profile::Fast => Duration::from_millis(250),
             Profile::Default => Duration::from_millis(560),
             Profile::Relaxed => Duration::from_secs(1),
         }

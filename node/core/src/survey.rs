@@ -56,11 +56,16 @@ impl Survey {
     }
 
     /// The quickest profile that has enough slack and suits every member, or else the one with the
-    /// most slack that suits them.
+    /// most slack that suits them. Never [`Profile::Fastest`]: a large change of the configuration
+    /// overwhelms it, and no survey foresees that.
     #[must_use]
     pub fn bears(&self) -> Profile {
         let slack = |profile: &Profile| Timing::profile(*profile).slack;
-        let fit = || Profile::ALL.into_iter().filter(|one| self.unfit(*one).is_none());
+        let fit = || {
+            Profile::ALL
+                .into_iter()
+                .filter(|one| *one != Profile::Fastest && self.unfit(*one).is_none())
+        };
         let enough = fit().find(|one| slack(one) >= self.slack_needed());
         enough.or_else(|| fit().max_by_key(slack)).unwrap_or(Profile::Lifetime)
     }
@@ -155,8 +160,9 @@ mod tests {
     #[test]
     fn the_worst_member_decides_by_network_disk_or_lateness() {
         for (survey, bears) in [
-            (survey(1, 4, 3), Profile::Fast),
-            (survey(1, 4, 4), Profile::Brisk),
+            (survey(0, 0, 0), Profile::Fast),
+            (survey(1, 14, 3), Profile::Fast),
+            (survey(1, 14, 4), Profile::Default),
             (survey(1, 20, 1), Profile::Default),
             (survey(1, 1, 100), Profile::Relaxed),
             (survey(40, 1, 1), Profile::Wan),
@@ -171,7 +177,7 @@ mod tests {
         let mut survey = survey(1, 1, 1);
         let conditions = survey.members.get_mut("ds2").unwrap().as_mut().unwrap();
         conditions.unfit.insert(Profile::Fast, "has a slow watchdog".to_owned());
-        assert_eq!(survey.bears(), Profile::Brisk);
+        assert_eq!(survey.bears(), Profile::Default);
         let objection = survey.objection(&Timing::profile(Profile::Wan), Profile::Fast);
         assert_eq!(objection.as_deref(), Some("ds2 has a slow watchdog"));
     }
@@ -180,7 +186,7 @@ mod tests {
     fn without_a_member_the_ttl_may_only_grow() {
         let (survey, current) = (without_ds1(survey(1, 1, 1)), Timing::profile(Profile::Default));
         assert_eq!(survey.objection(&current, Profile::Relaxed), None);
-        assert!(survey.objection(&current, Profile::Brisk).unwrap().starts_with("ds1 did not"));
+        assert!(survey.objection(&current, Profile::Fast).unwrap().starts_with("ds1 did not"));
         assert!(survey.objection(&Timing::profile(Profile::Lifetime), Profile::Wan).is_some());
     }
 

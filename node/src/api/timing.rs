@@ -35,7 +35,7 @@ impl ControlService {
         if choice == Choice::Auto {
             said += "; from now on it follows what the leader measures";
         } else if timing.slack < survey.slack_needed() && bears != profile {
-            said += &format!("; as measured now, this site bears only {bears}");
+            said += &format!("; as measured now, this site bears {bears}");
         }
         Ok(done(said))
     }

@@ -14,7 +14,7 @@ const OPERATOR_THREADS: usize = 2;
 
 pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     log::start(args.log_level.map(level))?;
-    priority::raise();
+    priority::raise(args.real_time);
     priority::lock_code();
     crate::sys::free_eagerly();
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -58,7 +58,7 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
     if let Some(watchdog) = &settings.watchdog {
         command.arg("--watchdog").arg(watchdog);
     }
-    command.args(crate::priority::is_raised().then_some("--real-time"));
+    command.args(crate::priority::is_real_time().then_some("--real-time"));
     command.envs(crate::log::environment());
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
     let child = command.spawn().context("starting the guard")?;

@@ -37,7 +37,7 @@ pub struct Plan {
     pub binary: PathBuf,
     pub directors: usize,
     pub witness: bool,
-    /// default, fast, wan or lifetime.
+    /// As `init --profile` takes it.
     pub profile: &'static str,
     /// The subnet of the VIPs, which also carries all other traffic.
     pub subnet: &'static str,

@@ -16,13 +16,17 @@ pub(crate) struct Init {
     pub(crate) listen: String,
     /// How quickly the cluster reacts, and how much jitter it bears. `leasehold timing` changes it
     /// later.
-    #[arg(long, default_value = "default", value_name = "fast|brisk|default|relaxed|wan|lifetime")]
+    #[arg(
+        long,
+        default_value = "default",
+        value_name = "fastest|fast|default|relaxed|wan|lifetime"
+    )]
     pub(crate) profile: Profile,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Timing {
-    /// Change to this profile: fast, brisk, default, relaxed, wan or lifetime.
+    /// Change to this profile: fastest, fast, default, relaxed, wan or lifetime.
     #[arg(conflicts_with_all = ["auto", "measure"])]
     pub(crate) profile: Option<Profile>,
     /// Change to the profile that this site bears, and keep to that as the site changes.
@@ -54,7 +58,7 @@ pub(crate) struct Join {
 #[derive(Debug, Args)]
 pub(crate) struct Run {
     /// Refuse to start unless the cluster was made with this timing, or has changed its timing since.
-    #[arg(long, value_name = "fast|brisk|default|relaxed|wan|lifetime")]
+    #[arg(long, value_name = "fastest|fast|default|relaxed|wan|lifetime")]
     pub(crate) profile: Option<Profile>,
     /// What silences a VIP when its lease ends. address-lifetime is for kernels without BPF: it is
     /// less safe, and needs the lifetime profile.
@@ -67,6 +71,10 @@ pub(crate) struct Run {
     /// The watchdog to use.
     #[arg(long, default_value = "/dev/watchdog", value_name = "PATH")]
     pub(crate) watchdog_device: PathBuf,
+    /// Run the guard, renewals and heartbeats at a real-time priority. Try it under your own load
+    /// first: on a kernel without preemption, it has cost leases.
+    #[arg(long)]
+    pub(crate) real_time: bool,
     /// How much to log. The default is what RUST_LOG says, or else info.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) log_level: Option<LogLevel>,

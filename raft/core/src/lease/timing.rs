@@ -42,10 +42,10 @@ pub struct Timing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
-    /// For dedicated machines with quick disks on a quiet LAN.
+    /// For dedicated machines with quick disks on a quiet LAN, and small configurations.
+    Fastest,
+    /// For a quiet LAN.
     Fast,
-    /// For a quiet LAN. Version 0.1.0 called this `fast`.
-    Brisk,
     #[default]
     Default,
     /// For machines that stall, and for slow disks. Version 0.1.0 called this `default`.
@@ -60,16 +60,12 @@ pub enum Profile {
 impl Profile {
     /// By ttl, the shortest first.
     pub const ALL: [Self; 6] =
-        [Self::Fast, Self::Brisk, Self::Default, Self::Relaxed, Self::Wan, Self::Lifetime];
+        [Self::Fastest, Self::Fast, Self::Default, Self::Relaxed, Self::Wan, Self::Lifetime];
 
     /// The profile that version 0.1.0 meant by this one's name.
     #[must_use]
     pub fn in_first_release(self) -> Self {
-        match self {
-            Self::Fast => Self::Brisk,
-            Self::Default => Self::Relaxed,
-            Self::Brisk | Self::Relaxed | Self::Wan | Self::Lifetime => self,
-        }
+        if self == Self::Default { Self::Relaxed } else { self }
     }
 }
 
@@ -83,7 +79,7 @@ pub struct UnsafeTiming {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no profile: use fast, brisk, default, relaxed, wan or lifetime")]
+#[error("{0:?} is no profile: use fastest, fast, default, relaxed, wan or lifetime")]
 pub struct UnknownProfile(String);
 
 impl Timing {
@@ -92,8 +88,8 @@ impl Timing {
         let ms = Duration::from_millis;
         let [ttl, renew_interval, heartbeat, election_min, election_max, margin, slack] =
             match profile {
-                Profile::Fast => [100, 20, 8, 16, 30, 4, 20],
-                Profile::Brisk => [250, 40, 15, 35, 70, 8, 50],
+                Profile::Fastest => [100, 20, 8, 16, 30, 4, 20],
+                Profile::Fast => [250, 40, 15, 35, 70, 8, 50],
                 Profile::Default => [560, 100, 50, 110, 185, 10, 90],
                 Profile::Relaxed => [1000, 150, 50, 150, 300, 20, 150],
                 Profile::Wan => [6000, 1000, 500, 1200, 2000, 100, 800],
@@ -253,8 +249,8 @@ impl fmt::Display for Timing {
 impl fmt::Display for Profile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Fastest => "fastest",
             Self::Fast => "fast",
-            Self::Brisk => "brisk",
             Self::Default => "default",
             Self::Relaxed => "relaxed",
             Self::Wan => "wan",

@@ -218,7 +218,7 @@ const MACHINERY: &[Row] = &[
         "vrrp_rt_priority checker_rt_priority bfd_rt_priority max_auto_priority \
          min_auto_priority_delay",
         NoMeaning,
-        "the urgent threads run in real time anyway",
+        "use leasehold run --real-time",
     ),
     (
         "vrrp_cpu_affinity checker_cpu_affinity bfd_cpu_affinity",

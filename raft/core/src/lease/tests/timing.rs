@@ -19,7 +19,7 @@ fn broken(change: impl FnOnce(&mut Timing)) -> String {
 #[test]
 fn every_profile_is_safe_and_named() {
     for (name, profile) in
-        ["fast", "brisk", "default", "relaxed", "wan", "lifetime"].into_iter().zip(Profile::ALL)
+        ["fastest", "fast", "default", "relaxed", "wan", "lifetime"].into_iter().zip(Profile::ALL)
     {
         assert_eq!(name.parse(), Ok(profile));
         assert_eq!(profile.to_string(), name);
@@ -29,7 +29,7 @@ fn every_profile_is_safe_and_named() {
     let unknown = "slow".parse::<Profile>().unwrap_err().to_string();
     assert_eq!(
         unknown,
-        r#""slow" is no profile: use fast, brisk, default, relaxed, wan or lifetime"#
+        r#""slow" is no profile: use fastest, fast, default, relaxed, wan or lifetime"#
     );
 }
 

@@ -2,7 +2,7 @@
 
 use super::super::Choice;
 use super::{Command, Log, Outcome, State};
-use crate::lease::Profile::{Brisk, Fast, Relaxed, Wan};
+use crate::lease::Profile::{Fast, Fastest, Relaxed, Wan};
 use crate::lease::{Profile, Timing};
 
 fn log() -> Log {
@@ -34,12 +34,12 @@ fn a_longer_ttl_counts_at_once() {
 #[test]
 fn the_longest_ttl_counts_until_the_latest_change_is_complete() {
     let mut log = log();
-    log.apply(retime(Brisk, Choice::Manual));
     log.apply(retime(Fast, Choice::Manual));
+    log.apply(retime(Fastest, Choice::Manual));
     assert_eq!(log.apply(Command::Shortened { index: 1 }), Outcome::Stale);
-    assert_eq!(profiles(&log), [Fast, Relaxed]);
+    assert_eq!(profiles(&log), [Fastest, Relaxed]);
     assert_eq!(log.apply(Command::Shortened { index: 2 }), Outcome::Done);
-    assert_eq!(profiles(&log), [Fast, Fast]);
+    assert_eq!(profiles(&log), [Fastest, Fastest]);
 }
 
 #[test]
@@ -48,6 +48,6 @@ fn an_operator_ends_automatic_changes() {
     log.apply(retime(Relaxed, Choice::Auto));
     assert_eq!(log.apply(retime(Wan, Choice::Measured)), Outcome::Done);
     log.apply(retime(Wan, Choice::Manual));
-    assert!(matches!(log.apply(retime(Fast, Choice::Measured)), Outcome::Refused(_)));
+    assert!(matches!(log.apply(retime(Fastest, Choice::Measured)), Outcome::Refused(_)));
     assert_eq!(profiles(&log), [Wan, Wan]);
 }
