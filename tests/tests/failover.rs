@@ -156,6 +156,17 @@ fn an_ipv6_vip_moves_like_any_other() -> Result<()> {
     Ok(())
 }
 
+/// The other tests have the profile `relaxed`, in which renewals do not replace heartbeats.
+#[test]
+fn the_default_profile_survives_a_link_cut() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;
+    let vip = IpAddr::from([192, 168, 1, 100]);
+    cluster.apply("toml", &(instance("web", 88, &[vip]) + "preempt = false\n"))?;
+    let trial = try_fault(&mut cluster, Fault::CutLink, "web", vip)?;
+    assert!(trial.outage_ms() < LOOSELY_MS && trial.duplicates == 0, "{trial:?}");
+    Ok(())
+}
+
 #[test]
 fn a_killed_holder_answers_until_a_long_lease_ends() -> Result<()> {
     let mut cluster = Cluster::start(&Plan { profile: "wan", ..Plan::new(find_binary()?) })?;

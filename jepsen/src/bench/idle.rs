@@ -8,7 +8,7 @@ use leasehold_lab::peers::keepalived::{Keepalived, Vrrp};
 use leasehold_lab::{Host, Lan, Process, Result};
 
 use super::pass;
-use super::steady::{Wire, held_by_first};
+use super::steady::{Wire, addresses, held_by_first};
 use super::usage::{Meter, anonymous_mib, rss_mib};
 
 /// Longer than gratuitous ARP is repeated after a takeover.
@@ -24,7 +24,15 @@ pub const HEAD: &str = "| VIPs | who | CPU % | RSS MiB | anonymous MiB | packets
 /// # Errors
 /// Where the cluster or keepalived does not come up.
 pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()> {
-    let (cluster, addresses) = held_by_first(binary, vips)?;
+    let addresses = addresses(vips);
+    let (lan, host) = (Lan::new("peer", "10.99.0.0/16", None)?, Host::new("ka")?);
+    lan.attach(&host, "eth0", 1)?;
+    let vrrp =
+        Vrrp { interface: "eth0", version: 2, advert_int: 1.0, priority: 100, vips: &addresses };
+    let keepalived = Keepalived::start(&host, &vrrp.config())?;
+    // Its takeover of many addresses can stall the whole machine for seconds, so it goes first.
+    pass(SETTLE * 3)?;
+    let cluster = held_by_first(binary, &addresses)?;
     let serves = |this: &Cluster| this.leader().filter(|one| *one != 0);
     let leader = cluster.wait_for("a leader that holds nothing", serves)?;
     let observer = cluster.lan.observe(&cluster.client, &addresses[..1])?;
@@ -34,19 +42,15 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
     for (who, index) in [("holder", 0), ("leader", leader), ("third member", 3 - leader)] {
         subjects.push((who, cluster.daemon(index)?, &cluster.nodes()[index].host));
     }
-    let (lan, host) = (Lan::new("peer", "10.99.0.0/16", None)?, Host::new("ka")?);
-    lan.attach(&host, "eth0", 1)?;
-    let vrrp =
-        Vrrp { interface: "eth0", version: 2, advert_int: 1.0, priority: 100, vips: &addresses };
-    let keepalived = Keepalived::start(&host, &vrrp.config())?;
     subjects.push(("keepalived", keepalived.process(), &host));
-    // keepalived waits three adverts before it takes over.
-    pass(SETTLE + Duration::from_secs(4))?;
+    pass(SETTLE)?;
     let start =
         |(_, process, host): &(_, &Process, &Host)| Ok((Meter::start(process), Wire::of(host)?));
     let starts: Vec<_> = subjects.iter().map(start).collect::<Result<_>>()?;
     pass(SPAN)?;
     for ((who, process, host), (meter, wire)) in subjects.into_iter().zip(starts) {
+        // Fails if the process has ended.
+        rss_mib(process.pid())?;
         let packets = (Wire::of(host)?.packets - wire.packets) as f64 / SPAN.as_secs_f64();
         let largest = |mib: fn(i32) -> Result<f64>| {
             process.tree().into_iter().filter_map(|pid| mib(pid).ok()).fold(0.0, f64::max)

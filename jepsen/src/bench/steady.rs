@@ -35,12 +35,14 @@ pub struct Cost {
     pub duplicates: usize,
 }
 
-/// Three directors, of which the first is to hold so many VIPs, and these.
-pub(super) fn held_by_first(binary: PathBuf, vips: u16) -> Result<(Cluster, Vec<IpAddr>)> {
+pub(super) fn addresses(count: u16) -> Vec<IpAddr> {
+    (0..count).map(|nth| IpAddr::from([10, 99, 100 + (nth >> 8) as u8, nth as u8])).collect()
+}
+
+/// Three directors, of which the first is to hold these VIPs.
+pub(super) fn held_by_first(binary: PathBuf, addresses: &[IpAddr]) -> Result<Cluster> {
     let plan = Plan { subnet: "10.99.0.0/16", ..Plan::as_shipped(binary) };
     let cluster = Cluster::start(&plan)?;
-    let addresses: Vec<IpAddr> =
-        (0..vips).map(|nth| IpAddr::from([10, 99, 100 + (nth >> 8) as u8, nth as u8])).collect();
     let mut text = String::new();
     for (nth, some) in (1_u8..).zip(addresses.chunks(PER_INSTANCE)) {
         // ds1 holds them all: the cost is one director's.
@@ -48,7 +50,7 @@ pub(super) fn held_by_first(binary: PathBuf, vips: u16) -> Result<(Cluster, Vec<
         text += &format!("[instance.many{nth}.director.ds1]\npriority = 200\n");
     }
     cluster.apply("toml", &text)?;
-    Ok((cluster, addresses))
+    Ok(cluster)
 }
 
 /// Measures with so many VIPs, held by one director.
@@ -56,7 +58,8 @@ pub(super) fn held_by_first(binary: PathBuf, vips: u16) -> Result<(Cluster, Vec<
 /// # Errors
 /// Where the cluster does not come up or the VIPs do not move.
 pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
-    let (cluster, addresses) = held_by_first(binary, vips)?;
+    let addresses = addresses(vips);
+    let cluster = held_by_first(binary, &addresses)?;
     let holder = 0;
     let mac = cluster.nodes()[holder].port.mac;
     // Probe only a sample: probing every VIP every 2 ms would measure the observer's own load.
