@@ -102,24 +102,24 @@ impl View {
         let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
         let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
         let rest = json!({
-                   "cluster": {
-                       "id": state.cluster, "leader": last_leader.filter(|_| self.group.has_leader()),
-                       "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
-                       "term": leadership.term, "revision": state.revision, "applied": state.applied,
-                       "no_quorum": no_quorum, "timing": self.timing(state),
-        "silence": state.silence_at(unix_ms()),
-                   },
-                   "node": {
-                       "id": self.node, "name": self.name, "removed": *self.group.removed().borrow(),
-                       "unreached": self.is_unreached(&leadership),
-                       "lease_thread_late": self.lateness.borrow().json(),
-                       "notice": self.address.notice(), "disk_full": full,
-                       "lacks": ways.map(|ways| placement::complaints(&ways, name)),
-                   },
-                   "nodes": self.nodes(&presence, &witnesses, outlook),
-                   "instances": self.instances(&presence, &vrrp, outlook),
-                   "vrrp_unknown": by_reason(&vrrp.unknown),
-               });
+            "cluster": {
+                "id": state.cluster, "leader": last_leader.filter(|_| self.group.has_leader()),
+                "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
+                "term": leadership.term, "revision": state.revision, "applied": state.applied,
+                "no_quorum": no_quorum, "timing": self.timing(state),
+                "silence": state.silence_at(unix_ms()),
+            },
+            "node": {
+                "id": self.node, "name": self.name, "removed": *self.group.removed().borrow(),
+                "unreached": self.is_unreached(&leadership),
+                "lease_thread_late": self.lateness.borrow().json(),
+                "notice": self.address.notice(), "disk_full": full,
+                "lacks": ways.map(|ways| placement::complaints(&ways, name)),
+            },
+            "nodes": self.nodes(&presence, &witnesses, outlook),
+            "instances": self.instances(&presence, &vrrp, outlook),
+            "vrrp_unknown": by_reason(&vrrp.unknown),
+        });
         serde_json::to_string(&Document { rest, virtual_servers })
     }
 

@@ -248,13 +248,13 @@ fn a_release_is_repeated_until_the_log_has_it() {
     holder.handle_timeout(at(1150));
     assert_eq!(drain(&mut holder), [renew(at(1150), &[])]);
     assert_eq!(holder.poll_timeout(), Some((at(1250), HolderWake::RepeatRelease)));
-    for ms in [1450, 1750, 2050] {
+    for (ms, report) in [(1300, None), (1450, Some(renew(at(1450), &[]))), (1600, None)] {
         holder.handle_timeout(at(ms));
-        assert_eq!(drain(&mut holder), [release(7), renew(at(ms), &[])]);
+        assert_eq!(drain(&mut holder), [release(7)].into_iter().chain(report).collect::<Vec<_>>());
     }
-    holder.handle_applied(&[], at(2060));
-    holder.handle_timeout(at(2350));
-    assert_eq!(drain(&mut holder), [renew(at(2350), &[])]);
+    holder.handle_applied(&[], at(1610));
+    holder.handle_timeout(at(1750));
+    assert_eq!(drain(&mut holder), [renew(at(1750), &[])]);
 }
 
 #[test]
