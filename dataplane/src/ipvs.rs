@@ -192,7 +192,7 @@ impl Ipvs {
             (SyncState::Backup, wanted.filter(|one| one.backup)),
         ] {
             let is = running.iter().find(|one| one.state == state);
-            let run = run.map(|one| sync_daemon(one, state));
+            let run = run.map(|one| sync_daemon(&one.daemon, state));
             if let (Some(is), Some(run)) = (is, &run)
                 && is_same(is, run)
             {
@@ -234,8 +234,7 @@ fn is_same(is: &SyncDaemon, run: &SyncDaemon) -> bool {
 }
 
 /// The sync daemon's settings as the kernel will report them.
-fn sync_daemon(wanted: &Sync, state: SyncState) -> SyncDaemon {
-    let one = &wanted.daemon;
+pub(crate) fn sync_daemon(one: &leasehold_model::SyncDaemon, state: SyncState) -> SyncDaemon {
     // As in `start_sync_thread`: a datagram holds 65,535 bytes including its IP and UDP headers,
     // and 0 means the default.
     let headers = if one.group.is_some_and(|group| group.is_ipv6()) { 48 } else { 28 };
@@ -292,13 +291,8 @@ pub fn id(key: Key) -> ServiceId {
 #[must_use]
 pub fn key(id: ServiceId) -> Key {
     match id {
-        ServiceId::Address { protocol, address, port } => {
-            let protocol = match protocol {
-                leasehold_ipvs::Protocol::Tcp => Protocol::Tcp,
-                leasehold_ipvs::Protocol::Udp => Protocol::Udp,
-                leasehold_ipvs::Protocol::Sctp => Protocol::Sctp,
-            };
-            Key::Address { protocol, address, port }
+        ServiceId::Address { protocol: number, address, port } => {
+            Key::Address { protocol: protocol(number), address, port }
         }
         ServiceId::Fwmark { mark, family } => {
             let family = match family {
@@ -307,6 +301,14 @@ pub fn key(id: ServiceId) -> Key {
             };
             Key::Fwmark { mark, family }
         }
+    }
+}
+
+pub(crate) fn protocol(protocol: leasehold_ipvs::Protocol) -> Protocol {
+    match protocol {
+        leasehold_ipvs::Protocol::Tcp => Protocol::Tcp,
+        leasehold_ipvs::Protocol::Udp => Protocol::Udp,
+        leasehold_ipvs::Protocol::Sctp => Protocol::Sctp,
     }
 }
 
@@ -345,7 +347,11 @@ fn settings(service: &Service) -> Settings {
 
 fn destination(server: &Server) -> Destination {
     let Server { address, forward, weight, upper, lower } = *server;
-    let forward = match forward {
+    Destination { address, forward: kernel_forward(forward), weight, upper, lower }
+}
+
+pub(crate) fn kernel_forward(forward: Forward) -> leasehold_ipvs::Forward {
+    match forward {
         Forward::Nat => leasehold_ipvs::Forward::Masquerade,
         Forward::Dr => leasehold_ipvs::Forward::Direct,
         Forward::Tun(Tunnel { kind, checksum }) => {
@@ -361,8 +367,7 @@ fn destination(server: &Server) -> Destination {
             };
             leasehold_ipvs::Forward::Tunnel(kind, checksum)
         }
-    };
-    Destination { address, forward, weight, upper, lower }
+    }
 }
 
 fn existing_server(one: &DestinationStatus) -> ExistingServer {

@@ -11,6 +11,7 @@ mod error;
 pub mod fence;
 pub mod firewall;
 pub mod greet;
+pub mod handover;
 pub mod health;
 pub mod ipvs;
 mod journal;

@@ -14,8 +14,9 @@ use leasehold_dataplane::service::{
     Drains, Key, Server, Service, Settings, Stickiness, Sync, Table,
 };
 use leasehold_dataplane::{Balancer, Done, Journal, Wishes, clear, returning};
+use leasehold_ipvs::{Client, Connection, Request, SyncSender, SyncState, Synced};
 use leasehold_lab::vm::with_module;
-use leasehold_lab::{LabError, Result};
+use leasehold_lab::{Host, LabError, Lan, Result, until};
 use leasehold_model::{Dataplane, Forward, GroupId, LvsTimeouts, SchedulerFlags, SyncDaemon};
 use nix::sched::{CloneFlags, unshare};
 
@@ -299,5 +300,62 @@ fn a_client_with_persistence_leaves_a_real_server_of_weight_0() -> Result<()> {
         clear(&path).map_err(any)?;
         assert_eq!(is().map_err(any)?, "0", "as it was");
         Ok(())
+    })
+}
+
+/// The last line is from the same port as the one before, to another real server.
+#[test]
+fn a_backup_daemon_takes_in_every_kind_of_entry_that_is_handed_over() -> Result<()> {
+    with_module("ip_vs", "a_backup_daemon_takes_in_every_kind_of_entry_that_is_handed_over", || {
+        let lan = Lan::new("sync", "10.1.0.0/24", None)?;
+        let (sender, receiver) = (Host::new("sender")?, Host::new("receiver")?);
+        lan.attach(&sender, "eth0", 1)?;
+        lan.attach(&receiver, "eth0", 2)?;
+        let daemon = leasehold_ipvs::SyncDaemon {
+            state: SyncState::Backup,
+            interface: "eth0".to_owned(),
+            sync_id: 5,
+            max_length: Some(1),
+            group: None,
+            port: None,
+            ttl: None,
+        };
+        let start = [Request::StartSync(daemon.clone())];
+        assert!(receiver.enter(|| Client::open()?.apply(&start))?.map_err(any)?.is_empty());
+
+        let many = (1..=60)
+            .map(|port| format!("TCP 0B000001 {port:X} 0A000001 50 0A090001 50 SYN_RECV 59"));
+        let others = [
+            "UDP 0B000001 A1 0A000001 35 0A090001 35 UDP 299",
+            "TCP fd00::b A2 fd00::1 50 fd00::9 1F90 ESTABLISHED 899",
+            "TCP 0B000001 0 0A000001 50 0A090001 50 ASSURED 299",
+            "IP 0B000001 0 00000007 0 0A090001 50 ASSURED 299",
+            "TCP 0B000001 A3 0A000001 50 0A090001 50 TIME_WAIT 99",
+            "TCP 0B000001 A3 0A000001 50 0A090002 50 FIN_WAIT 119",
+        ];
+        let lines = many.chain(others.map(str::to_owned));
+        let mut sent: Vec<_> =
+            lines.map(|line| Connection::parse(&line).expect("a line")).collect();
+        let send = || {
+            let mut sender = SyncSender::open(&daemon)?;
+            let forward = leasehold_ipvs::Forward::Masquerade;
+            sent.iter().try_for_each(|&connection| {
+                sender.push(&Synced { connection, forward, mark: 0 })
+            })?;
+            sender.flush()
+        };
+        sender.enter(send)?.map_err(any)?;
+
+        sent.remove(sent.len() - 2);
+        until("the receiver to have just these", Duration::from_secs(5), || {
+            let read = || leasehold_ipvs::connections()?.collect::<std::io::Result<Vec<_>>>();
+            let there = receiver.enter(read).ok()?.ok()?;
+            let is_same = |one: &Connection, other: &Connection| {
+                one.expires.abs_diff(other.expires) < 30
+                    && *one == Connection { expires: one.expires, ..*other }
+            };
+            let is_there = |one| there.iter().any(|other| is_same(one, other));
+            (there.len() == sent.len() && sent.iter().all(is_there)).then_some(())
+        })
     })
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding, Site};
+use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding, Seen as Served, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, idle, migration, quorum, removal,
@@ -145,17 +145,7 @@ pub(super) enum Bench {
         directors: usize,
     },
     /// What clients see of a failover under load, by NAT, DR and TUN. In a machine with IPVS
-    Balancing {
-        /// New connections a second
-        #[arg(long, default_value_t = 200)]
-        rate: usize,
-        /// Only this one
-        #[arg(long, value_enum)]
-        forwarding: Option<Forwarding>,
-        /// Only with connection sync, or only without
-        #[arg(long)]
-        sync: Option<bool>,
-    },
+    Balancing(Balancing),
     /// Daemon and guard killed while they change a thousand services. In a machine with IPVS
     Convergence {
         #[arg(long, default_value_t = 50)]
@@ -239,7 +229,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::Removal { checkers, rounds } => remove(binary, &checkers, rounds),
         Bench::Migration { rounds, directors } => migrate(binary, directors, rounds),
-        Bench::Balancing { rate, forwarding, sync } => under_load(rate, forwarding, sync),
+        Bench::Balancing(what) => under_load(&what),
         Bench::Convergence { rounds } => {
             convergence::run(binary, rounds, |nth, round| println!("round {nth}: {round:?}"))?;
             println!("{rounds} rounds: every table exactly as configured, the foreign one there");
@@ -361,17 +351,39 @@ fn migrate(binary: PathBuf, directors: usize, rounds: usize) -> Result<bool, Lab
     Ok(all.iter().all(|(_, seen)| seen.is_good()))
 }
 
-fn under_load(rate: usize, only: Option<Forwarding>, sync: Option<bool>) -> Result<bool, LabError> {
+#[derive(clap::Args)]
+pub(super) struct Balancing {
+    /// New connections a second
+    #[arg(long, default_value_t = 200)]
+    rate: usize,
+    /// Of each change; a row has their sum and their longest gap
+    #[arg(long, default_value_t = 1)]
+    runs: usize,
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "nat,direct,tunnel")]
+    forwarding: Vec<Forwarding>,
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "move,drain,stop,upgrade,kill")]
+    change: Vec<Change>,
+    /// Only with connection sync, or only without
+    #[arg(long)]
+    sync: Option<bool>,
+}
+
+/// False if a planned change with connection sync lost a request.
+fn under_load(what: &Balancing) -> Result<bool, LabError> {
     println!(
         "| forwarding | sync | change | requests | silent | refused | cut | longest gap ms | \
          downloads that survived |\n| --- | --- | --- | --- | --- | --- | --- | --- | --- |"
     );
-    let all = vec![Forwarding::Nat, Forwarding::Direct, Forwarding::Tunnel];
-    for kind in only.map_or(all, |kind| vec![kind]) {
-        for sync in sync.map_or(vec![false, true], |sync| vec![sync]) {
+    let mut is_good = true;
+    for &kind in &what.forwarding {
+        for sync in what.sync.map_or(vec![false, true], |sync| vec![sync]) {
             let mut site = Site::start(kind, sync)?;
-            for change in [Change::Move, Change::Drain, Change::Kill] {
-                let seen = site.suffer(change, rate)?;
+            for &change in &what.change {
+                let mut seen = Served::default();
+                for _ in 0..what.runs {
+                    seen.add(site.suffer(change, what.rate)?);
+                }
+                is_good &= seen.is_lossless() || !sync || change == Change::Kill;
                 println!(
                     "| {kind:?} | {sync} | {change:?} | {} | {} | {} | {} | {:.0} | {} of {} |",
                     seen.requests,
@@ -385,7 +397,7 @@ fn under_load(rate: usize, only: Option<Forwarding>, sync: Option<bool>) -> Resu
             }
         }
     }
-    Ok(true)
+    Ok(is_good)
 }
 
 fn table(

@@ -21,6 +21,7 @@ mod reach;
 
 mod cluster;
 mod guard;
+mod handover;
 mod kernel;
 mod notify;
 mod services;

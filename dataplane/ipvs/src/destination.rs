@@ -89,6 +89,19 @@ pub struct DestinationStatus {
     pub stats: Stats,
 }
 
+impl Forward {
+    pub(crate) fn method(self) -> u32 {
+        match self {
+            Self::Masquerade => MASQUERADE,
+            Self::Local => LOCAL,
+            Self::Tunnel(..) => TUNNEL,
+            Self::Direct => DIRECT,
+            Self::Bypass => BYPASS,
+            Self::Other { method, .. } => method,
+        }
+    }
+}
+
 impl Destination {
     /// Of weight 1, without limits.
     #[must_use]
@@ -104,15 +117,7 @@ impl Destination {
 
     pub(crate) fn write(&self, to: &mut Writer) {
         Self::write_id(self.address, to);
-        let method = match self.forward {
-            Forward::Masquerade => MASQUERADE,
-            Forward::Local => LOCAL,
-            Forward::Tunnel(..) => TUNNEL,
-            Forward::Direct => DIRECT,
-            Forward::Bypass => BYPASS,
-            Forward::Other { method, .. } => method,
-        };
-        to.u32(attr::FWD_METHOD, method);
+        to.u32(attr::FWD_METHOD, self.forward.method());
         to.u32(attr::WEIGHT, self.weight);
         to.u32(attr::U_THRESH, self.upper);
         to.u32(attr::L_THRESH, self.lower);

@@ -3,6 +3,7 @@
 
 mod attribute;
 mod client;
+mod connection;
 mod daemon;
 mod destination;
 mod error;
@@ -11,14 +12,17 @@ mod message;
 mod request;
 mod service;
 mod stats;
+mod sync;
 
 #[cfg(test)]
 mod tests;
 
 pub use client::{Client, Counters, Info, Table};
+pub use connection::{Connection, Kind, TcpState, connections};
 pub use daemon::{SyncDaemon, SyncState, Timeouts};
 pub use destination::{Checksum, Destination, DestinationStatus, Encapsulation, Forward};
 pub use error::{Error, Refusal};
 pub use request::Request;
 pub use service::{Family, Flags, Persistence, Protocol, Service, ServiceId, ServiceStatus};
 pub use stats::Stats;
+pub use sync::{SyncSender, Synced};

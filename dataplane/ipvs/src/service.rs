@@ -128,7 +128,7 @@ impl Family {
 
 impl Protocol {
     /// Of the IP header.
-    fn number(self) -> u16 {
+    pub(crate) fn number(self) -> u16 {
         match self {
             Self::Tcp => 6,
             Self::Udp => 17,

@@ -6,8 +6,9 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::{LabError, Result};
 
-/// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The shortest and the longest pause between two polls.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Now, in nanoseconds of CLOCK_BOOTTIME: the scale of every instant that the lab reports.
 pub fn now_ns() -> u64 {
@@ -43,12 +44,16 @@ pub fn until<T>(
 ) -> Result<T> {
     let (start, limit) = (Instant::now(), patience(limit));
     loop {
+        let polled = Instant::now();
         if let Some(found) = condition() {
             return Ok(found);
         }
         if start.elapsed() >= limit {
             return Err(LabError::Timeout { what: what.to_owned(), limit });
         }
-        std::thread::sleep(LOOK_EVERY);
+        // A poll that runs programs would keep a processor busy. The pause stays short beside the
+        // whole wait, which callers measure.
+        let pause = (polled.elapsed() * 4).min(start.elapsed() / 8);
+        std::thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }

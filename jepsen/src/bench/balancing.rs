@@ -30,11 +30,16 @@ pub enum Kind {
     Tunnel,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Change {
-    Kill,
     Move,
     Drain,
+    /// SIGTERM to the holder.
+    Stop,
+    /// Each director in turn is stopped and started again, the holder first.
+    Upgrade,
+    /// kill -9 of the holder's daemon and guard.
+    Kill,
 }
 
 /// What the clients saw.
@@ -51,6 +56,24 @@ pub struct Seen {
     pub longest_gap_ms: f64,
     pub downloads: usize,
     pub survived: usize,
+}
+
+impl Seen {
+    /// Adds another run.
+    pub fn add(&mut self, run: Seen) {
+        self.requests += run.requests;
+        self.silent += run.silent;
+        self.refused += run.refused;
+        self.cut += run.cut;
+        self.longest_gap_ms = self.longest_gap_ms.max(run.longest_gap_ms);
+        self.downloads += run.downloads;
+        self.survived += run.survived;
+    }
+
+    #[must_use]
+    pub fn is_lossless(&self) -> bool {
+        self.silent + self.refused + self.cut == 0 && self.survived == self.downloads
+    }
 }
 
 /// A site of one kind, with or without connection sync.
@@ -161,10 +184,17 @@ impl Site {
         })
     }
 
-    fn make(&self, change: Change, holder: usize) -> Result<()> {
+    fn make(&mut self, change: Change, holder: usize) -> Result<()> {
         let nodes = self.cluster.nodes();
         match change {
             Change::Kill => self.cluster.daemon(holder)?.kill_tree(),
+            Change::Stop => self.cluster.stop(holder),
+            Change::Upgrade => (holder..holder + nodes.len()).try_for_each(|nth| {
+                let index = nth % self.cluster.nodes().len();
+                self.cluster.stop(index)?;
+                self.cluster.run(index)?;
+                self.cluster.wait_for_voters()
+            }),
             Change::Move => {
                 let to = nodes[(holder + 1) % nodes.len()].name.clone();
                 self.cluster.cli(holder, &["move", INSTANCE, "--to", &to]).map(drop)
@@ -178,11 +208,11 @@ impl Site {
 
     fn restore(&mut self, change: Change, holder: usize) -> Result<()> {
         match change {
-            Change::Kill => {
+            Change::Kill | Change::Stop => {
                 self.cluster.mark_down(holder);
                 self.cluster.run(holder)?;
             }
-            Change::Move => {}
+            Change::Move | Change::Upgrade => {}
             Change::Drain => {
                 let name = self.cluster.nodes()[holder].name.clone();
                 self.cluster.cli(holder, &["undrain", &name])?;

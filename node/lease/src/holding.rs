@@ -45,6 +45,8 @@ pub struct Inputs {
     pub orders: mpsc::Receiver<Order>,
     /// The serial of the last [`KernelCommand::Bind`] that was carried out. Closed on a witness.
     pub programmed: watch::Receiver<u64>,
+    /// The same for [`KernelCommand::HandOver`].
+    pub handed_over: watch::Receiver<u64>,
     pub to_leader: ToLeader,
 }
 
@@ -106,6 +108,10 @@ impl<H: Host> Holding<'_, H> {
                     changed.ok()?;
                     let serial = *self.inputs.programmed.borrow_and_update();
                     self.member.handle_programmed(serial, boot_now());
+                }
+                Ok(()) = self.inputs.handed_over.changed() => {
+                    let serial = *self.inputs.handed_over.borrow_and_update();
+                    self.member.handle_handed_over(serial, boot_now());
                 }
                 () = tokio::time::sleep(due.since(boot_now())) => {
                     self.host.woke_late(boot_now().since(due));

@@ -38,8 +38,8 @@ use crate::paced::{Paced, paced};
 use crate::services::VirtualServers;
 use crate::thread::{self, Thread};
 use crate::{
-    guard, health, http, kernel, lease, metrics, notify, paths, priority, reach, services,
-    tracking, vrrp,
+    guard, handover, health, http, kernel, lease, metrics, notify, paths, priority, reach,
+    services, tracking, vrrp,
 };
 
 /// Orders that may wait for the lease thread: one for every group.
@@ -160,6 +160,7 @@ impl Daemon {
             guard,
             farewells: channels.farewells.reader(),
             desired: channels.desired.writer(),
+            handover: channels.handover.writer(),
             open: channels.open.writer(),
             lateness: channels.lateness.writer(),
             suspends: lease::Suspends::new(),
@@ -171,6 +172,7 @@ impl Daemon {
             eligibility: channels.eligibility.reader(),
             orders,
             programmed: channels.programmed.reader(),
+            handed_over: channels.handed_over.reader(),
             to_leader: ToLeader::new(governor.clone(), group, dialer.clone()),
         };
         thread::spawn("lease", move || lease::run(machine, inputs))
@@ -282,8 +284,11 @@ impl Daemon {
         thread::spawn("health", move || health::run(inputs)).map(drop)
     }
 
+    /// Starts the threads that work with IPVS, and returns the one that programs it.
     fn start_services(&self) -> anyhow::Result<Thread> {
         let channels = &self.channels;
+        let (asked, done) = (channels.handover.reader(), channels.handed_over.writer());
+        thread::spawn("handover", move || handover::run(asked, done))?;
         let journal = paths::services_journal(&self.dialer.identity)?;
         let servers = VirtualServers::open(self.settings.node, &journal, channels.loads.writer());
         let inputs = services::Inputs {

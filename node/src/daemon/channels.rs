@@ -7,7 +7,7 @@ use std::sync::Arc;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Down, Eligibility, GroupId};
 use leasehold_node_core::events::NoQuorum;
-use leasehold_node_core::member::{Desired, OpenLeases};
+use leasehold_node_core::member::{Desired, Handover, OpenLeases};
 use tokio::sync::watch;
 
 use crate::adverts::Farewell;
@@ -31,6 +31,10 @@ pub(super) struct Channels {
     pub(super) services_ready: Latest<u64>,
     /// kernel → lease, services: the last serial of `desired` whose addresses are bound.
     pub(super) programmed: Latest<u64>,
+    /// lease → handover: the groups whose connections are to be sent.
+    pub(super) handover: Latest<Handover>,
+    /// handover → lease: the last serial of `handover` that was carried out.
+    pub(super) handed_over: Latest<u64>,
     /// kernel → notify: the groups that may have an address bound.
     pub(super) bound: Latest<BTreeSet<GroupId>>,
     /// kernel → vrrp: the VIPs that another program on this machine has bound.

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::{Fence, FenceError, Gate, boot_now};
 use leasehold_model::BootNanos;
-use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, OpenLeases, Settings};
+use leasehold_node_core::member::{
+    Desired, Fencing, Handover, KernelCommand, Member, OpenLeases, Settings,
+};
 use leasehold_node_lease::holding::{self, Host, Inputs};
 use tokio::sync::watch;
 
@@ -36,6 +38,7 @@ pub(crate) struct Machine {
     /// The adverts of priority 0 that the guard sends if the daemon dies.
     pub(crate) farewells: watch::Receiver<Arc<Vec<Farewell>>>,
     pub(crate) desired: watch::Sender<Desired>,
+    pub(crate) handover: watch::Sender<Handover>,
     pub(crate) open: watch::Sender<OpenLeases>,
     pub(crate) lateness: watch::Sender<Lateness>,
     pub(crate) suspends: Suspends,
@@ -73,6 +76,7 @@ impl Host for Machine {
             KernelCommand::Close { group, .. } => self.write(|_, gate| gate.close(group)),
             KernelCommand::Show(open) => drop(self.open.send_replace(open)),
             KernelCommand::Bind(desired) => drop(self.desired.send_replace(desired)),
+            KernelCommand::HandOver(handover) => drop(self.handover.send_replace(handover)),
         }
     }
 

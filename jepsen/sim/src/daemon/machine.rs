@@ -50,7 +50,10 @@ pub(super) async fn run(parts: Parts, group: Group, to_leader: ToLeader) {
         state = without_retiring(state);
     }
     let leadership = group.leadership();
-    let inputs = Inputs { state, leadership, eligibility, orders, programmed, to_leader };
+    // No simulated configuration has connection sync.
+    let handed_over = watch::channel(0).1;
+    let inputs =
+        Inputs { state, leadership, eligibility, orders, programmed, handed_over, to_leader };
     holding::run(member, &mut Machine { parts, desired }, inputs).await;
 }
 
@@ -71,7 +74,7 @@ impl Host for Machine {
             KernelCommand::Close { why: Closed::Expired, .. }
                 if plant == Some(Plant::FenceSkipped) => {}
             KernelCommand::Close { group, why } => world.close(host, group, &format!("{why:?}")),
-            KernelCommand::Show(_) => {}
+            KernelCommand::Show(_) | KernelCommand::HandOver(_) => {}
             KernelCommand::Bind(desired) => drop(self.desired.send_replace(desired)),
         }
     }

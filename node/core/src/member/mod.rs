@@ -7,6 +7,7 @@
 
 mod desired;
 mod given_up;
+mod handover;
 #[cfg(test)]
 mod tests;
 
@@ -21,8 +22,10 @@ use leasehold_raft_core::state::State;
 use crate::leader::Leases;
 use desired::Lingering;
 use given_up::GivenUp;
+use handover::Handovers;
 
 pub use desired::{Desired, bindings, instances_of, is_left_to_others, places, yields};
+pub use handover::Handover;
 
 /// The slot that never opens: for addresses that this node must not answer for yet.
 pub const CLOSED: GroupId = GroupId(0);
@@ -98,6 +101,8 @@ pub enum KernelCommand {
     Show(OpenLeases),
     /// Begin to bind and unbind; report the serial with [`Member::handle_programmed`] when done.
     Bind(Desired),
+    /// Begin to send connections; report the serial with [`Member::handle_handed_over`] when done.
+    HandOver(Handover),
 }
 
 #[derive(Debug)]
@@ -114,6 +119,9 @@ pub struct Member {
     /// Why a surrendered group is given up.
     causes: BTreeMap<(GroupId, Epoch), Cause>,
     given_up: GivenUp,
+    handovers: Handovers,
+    /// The last [`Handover`] that was carried out.
+    handed_over: u64,
     /// The last desired state that was sent out, and when.
     desired: Desired,
     desired_at: BootNanos,
@@ -142,6 +150,8 @@ impl Member {
             open: OpenLeases::new(),
             causes: BTreeMap::new(),
             given_up: GivenUp::default(),
+            handovers: Handovers::default(),
+            handed_over: 0,
             desired: Desired::default(),
             desired_at: BootNanos::default(),
             postponed: None,
@@ -188,6 +198,12 @@ impl Member {
         self.advance(changed, now);
     }
 
+    /// The connections of the [`Handover`] of this serial were sent, or could not be.
+    pub fn handle_handed_over(&mut self, serial: u64, now: BootNanos) {
+        self.handed_over = serial;
+        self.advance(false, now);
+    }
+
     /// The leases that the leader confirmed of the renewal sent at `sent`, if it answered.
     pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
         match good {
@@ -217,6 +233,8 @@ impl Member {
     pub fn handle_stop(&mut self, now: BootNanos) -> u64 {
         let all: Vec<_> = self.open.keys().map(|group| (*group, Cause::Stopped)).collect();
         self.handle_surrender(&all, now);
+        // Nobody is left to wait for connections.
+        self.handle_handed_over(u64::MAX, now);
         self.desired.serial
     }
 
@@ -238,7 +256,8 @@ impl Member {
     /// When to call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
-        self.holder.poll_timeout().map(|(due, _)| due).into_iter().chain(self.postponed).min()
+        let holder = self.holder.poll_timeout().map(|(due, _)| due);
+        [holder, self.postponed, self.handovers.poll_timeout()].into_iter().flatten().min()
     }
 
     #[must_use]
@@ -314,7 +333,11 @@ impl Member {
                 }
                 HolderCommand::Close { group, why, .. } => {
                     rebind = true;
-                    self.open.remove(&group);
+                    if let Some(lease) = self.open.remove(&group)
+                        && why == Closed::Surrendered
+                    {
+                        self.expect_handover(group, lease, now);
+                    }
                     self.kernel(KernelCommand::Close { group, why });
                 }
                 HolderCommand::Renew { sent, leases } => renewals.push((sent, leases)),
@@ -331,10 +354,19 @@ impl Member {
         for (group, epoch) in released {
             self.given_up.add(group, epoch, self.desired.serial);
         }
-        self.follow_kernel();
+        self.follow_kernel(now);
         let programmed = if self.is_started() { self.reflected } else { 0 };
         let renew = |(sent, leases)| MemberCommand::Renew { sent, leases, programmed };
         self.commands.extend(renewals.into_iter().map(renew));
+    }
+
+    /// The VIP is silent while its connections are sent, so that may take half a ttl at most, and
+    /// must end before the lease would have. Directors of a shared instance have no successor.
+    fn expect_handover(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
+        if self.state.config.global.lvs_sync_daemon.is_some() && self.state.owner(group).is_none() {
+            let until = lease.until.min(now.after(self.timing().ttl / 2));
+            self.handovers.expect((group, lease.epoch), until);
+        }
     }
 
     /// Sends out a new desired state: at once if addresses changed, and at most once per [`REST`]
@@ -356,7 +388,7 @@ impl Member {
     }
 
     /// Advances `reflected`, and releases the leases that this node has stopped answering for.
-    fn follow_kernel(&mut self) {
+    fn follow_kernel(&mut self, now: BootNanos) {
         let in_effect = match self.settings.fencing {
             Fencing::Program | Fencing::Nothing => u64::MAX,
             Fencing::Lifetime => self.done,
@@ -365,8 +397,13 @@ impl Member {
             self.reflected = oldest.remove();
             self.holder.handle_programmed(self.reflected);
         }
+        let mut silent = self.given_up.take(in_effect);
+        if let Some(handover) = self.handovers.hold_back(&mut silent, &self.state) {
+            self.kernel(KernelCommand::HandOver(handover));
+        }
+        silent.extend(self.handovers.finish(self.handed_over, now));
         let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
-        for lease in self.given_up.take(in_effect) {
+        for lease in silent {
             let cause = self.causes.get(&lease).copied().unwrap_or(Cause::Stopped);
             by_cause.entry(cause).or_default().push(lease);
         }

@@ -48,8 +48,22 @@ impl Bench {
     }
 
     fn configure(&mut self, vip: &str) -> String {
+        self.configure_with(vip, "")
+    }
+
+    /// As [`holding`](Self::holding), with connection sync.
+    fn syncing(fencing: Fencing) -> Self {
+        let mut bench = Self::holding(fencing);
+        bench.configure_with("192.0.2.1", "[global]\nlvs_sync_daemon = { interface = \"eth0\" }");
+        bench.wait(REST);
+        bench.programmed();
+        bench
+    }
+
+    fn configure_with(&mut self, vip: &str, more: &str) -> String {
         let head = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n";
-        let config = parse_toml("a.toml", &format!("{head}virtual_ipaddress = [\"{vip}/24\"]")).0;
+        let text = format!("{head}virtual_ipaddress = [\"{vip}/24\"]\n{more}");
+        let config = parse_toml("a.toml", &text).0;
         self.apply(Command::Apply {
             config: Arc::new(config.unwrap()),
             if_revision: None,
@@ -69,6 +83,17 @@ impl Bench {
         self.commands()
     }
 
+    fn wait(&mut self, time: Duration) -> String {
+        self.now = self.now.after(time);
+        self.member.handle_timeout(self.now);
+        self.commands()
+    }
+
+    fn handed_over(&mut self, serial: u64) -> String {
+        self.member.handle_handed_over(serial, self.now);
+        self.commands()
+    }
+
     fn surrender(&mut self) -> String {
         self.member.handle_surrender(&[(GROUP, Cause::Stopped)], self.now);
         self.commands()
@@ -84,6 +109,7 @@ impl Bench {
             MemberCommand::Kernel(KernelCommand::Open { .. }) => "open".to_owned(),
             MemberCommand::Kernel(KernelCommand::Close { .. }) => "close".to_owned(),
             MemberCommand::Kernel(KernelCommand::Show(_)) => "show".to_owned(),
+            MemberCommand::Kernel(KernelCommand::HandOver(_)) => "hand-over".to_owned(),
             MemberCommand::Renew { programmed, .. } => format!("renew@{programmed}"),
             MemberCommand::Release { .. } => "release".to_owned(),
         };
@@ -101,6 +127,50 @@ fn without_a_fence_the_release_waits_until_the_address_is_unbound() {
     let mut bench = Bench::holding(Fencing::Lifetime);
     assert_eq!(bench.surrender(), "close show bind:0");
     assert_eq!(bench.programmed(), "release");
+}
+
+#[test]
+fn with_connection_sync_the_release_waits_until_the_connections_are_sent() {
+    let mut bench = Bench::syncing(Fencing::Program);
+    assert_eq!(bench.surrender(), "close show bind:0 hand-over");
+    let repeated = bench.wait(bench.member.timing().renew_interval);
+    assert!(!repeated.contains("release") && !repeated.contains("hand-over"), "{repeated}");
+    assert_eq!(bench.handed_over(1), "release");
+    assert!(bench.wait(bench.member.timing().renew_interval).contains("release"));
+}
+
+#[test]
+fn a_release_waits_for_connections_for_half_a_ttl_at_most() {
+    let mut bench = Bench::syncing(Fencing::Program);
+    let (half, instant) = (bench.member.timing().ttl / 2, Duration::from_nanos(1));
+    bench.surrender();
+    assert!(!bench.wait(half - instant).contains("release"));
+    assert_eq!(bench.member.poll_timeout(), Some(bench.now.after(instant)));
+    assert_eq!(bench.wait(instant), "release");
+}
+
+#[test]
+fn without_a_fence_connections_are_sent_once_the_address_is_unbound() {
+    let mut bench = Bench::syncing(Fencing::Lifetime);
+    assert_eq!(bench.surrender(), "close show bind:0");
+    assert_eq!(bench.programmed(), "hand-over");
+    assert_eq!(bench.handed_over(1), "release");
+}
+
+#[test]
+fn without_a_fence_running_out_of_time_releases_no_bound_address() {
+    let mut bench = Bench::syncing(Fencing::Lifetime);
+    bench.surrender();
+    assert!(!bench.wait(bench.member.timing().ttl).contains("release"));
+    assert_eq!(bench.programmed(), "release");
+}
+
+/// Another director may hold it by now, and knows the connections better.
+#[test]
+fn the_connections_of_an_expired_lease_are_not_sent() {
+    let mut bench = Bench::syncing(Fencing::Program);
+    assert!(bench.wait(bench.member.timing().ttl).contains("close"));
+    assert_eq!(bench.surrender(), "close show release");
 }
 
 #[test]

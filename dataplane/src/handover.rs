@@ -1,0 +1,234 @@
+//! Sends the connections of the VIPs that a director gives up to the other directors.
+//!
+//! The kernel's own sync is not enough for that. It sends a connection only from its third packet,
+//! and in batches that wait for up to three seconds. The next holder would reset what it has missed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use leasehold_dataplane_core::service::{Existing, Key};
+use leasehold_ipvs::{Connection, Kind, SyncSender, SyncState, Synced, TcpState};
+use leasehold_model::{BootNanos, Family, Forward, Protocol, SyncDaemon};
+
+use crate::fence::boot_now;
+use crate::ipvs::{self, Ipvs};
+
+/// A larger table takes too long to read, and the VIP is silent meanwhile.
+const MOST: u64 = 50_000;
+
+/// The kernel has synced a connection by itself if its end began this many seconds ago.
+const SYNCED_AFTER_S: u32 = 5;
+
+/// The kernel's timeouts for these states, in seconds.
+const FIN_WAIT_S: u32 = 120;
+const TIME_WAIT_S: u32 = 120;
+
+/// With NAT, the kernel shifts the sequence numbers of FTP. The table does not show by how much.
+const FTP: u16 = 21;
+
+/// What is handed over.
+#[derive(Debug, Default)]
+pub struct Leaving {
+    pub services: BTreeSet<Key>,
+    /// Tell the connections of a service by firewall mark, since the table shows no marks.
+    pub vips: BTreeSet<IpAddr>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum HandoverError {
+    #[error("the services have {0} connections, and only {MOST} can be read in time")]
+    TooMany(u64),
+    #[error("time ran out after {0} connections")]
+    Late(usize),
+    #[error(transparent)]
+    Ipvs(#[from] leasehold_ipvs::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Sends the connections, and returns their number. Call it once no packet of theirs passes.
+/// Nothing is sent after `until`, when it could overwrite what the next holder knows better.
+///
+/// # Errors
+/// If not all were sent.
+pub fn send(
+    daemon: &SyncDaemon,
+    leaving: &Leaving,
+    until: BootNanos,
+) -> Result<usize, HandoverError> {
+    let mut ipvs = Ipvs::open()?;
+    let services = ipvs.read(|key| leaving.services.contains(key))?;
+    let loads = services.values().flat_map(|one| &one.servers).map(|one| one.load);
+    let count = loads.map(|one| u64::from(one.active) + u64::from(one.inactive)).sum();
+    if count > MOST {
+        return Err(HandoverError::TooMany(count));
+    }
+    let fin_wait_s = ipvs.client().timeouts()?.tcp_fin.unwrap_or(FIN_WAIT_S);
+    let choice = Choice { services, vips: &leaving.vips, fin_wait_s };
+    let mut sender = SyncSender::open(&ipvs::sync_daemon(daemon, SyncState::Master))?;
+    let mut sent = 0;
+    for connection in leasehold_ipvs::connections()? {
+        if boot_now() >= until {
+            return Err(HandoverError::Late(sent));
+        }
+        if let Some(synced) = choice.of(connection?) {
+            sender.push(&synced)?;
+            sent += 1;
+        }
+    }
+    sender.flush()?;
+    Ok(sent)
+}
+
+/// Decides which entries are sent. The table also has copies of other holders' connections.
+struct Choice<'a> {
+    services: BTreeMap<Key, Existing>,
+    vips: &'a BTreeSet<IpAddr>,
+    fin_wait_s: u32,
+}
+
+impl Choice<'_> {
+    fn of(&self, mut connection: Connection) -> Option<Synced> {
+        if self.has_ended(&connection) {
+            return None;
+        }
+        let (key, service, forward) = self
+            .candidates(&connection)
+            .find_map(|(key, service)| Some((key, service, forward_to(service, &connection)?)))?;
+        if forward == Forward::Nat && connection.service.port() == FTP {
+            return None;
+        }
+        if let Kind::Template(_) = connection.kind {
+            // The receiver starts this time again whenever the client returns.
+            connection.expires = service.settings.persistence.as_ref()?.timeout_s;
+        }
+        let mark = match key {
+            Key::Fwmark { mark, .. } => *mark,
+            Key::Address { .. } => 0,
+        };
+        Some(Synced { connection, forward: ipvs::kernel_forward(forward), mark })
+    }
+
+    /// Most of a busy table is connections that have ended.
+    fn has_ended(&self, connection: &Connection) -> bool {
+        let is_idle = |timeout: u32| connection.expires < timeout.saturating_sub(SYNCED_AFTER_S);
+        (connection.kind == Kind::Tcp(TcpState::FinWait) && is_idle(self.fin_wait_s))
+            || (connection.kind == Kind::Tcp(TcpState::TimeWait) && is_idle(TIME_WAIT_S))
+    }
+
+    /// The services that may have made this entry, the most specific first.
+    fn candidates(&self, connection: &Connection) -> impl Iterator<Item = (&Key, &Existing)> {
+        let (address, port) = (connection.service.ip(), connection.service.port());
+        let family = Family::of(address);
+        let at = |protocol, port| Some(Key::Address { protocol, address, port });
+        let (keys, by_mark) = match connection.kind {
+            Kind::Tcp(_) => ([at(Protocol::Tcp, port), at(Protocol::Tcp, 0)], true),
+            Kind::Udp => ([at(Protocol::Udp, port), at(Protocol::Udp, 0)], true),
+            Kind::Template(Some(protocol)) => ([at(ipvs::protocol(protocol), port), None], false),
+            Kind::Template(None) => {
+                ([Some(Key::Fwmark { mark: mark_in(address), family }), None], false)
+            }
+        };
+        let named = keys.into_iter().flatten().filter_map(|key| self.services.get_key_value(&key));
+        let by_mark = by_mark && self.vips.contains(&address);
+        // Services by mark sort last.
+        let marked = self.services.iter().rev().take_while(|(key, _)| is_mark(key));
+        named.chain(marked.filter(move |(key, _)| by_mark && key.family() == family))
+    }
+}
+
+/// How the service forwards to the entry's real server, if it has that server. Only NAT to a real
+/// server with a port changes the port.
+fn forward_to(service: &Existing, connection: &Connection) -> Option<Forward> {
+    let real = connection.real;
+    let mut servers = service.servers.iter().filter(|one| one.address.ip() == real.ip());
+    let server = servers.find(|one| {
+        [0, real.port()].contains(&one.address.port()) || one.forward != Some(Forward::Nat)
+    })?;
+    server.forward.filter(|_| real.is_ipv4() == connection.service.is_ipv4())
+}
+
+fn is_mark(key: &Key) -> bool {
+    matches!(key, Key::Fwmark { .. })
+}
+
+fn mark_in(address: IpAddr) -> u32 {
+    match address {
+        IpAddr::V4(address) => address.to_bits(),
+        IpAddr::V6(address) => {
+            let [a, b, c, d, ..] = address.octets();
+            u32::from_be_bytes([a, b, c, d])
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_dataplane_core::service::{ExistingServer, Load, Settings, Stickiness};
+
+    use super::*;
+
+    /// What is sent of this line, by a director that gives up 10.0.0.1 with these services. Each has
+    /// the real server 10.9.0.1:80, by NAT.
+    fn sent(services: &[&str], line: &str) -> Option<Synced> {
+        let settings = Settings {
+            scheduler: "rr".to_owned(),
+            flags: leasehold_model::SchedulerFlags::default(),
+            one_packet: false,
+            persistence: Some(Stickiness { timeout_s: 300, prefix: 32, engine: None }),
+        };
+        let server = ExistingServer {
+            address: ([10, 9, 0, 1], 80).into(),
+            forward: Some(Forward::Nat),
+            weight: 1,
+            upper: 0,
+            lower: 0,
+            load: Load::default(),
+        };
+        let service = Existing { settings, servers: vec![server] };
+        let services = services.iter().map(|key| (key.parse().unwrap(), service.clone())).collect();
+        let vips = BTreeSet::from([IpAddr::from([10, 0, 0, 1])]);
+        Choice { services, vips: &vips, fin_wait_s: 30 }.of(Connection::parse(line).unwrap())
+    }
+
+    fn tcp(to: &str, state: &str) -> String {
+        format!("TCP C0A801C8 A1B2 {to} 0A090001 0050 {state}")
+    }
+
+    #[test]
+    fn copies_of_another_holders_connections_are_not_sent() {
+        let services = ["-t 10.0.0.1:80", "-f 7"];
+        assert!(sent(&services, &tcp("0A000001 0050", "SYN_RECV 59")).is_some());
+        assert_eq!(sent(&services, &tcp("0A000002 0050", "ESTABLISHED 899")), None);
+        assert_eq!(sent(&services, "IP C0A801C8 0000 00000008 0000 0A090001 0050 NONE 9"), None);
+    }
+
+    #[test]
+    fn a_connection_gets_a_mark_only_if_no_service_has_its_port() {
+        let mark = |to| sent(&["-t 10.0.0.1:80", "-f 7"], &tcp(to, "ESTABLISHED 9")).unwrap().mark;
+        assert_eq!((mark("0A000001 0050"), mark("0A000001 01BB")), (0, 7));
+    }
+
+    #[test]
+    fn a_connection_that_ends_is_sent_only_while_the_kernel_may_not_have_synced_it() {
+        let is_sent = |state| sent(&["-t 10.0.0.1:80"], &tcp("0A000001 0050", state)).is_some();
+        assert!(is_sent("FIN_WAIT 29") && is_sent("TIME_WAIT 119") && is_sent("ESTABLISHED 1"));
+        assert!(!is_sent("FIN_WAIT 20") && !is_sent("TIME_WAIT 110"));
+    }
+
+    #[test]
+    fn a_template_gets_the_whole_time_of_its_service() {
+        for line in [
+            "TCP C0A801C8 0000 0A000001 0050 0A090001 0050 ASSURED 9",
+            "IP C0A801C8 0000 00000007 0000 0A090001 0050 ASSURED 9",
+        ] {
+            assert_eq!(sent(&["-t 10.0.0.1:80", "-f 7"], line).unwrap().connection.expires, 300);
+        }
+    }
+
+    #[test]
+    fn ftp_by_nat_is_left_to_the_kernel() {
+        assert_eq!(sent(&["-t 10.0.0.1:21"], &tcp("0A000001 0015", "ESTABLISHED 899")), None);
+    }
+}

@@ -1,0 +1,52 @@
+//! The handover thread: sends the connections of the groups that this director gives up.
+//!
+//! The VIPs are silent meanwhile, so it does not queue behind the services thread.
+
+use std::collections::BTreeMap;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::handover::{self, Leaving};
+use leasehold_dataplane::service::Key;
+use leasehold_model::{BootNanos, GroupId};
+use leasehold_node_core::member::Handover;
+use leasehold_raft::state::State;
+use tokio::sync::watch;
+
+/// Runs until the lease thread ends.
+pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sender<u64>) {
+    while asked.changed().await.is_ok() {
+        let Handover { serial, mut groups, state } = asked.borrow_and_update().clone();
+        let begun = boot_now();
+        groups.retain(|_, until| *until > begun);
+        let leaving = leaving(&state, &groups);
+        if let Some(daemon) = &state.config.global.lvs_sync_daemon
+            && let Some(until) = groups.into_values().min()
+            && !leaving.services.is_empty()
+        {
+            match handover::send(daemon, &leaving, until) {
+                Ok(count) => {
+                    let took = boot_now().since(begun);
+                    tracing::info!(count, ?took, "connections were sent to the other directors");
+                }
+                Err(error) => tracing::warn!(
+                    "connections were not handed over, so the newest may be reset: {error}"
+                ),
+            }
+        }
+        done.send_replace(serial);
+    }
+}
+
+fn leaving(state: &State, groups: &BTreeMap<GroupId, BootNanos>) -> Leaving {
+    let leaves = |name: &str| state.groups.get(name).is_some_and(|one| groups.contains_key(one));
+    let (config, mut leaving) = (&state.config, Leaving::default());
+    for (_, instance) in config.instances.iter().filter(|(name, _)| leaves(name)) {
+        leaving.vips.extend(instance.vips().map(|vip| vip.address));
+    }
+    let homes = config.homes();
+    for server in config.virtual_servers.iter() {
+        let own = homes.of_server(server).into_iter().filter(|(_, name)| name.is_some_and(leaves));
+        leaving.services.extend(own.map(|(entrance, _)| Key::new(entrance, server.protocol)));
+    }
+    leaving
+}
