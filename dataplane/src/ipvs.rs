@@ -187,10 +187,9 @@ impl Ipvs {
             return Ok(());
         }
         let running = self.client.sync_daemons()?;
-        for (state, run) in [
-            (SyncState::Master, wanted.filter(|one| one.master)),
-            (SyncState::Backup, wanted.filter(|one| one.backup)),
-        ] {
+        for (state, run) in
+            [(SyncState::Master, wanted.filter(|one| one.master)), (SyncState::Backup, wanted)]
+        {
             let is = running.iter().find(|one| one.state == state);
             let run = run.map(|one| sync_daemon(&one.daemon, state));
             if let (Some(is), Some(run)) = (is, &run)

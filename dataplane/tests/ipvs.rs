@@ -181,7 +181,7 @@ fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
             let group = group.map(|group| group.parse().expect("an address"));
             let daemon = SyncDaemon { maxlen: Some(length), group, ..sync_daemon("sync0") };
             let mut pass = Pass::new(&["-t 10.0.0.1:80"]);
-            pass.sync = Some(Sync { daemon, master: true, backup: true });
+            pass.sync = Some(Sync { daemon, master: true });
             assert_eq!(pass.put(&mut balancer)?.unsynced, None);
             let threads = sync_threads();
             assert_eq!(threads.len(), 2, "{threads:?}");
@@ -228,7 +228,7 @@ fn what_a_dead_daemon_noted_is_cleared_with_its_sync_daemon() -> Result<()> {
     with_ipvs("what_a_dead_daemon_noted_is_cleared_with_its_sync_daemon", || {
         let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
         let mut pass = Pass::new(&["-t 10.0.0.1:80", "-f 9"]);
-        pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true, backup: true });
+        pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true });
         assert_eq!(pass.put(&mut balancer)?.unsynced, None);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");

@@ -1,11 +1,11 @@
-//! Holders send, the others listen.
+//! Who sends its connections.
 
 use leasehold_model::SyncDaemon;
 
 use super::*;
 use crate::service::sync;
 
-fn roles(instance: Option<&str>, held: &[u32]) -> (bool, bool) {
+fn sends(instance: Option<&str>, held: &[u32]) -> bool {
     let mut config = config(Vec::new());
     assert_eq!(sync(&config, &groups(), &open(held)), None);
     config.global.lvs_sync_daemon = Some(SyncDaemon {
@@ -17,19 +17,16 @@ fn roles(instance: Option<&str>, held: &[u32]) -> (bool, bool) {
         ttl: None,
         group: None,
     });
-    let wanted = sync(&config, &groups(), &open(held)).expect("it is configured");
-    (wanted.master, wanted.backup)
+    sync(&config, &groups(), &open(held)).expect("it is configured").master
 }
 
 #[test]
-fn whoever_holds_sends_and_whoever_does_not_hold_all_listens() {
-    assert_eq!(roles(None, &[]), (false, true));
-    assert_eq!(roles(None, &[1]), (true, true));
-    assert_eq!(roles(None, &[1, 2]), (true, false));
+fn without_a_named_instance_a_takeover_changes_no_daemon() {
+    assert!(sends(None, &[]) && sends(None, &[1]) && sends(None, &[1, 2]));
 }
 
 #[test]
 fn the_named_instance_decides_alone() {
-    assert_eq!(roles(Some("left"), &[2]), (false, true));
-    assert_eq!(roles(Some("left"), &[1]), (true, false));
+    assert!(!sends(Some("left"), &[2]));
+    assert!(sends(Some("left"), &[1]));
 }
