@@ -25,7 +25,7 @@ use openraft::{Instant as _, Raft, ServerState};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use super::{Group, GroupSettings};
+use super::{Group, GroupSettings, status};
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
@@ -136,10 +136,10 @@ impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
 
     /// Whether this node leads with a quorum, or has recently heard from a leader.
     fn is_led(&self) -> bool {
+        let alone = status::votes_alone(&self.raft);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state == ServerState::Leader {
-            let alone = metrics.membership_config.voter_ids().all(|voter| voter == self.me.0);
             let acked = metrics.last_quorum_acked;
             return alone || acked.is_some_and(|at| at.into_inner().elapsed() < self.patience);
         }

@@ -60,7 +60,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Round<SM> {
 
     async fn prove(&self) -> Result<(), NotLeader> {
         // An only voter confirms itself without a message, but its learners need heartbeats.
-        if self.raft.voter_ids().any(|voter| voter != *self.raft.node_id()) {
+        if !status::votes_alone(&self.raft) {
             self.last.note();
         }
         let read_index =

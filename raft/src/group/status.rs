@@ -54,7 +54,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     #[must_use]
     pub fn leader_heard_ago(&self) -> Option<Duration> {
         let leadership = self.inner.leadership.borrow().clone();
-        if leadership.is_leader && self.votes_alone() {
+        if leadership.is_leader && votes_alone(&self.engine().raft) {
             return Some(Duration::ZERO);
         }
         if leadership.is_leader {
@@ -64,12 +64,11 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         let heard = self.inner.acks.latest_before(u64::MAX).max(self.leader_answered());
         leadership.leader.map(|_| boot_now().since(heard))
     }
+}
 
-    fn votes_alone(&self) -> bool {
-        let metrics = self.engine().raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.voter_ids().all(|voter| voter == self.node().0)
-    }
+/// Whether this node is a quorum by itself.
+pub(super) fn votes_alone<SM: RaftStateMachine<TypeConfig>>(raft: &Raft<TypeConfig, SM>) -> bool {
+    raft.voter_ids().all(|voter| voter == *raft.node_id())
 }
 
 pub(super) fn term<SM: RaftStateMachine<TypeConfig>>(raft: &Raft<TypeConfig, SM>) -> u64 {
