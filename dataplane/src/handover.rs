@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use leasehold_dataplane_core::service::{Existing, Key};
+use leasehold_dataplane_core::service::{Existing, ExistingServer, Key};
 use leasehold_ipvs::{Connection, Kind, SyncSender, SyncState, Synced, TcpState};
 use leasehold_model::{BootNanos, Family, Forward, Protocol, SyncDaemon};
 
@@ -31,16 +31,16 @@ const FTP: u16 = 21;
 #[derive(Debug, Default)]
 pub struct Leaving {
     pub services: BTreeSet<Key>,
-    /// Tell the connections of a service by firewall mark, since the table shows no marks.
+    /// The table shows no marks, so any connection to one of these may belong to a service by mark.
     pub vips: BTreeSet<IpAddr>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum HandoverError {
-    #[error("the services have {0} connections, and only {MOST} can be read in time")]
+    #[error("IPVS has {0} connections, and only {MOST} can be read in time")]
     TooMany(u64),
-    #[error("time ran out after {0} connections")]
-    Late(usize),
+    #[error("they could not all be read in time")]
+    Late,
     #[error(transparent)]
     Ipvs(#[from] leasehold_ipvs::Error),
     #[error(transparent)]
@@ -48,7 +48,7 @@ pub enum HandoverError {
 }
 
 /// Sends the connections, and returns their number. Call it once no packet of theirs passes.
-/// Nothing is sent after `until`, when it could overwrite what the next holder knows better.
+/// It gives up at `until`, when it could overwrite what the next holder knows better.
 ///
 /// # Errors
 /// If not all were sent.
@@ -58,25 +58,27 @@ pub fn send(
     until: BootNanos,
 ) -> Result<usize, HandoverError> {
     let mut ipvs = Ipvs::open()?;
-    let services = ipvs.read(|key| leaving.services.contains(key))?;
+    // The table has the connections of all services, and can only be read whole.
+    let mut services = ipvs.read(|_| true)?;
     let loads = services.values().flat_map(|one| &one.servers).map(|one| one.load);
     let count = loads.map(|one| u64::from(one.active) + u64::from(one.inactive)).sum();
     if count > MOST {
         return Err(HandoverError::TooMany(count));
     }
+    services.retain(|key, _| leaving.services.contains(key));
     let fin_wait_s = ipvs.client().timeouts()?.tcp_fin.unwrap_or(FIN_WAIT_S);
     let choice = Choice { services, vips: &leaving.vips, fin_wait_s };
     let mut sender = SyncSender::open(&ipvs::sync_daemon(daemon, SyncState::Master))?;
     let mut sent = 0;
+    let in_time = || if boot_now() < until { Ok(()) } else { Err(HandoverError::Late) };
     for connection in leasehold_ipvs::connections()? {
-        if boot_now() >= until {
-            return Err(HandoverError::Late(sent));
-        }
+        in_time()?;
         if let Some(synced) = choice.of(connection?) {
             sender.push(&synced)?;
             sent += 1;
         }
     }
+    in_time()?;
     sender.flush()?;
     Ok(sent)
 }
@@ -93,15 +95,18 @@ impl Choice<'_> {
         if self.has_ended(&connection) {
             return None;
         }
-        let (key, service, forward) = self
+        let (key, service, server) = self
             .candidates(&connection)
-            .find_map(|(key, service)| Some((key, service, forward_to(service, &connection)?)))?;
+            .find_map(|(key, service)| Some((key, service, server_of(service, &connection)?)))?;
+        let forward = server.forward?;
         if forward == Forward::Nat && connection.service.port() == FTP {
             return None;
         }
         if let Kind::Template(_) = connection.kind {
             // The receiver starts this time again whenever the client returns.
             connection.expires = service.settings.persistence.as_ref()?.timeout_s;
+            // A template for all ports has port 0, by which the receiver would not find the server.
+            connection.real = server.address;
         }
         let mark = match key {
             Key::Fwmark { mark, .. } => *mark,
@@ -138,15 +143,14 @@ impl Choice<'_> {
     }
 }
 
-/// How the service forwards to the entry's real server, if it has that server. Only NAT to a real
-/// server with a port changes the port.
-fn forward_to(service: &Existing, connection: &Connection) -> Option<Forward> {
+/// The entry's real server, if the service has it. A service for all ports may have kept the port
+/// that the client asked for.
+fn server_of<'a>(service: &'a Existing, connection: &Connection) -> Option<&'a ExistingServer> {
     let real = connection.real;
-    let mut servers = service.servers.iter().filter(|one| one.address.ip() == real.ip());
-    let server = servers.find(|one| {
-        [0, real.port()].contains(&one.address.port()) || one.forward != Some(Forward::Nat)
-    })?;
-    server.forward.filter(|_| real.is_ipv4() == connection.service.is_ipv4())
+    let servers = service.servers.iter().filter(|one| one.address.ip() == real.ip());
+    let server = servers.max_by_key(|one| one.address == real);
+    // The protocol has one address family for the whole entry.
+    server.filter(|_| real.is_ipv4() == connection.service.is_ipv4())
 }
 
 fn is_mark(key: &Key) -> bool {
@@ -165,7 +169,7 @@ fn mark_in(address: IpAddr) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_dataplane_core::service::{ExistingServer, Load, Settings, Stickiness};
+    use leasehold_dataplane_core::service::{Load, Settings, Stickiness};
 
     use super::*;
 
@@ -201,7 +205,7 @@ mod tests {
         let services = ["-t 10.0.0.1:80", "-f 7"];
         assert!(sent(&services, &tcp("0A000001 0050", "SYN_RECV 59")).is_some());
         assert_eq!(sent(&services, &tcp("0A000002 0050", "ESTABLISHED 899")), None);
-        assert_eq!(sent(&services, "IP C0A801C8 0000 00000008 0000 0A090001 0050 NONE 9"), None);
+        assert_eq!(sent(&services, "IP C0A801C8 0000 00000008 0000 0A090001 0000 NONE 9"), None);
     }
 
     #[test]
@@ -218,12 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn a_template_gets_the_whole_time_of_its_service() {
+    fn a_template_gets_the_whole_time_of_its_service_and_the_port_of_its_server() {
         for line in [
             "TCP C0A801C8 0000 0A000001 0050 0A090001 0050 ASSURED 9",
-            "IP C0A801C8 0000 00000007 0000 0A090001 0050 ASSURED 9",
+            "IP C0A801C8 0000 00000007 0000 0A090001 0000 ASSURED 9",
         ] {
-            assert_eq!(sent(&["-t 10.0.0.1:80", "-f 7"], line).unwrap().connection.expires, 300);
+            let template = sent(&["-t 10.0.0.1:80", "-f 7"], line).unwrap().connection;
+            assert_eq!((template.expires, template.real.port()), (300, 80));
         }
     }
 

@@ -187,9 +187,10 @@ impl Ipvs {
             return Ok(());
         }
         let running = self.client.sync_daemons()?;
-        for (state, run) in
-            [(SyncState::Master, wanted.filter(|one| one.master)), (SyncState::Backup, wanted)]
-        {
+        for (state, run) in [
+            (SyncState::Master, wanted.filter(|one| one.master)),
+            (SyncState::Backup, wanted.filter(|one| !(one.serves && is_backup_only()))),
+        ] {
             let is = running.iter().find(|one| one.state == state);
             let run = run.map(|one| sync_daemon(&one.daemon, state));
             if let (Some(is), Some(run)) = (is, &run)
@@ -213,6 +214,11 @@ impl Ipvs {
             Some(refusal) => Err(Error::Refused(std::io::Error::other(refusal.to_string()))),
         }
     }
+}
+
+/// With this setting, IPVS balances nothing while a backup daemon runs.
+fn is_backup_only() -> bool {
+    std::fs::read_to_string("/proc/sys/net/ipv4/vs/backup_only").is_ok_and(|is| is.trim() != "0")
 }
 
 /// Whether a delete failed because the service, or its whole address family, does not exist.

@@ -14,7 +14,7 @@ use leasehold_dataplane::service::{
     Drains, Key, Server, Service, Settings, Stickiness, Sync, Table,
 };
 use leasehold_dataplane::{Balancer, Done, Journal, Wishes, clear, returning};
-use leasehold_ipvs::{Client, Connection, Request, SyncSender, SyncState, Synced};
+use leasehold_ipvs::{Client, Connection, Kind, SyncSender, Synced};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, LabError, Lan, Result, until};
 use leasehold_model::{Dataplane, Forward, GroupId, LvsTimeouts, SchedulerFlags, SyncDaemon};
@@ -181,7 +181,7 @@ fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
             let group = group.map(|group| group.parse().expect("an address"));
             let daemon = SyncDaemon { maxlen: Some(length), group, ..sync_daemon("sync0") };
             let mut pass = Pass::new(&["-t 10.0.0.1:80"]);
-            pass.sync = Some(Sync { daemon, master: true });
+            pass.sync = Some(Sync { daemon, master: true, serves: true });
             assert_eq!(pass.put(&mut balancer)?.unsynced, None);
             let threads = sync_threads();
             assert_eq!(threads.len(), 2, "{threads:?}");
@@ -228,7 +228,7 @@ fn what_a_dead_daemon_noted_is_cleared_with_its_sync_daemon() -> Result<()> {
     with_ipvs("what_a_dead_daemon_noted_is_cleared_with_its_sync_daemon", || {
         let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
         let mut pass = Pass::new(&["-t 10.0.0.1:80", "-f 9"]);
-        pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true });
+        pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true, serves: true });
         assert_eq!(pass.put(&mut balancer)?.unsynced, None);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
@@ -303,45 +303,58 @@ fn a_client_with_persistence_leaves_a_real_server_of_weight_0() -> Result<()> {
     })
 }
 
-/// The last line is from the same port as the one before, to another real server.
 #[test]
-fn a_backup_daemon_takes_in_every_kind_of_entry_that_is_handed_over() -> Result<()> {
-    with_module("ip_vs", "a_backup_daemon_takes_in_every_kind_of_entry_that_is_handed_over", || {
+fn with_backup_only_a_director_listens_only_while_it_serves_nothing() -> Result<()> {
+    with_ipvs("with_backup_only_a_director_listens_only_while_it_serves_nothing", || {
+        let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
+        let mut pass = Pass::new(&["-t 10.0.0.1:80"]);
+        for (only, serves, daemons) in [("0", true, 2), ("1", true, 1), ("1", false, 2)] {
+            std::fs::write("/proc/sys/net/ipv4/vs/backup_only", only).map_err(any)?;
+            pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true, serves });
+            pass.put(&mut balancer)?;
+            let running = Client::open().and_then(|mut ipvs| ipvs.sync_daemons()).map_err(any)?;
+            assert_eq!(running.len(), daemons, "backup_only {only}, serves {serves}");
+        }
+        Ok(())
+    })
+}
+
+/// Starts the backup daemon on `host`, with a service by address and one by the mark 7.
+fn listen(host: &Host) -> Result<leasehold_ipvs::SyncDaemon> {
+    host.run("ipvsadm", &["--start-daemon", "backup", "--syncid", "5", "--sync-maxlen", "1024"])?;
+    let services = "-A -t 10.0.0.1:80\n-A -f 7 -p\n-a -t 10.0.0.1:80 -r 10.9.0.2:80 -m\n\
+                    -a -f 7 -r 10.9.0.3:80 -m\n";
+    host.feed("ipvsadm", &["--restore"], services)?;
+    Ok(host.enter(|| Client::open()?.sync_daemons())?.map_err(any)?.remove(0))
+}
+
+#[test]
+fn a_backup_daemon_takes_in_what_is_handed_over() -> Result<()> {
+    with_module("ip_vs", "a_backup_daemon_takes_in_what_is_handed_over", || {
         let lan = Lan::new("sync", "10.1.0.0/24", None)?;
         let (sender, receiver) = (Host::new("sender")?, Host::new("receiver")?);
         lan.attach(&sender, "eth0", 1)?;
         lan.attach(&receiver, "eth0", 2)?;
-        let daemon = leasehold_ipvs::SyncDaemon {
-            state: SyncState::Backup,
-            interface: "eth0".to_owned(),
-            sync_id: 5,
-            max_length: Some(1),
-            group: None,
-            port: None,
-            ttl: None,
-        };
-        let start = [Request::StartSync(daemon.clone())];
-        assert!(receiver.enter(|| Client::open()?.apply(&start))?.map_err(any)?.is_empty());
-
-        let many = (1..=60)
-            .map(|port| format!("TCP 0B000001 {port:X} 0A000001 50 0A090001 50 SYN_RECV 59"));
+        let daemon = listen(&receiver)?;
+        let handshake = |port| format!("TCP 0B000001 {port:X} 0A000001 50 0A090002 50 SYN_RECV 59");
         let others = [
-            "UDP 0B000001 A1 0A000001 35 0A090001 35 UDP 299",
+            "UDP 0B000002 A1 0A000001 35 0A090001 35 UDP 299",
             "TCP fd00::b A2 fd00::1 50 fd00::9 1F90 ESTABLISHED 899",
-            "TCP 0B000001 0 0A000001 50 0A090001 50 ASSURED 299",
-            "IP 0B000001 0 00000007 0 0A090001 50 ASSURED 299",
-            "TCP 0B000001 A3 0A000001 50 0A090001 50 TIME_WAIT 99",
-            "TCP 0B000001 A3 0A000001 50 0A090002 50 FIN_WAIT 119",
+            "TCP 0B000002 0 0A000001 50 0A090002 50 ASSURED 299",
+            "IP 0B000002 0 00000007 0 0A090003 50 ASSURED 299",
+            // The client has used this port again, and got another real server.
+            "TCP 0B000002 A3 0A000001 50 0A090001 50 TIME_WAIT 99",
+            "TCP 0B000002 A3 0A000001 50 0A090002 50 FIN_WAIT 119",
         ];
-        let lines = many.chain(others.map(str::to_owned));
-        let mut sent: Vec<_> =
-            lines.map(|line| Connection::parse(&line).expect("a line")).collect();
+        let lines = (1..=60).map(handshake).chain(others.map(str::to_owned));
+        let mut sent: Vec<_> = lines.filter_map(|line| Connection::parse(&line)).collect();
         let send = || {
             let mut sender = SyncSender::open(&daemon)?;
-            let forward = leasehold_ipvs::Forward::Masquerade;
-            sent.iter().try_for_each(|&connection| {
-                sender.push(&Synced { connection, forward, mark: 0 })
-            })?;
+            for &connection in &sent {
+                let mark = if connection.kind == Kind::Template(None) { 7 } else { 0 };
+                let forward = leasehold_ipvs::Forward::Masquerade;
+                sender.push(&Synced { connection, forward, mark })?;
+            }
             sender.flush()
         };
         sender.enter(send)?.map_err(any)?;
@@ -355,7 +368,13 @@ fn a_backup_daemon_takes_in_every_kind_of_entry_that_is_handed_over() -> Result<
                     && *one == Connection { expires: one.expires, ..*other }
             };
             let is_there = |one| there.iter().any(|other| is_same(one, other));
-            (there.len() == sent.len() && sent.iter().all(is_there)).then_some(())
-        })
+            (there.len() == 65 && sent.iter().all(is_there)).then_some(())
+        })?;
+        let table = receiver.enter(|| Client::open()?.table())?.map_err(any)?;
+        let servers = table.iter().flat_map(|(_, servers)| servers);
+        let counts: BTreeSet<_> =
+            servers.map(|one| (one.active, one.inactive, one.persistent)).collect();
+        assert_eq!(counts, [(60, 1, 1), (0, 0, 1)].into(), "each is bound to its real server");
+        Ok(())
     })
 }

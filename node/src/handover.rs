@@ -15,11 +15,10 @@ use tokio::sync::watch;
 /// Runs until the lease thread ends.
 pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sender<u64>) {
     while asked.changed().await.is_ok() {
-        let Handover { serial, mut groups, state } = asked.borrow_and_update().clone();
-        let begun = boot_now();
-        groups.retain(|_, until| *until > begun);
-        let leaving = leaving(&state, &groups);
-        if let Some(daemon) = &state.config.global.lvs_sync_daemon
+        let (request, begun) = (asked.borrow_and_update().clone(), boot_now());
+        let groups = request.left(*done.borrow(), begun);
+        let leaving = leaving(&request.state, &groups);
+        if let Some(daemon) = &request.state.config.global.lvs_sync_daemon
             && let Some(until) = groups.into_values().min()
             && !leaving.services.is_empty()
         {
@@ -33,7 +32,7 @@ pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sende
                 ),
             }
         }
-        done.send_replace(serial);
+        done.send_replace(request.serial);
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
@@ -16,6 +17,13 @@ const DEFAULT_PORT: u16 = 8848;
 /// Bytes of a message. Every backup daemon reads that many, whatever its `max_length`.
 const LENGTH: usize = 1024;
 const HEADER: usize = 8;
+
+/// By default a receiver's socket holds about 90 messages, so the sender pauses after this many.
+const BURST: usize = 32;
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// How long a message waits for room in the socket.
+const SEND_WITHIN: Duration = Duration::from_millis(20);
 
 /// `IP_VS_CONN_F_*`.
 const NO_OUTPUT: u32 = 0x80;
@@ -42,6 +50,7 @@ pub struct SyncSender {
     id: u8,
     entries: Vec<u8>,
     count: u8,
+    messages: usize,
 }
 
 impl SyncSender {
@@ -53,6 +62,7 @@ impl SyncSender {
         let group = daemon.group.unwrap_or(DEFAULT_GROUP);
         let to = SocketAddr::new(group, daemon.port.unwrap_or(DEFAULT_PORT));
         let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None)?;
+        socket.set_write_timeout(Some(SEND_WITHIN))?;
         let ttl = daemon.ttl.unwrap_or(1).into();
         socket.bind_device(Some(daemon.interface.as_bytes()))?;
         if group.is_ipv4() {
@@ -63,7 +73,7 @@ impl SyncSender {
             socket.set_multicast_loop_v6(false)?;
         }
         let id = daemon.sync_id.to_le_bytes()[0];
-        Ok(Self { socket, to, id, entries: Vec::new(), count: 0 })
+        Ok(Self { socket, to, id, entries: Vec::new(), count: 0, messages: 0 })
     }
 
     /// # Errors
@@ -90,6 +100,10 @@ impl SyncSender {
             let header = [0, self.id, high, low, std::mem::take(&mut self.count), 1, 0, 0];
             let message = [&header[..], &std::mem::take(&mut self.entries)].concat();
             self.socket.send_to(&message, &self.to.into())?;
+            self.messages += 1;
+            if self.messages.is_multiple_of(BURST) {
+                std::thread::sleep(PAUSE);
+            }
         }
         Ok(())
     }

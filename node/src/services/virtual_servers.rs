@@ -301,8 +301,8 @@ fn put(
 }
 
 /// The groups whose services belong in this kernel: the open ones, or all with `lvs_sync_daemon`.
-/// The kernel ties a synced connection to its real server on arrival or never, and tunnels nothing
-/// for a connection without one. The fence keeps clients away from groups that are not open.
+/// The kernel ties a synced connection to its real server only when a message arrives, and tunnels
+/// nothing for a connection without one. The fence keeps clients away from groups that are not open.
 fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
     let state = &desired.state;
     if !state.members.contains_key(&node) {

@@ -11,11 +11,21 @@ use crate::leader::Leases;
 /// The groups whose connections are to be sent. No packet of theirs passes any more.
 #[derive(Clone, Debug, Default)]
 pub struct Handover {
-    /// Rises with each request. It has all groups of earlier requests that still wait.
+    /// Rises with each request.
     pub serial: u64,
-    /// Each with the time at which it is released anyway.
-    pub groups: BTreeMap<GroupId, BootNanos>,
+    /// Those of earlier requests are listed again while they wait: only the latest request is read.
+    groups: BTreeMap<GroupId, Waiting>,
     pub state: Arc<State>,
+}
+
+impl Handover {
+    /// The groups that are left after the request `done`, each with the time at which it is released
+    /// anyway. The others may have a new holder, whose entries must not be overwritten.
+    #[must_use]
+    pub fn left(&self, done: u64, now: BootNanos) -> BTreeMap<GroupId, BootNanos> {
+        let left = self.groups.iter().filter(|(_, one)| !one.is_over(done, now));
+        left.map(|(group, one)| (*group, one.until)).collect()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -24,11 +34,17 @@ pub(super) struct Handovers {
     waiting: BTreeMap<(GroupId, Epoch), Waiting>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Waiting {
     until: BootNanos,
     /// The first request that had it. `None` while its addresses may still answer.
     asked: Option<u64>,
+}
+
+impl Waiting {
+    fn is_over(&self, done: u64, now: BootNanos) -> bool {
+        self.until <= now || self.asked.is_some_and(|asked| asked <= done)
+    }
 }
 
 impl Handovers {
@@ -53,7 +69,7 @@ impl Handovers {
         is_new.then(|| {
             self.serial = next;
             let asked = self.waiting.iter().filter(|(_, one)| one.asked.is_some());
-            let groups = asked.map(|((group, _), one)| (*group, one.until)).collect();
+            let groups = asked.map(|((group, _), one)| (*group, *one)).collect();
             Handover { serial: next, groups, state: state.clone() }
         })
     }
@@ -61,14 +77,30 @@ impl Handovers {
     /// Ends the wait of the leases that were sent by a request up to `done`, or are out of time.
     /// Returns those that were held back.
     pub(super) fn finish(&mut self, done: u64, now: BootNanos) -> Leases {
-        let is_over = |_: &_, one: &mut Waiting| {
-            one.until <= now || one.asked.is_some_and(|asked| asked <= done)
-        };
-        let over = self.waiting.extract_if(.., is_over);
+        let over = self.waiting.extract_if(.., |_, one| one.is_over(done, now));
         over.filter(|(_, one)| one.asked.is_some()).map(|(lease, _)| lease).collect()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<BootNanos> {
         self.waiting.values().map(|one| one.until).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_sent_once_though_requests_overlap() {
+        let (mut handovers, now, until) = (Handovers::default(), BootNanos(1), BootNanos(9));
+        let [first, second] = [1, 2].map(|group| (GroupId(group), Epoch(7)));
+        let [_, latest] = [first, second].map(|lease| {
+            handovers.expect(lease, until);
+            handovers.hold_back(&mut vec![lease], &Arc::default()).unwrap()
+        });
+        assert_eq!(latest.left(0, now).len(), 2, "the first request was never read");
+        assert_eq!(latest.left(1, now), [(second.0, until)].into());
+        assert_eq!(latest.left(0, until).len(), 0);
+        assert_eq!(handovers.finish(1, now), [first]);
     }
 }

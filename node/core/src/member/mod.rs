@@ -33,6 +33,9 @@ pub const CLOSED: GroupId = GroupId(0);
 /// In a burst of writes, threads that follow the configuration wake at most once in this time.
 pub const REST: Duration = Duration::from_millis(10);
 
+/// The longest wait of a release for its connections, if half a ttl is longer.
+const HANDOVER_MAX: Duration = Duration::from_secs(1);
+
 /// Addresses behind the fence, each with the group whose deadline opens it.
 pub type Fenced = BTreeMap<Zoned, GroupId>;
 
@@ -360,11 +363,15 @@ impl Member {
         self.commands.extend(renewals.into_iter().map(renew));
     }
 
-    /// The VIP is silent while its connections are sent, so that may take half a ttl at most, and
-    /// must end before the lease would have. Directors of a shared instance have no successor.
+    /// The VIP is silent while its connections are sent, so the time for that is short, and ends
+    /// before the lease would have. A share has no successor, and a yielded lease has one that
+    /// serves already.
     fn expect_handover(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
-        if self.state.config.global.lvs_sync_daemon.is_some() && self.state.owner(group).is_none() {
-            let until = lease.until.min(now.after(self.timing().ttl / 2));
+        if self.state.config.global.lvs_sync_daemon.is_some()
+            && self.state.owner(group).is_none()
+            && self.causes.get(&(group, lease.epoch)) != Some(&Cause::Yielded)
+        {
+            let until = lease.until.min(now.after(HANDOVER_MAX.min(self.timing().ttl / 2)));
             self.handovers.expect((group, lease.epoch), until);
         }
     }

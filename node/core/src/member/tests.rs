@@ -165,6 +165,13 @@ fn without_a_fence_running_out_of_time_releases_no_bound_address() {
     assert_eq!(bench.programmed(), "release");
 }
 
+#[test]
+fn no_connections_are_sent_to_a_router_that_serves_already() {
+    let mut bench = Bench::syncing(Fencing::Program);
+    bench.member.handle_surrender(&[(GROUP, Cause::Yielded)], bench.now);
+    assert_eq!(bench.commands(), "close show bind:0 release");
+}
+
 /// Another director may hold it by now, and knows the connections better.
 #[test]
 fn the_connections_of_an_expired_lease_are_not_sent() {

@@ -66,7 +66,7 @@ fn sync_daemon() -> Codec<SyncDaemon> {
         interface: text().required(),
         /// The instance whose holder sends.
         instance: text().or("any"),
-        /// Directors with another id do not listen.
+        /// Directors ignore messages with another id, unless their own is 0.
         id: number(0..=255),
         /// The largest message, in bytes.
         maxlen: number(1..=65507).or("by the interface's MTU"),
