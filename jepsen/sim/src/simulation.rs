@@ -21,6 +21,7 @@ use crate::panics;
 use crate::plant::Plant;
 use crate::random::Random;
 use crate::sys;
+use crate::trace::Trace;
 use crate::world::{Shared, Violation};
 use healing::Handicap;
 
@@ -127,7 +128,7 @@ impl Simulation {
         let stream = |purpose| Random::new(settings.seed, purpose);
         // Boots that lie far apart: no two clocks show nearly the same.
         let clocks = (1..=hosts as u64).map(|host| Clock::new(host * 1_000 * SECOND)).collect();
-        let world = Shared::new(clocks, settings.plant);
+        let world = Shared::new(clocks, settings.plant, Trace::new(scratch));
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
         let plant = settings.plant;

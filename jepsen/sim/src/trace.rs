@@ -7,20 +7,27 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 /// The trace of one run. Two runs of one seed have the same, byte for byte.
-#[derive(Default)]
 pub(crate) struct Trace {
     hash: Sha256,
     lines: Vec<String>,
     messages: u64,
+    /// The run's temporary directory. Its name is random, and errors of the store quote it.
+    scratch: String,
 }
 
 impl Trace {
+    pub(crate) fn new(scratch: &Path) -> Self {
+        let scratch = scratch.display().to_string();
+        Self { hash: Sha256::default(), lines: Vec::new(), messages: 0, scratch }
+    }
+
     /// Notes an event at this instant, in nanoseconds of the simulation.
     pub(crate) fn note(&mut self, at: u64, host: usize, what: &str, more: &Value) {
         let line = format!(
             "{{\"at_us\":{},\"host\":{host},\"event\":\"{what}\",\"data\":{more}}}",
             at / 1000
         );
+        let line = line.replace(&self.scratch, "");
         self.hash.update(&line);
         self.hash.update(b"\n");
         self.lines.push(line);
@@ -32,7 +39,10 @@ impl Trace {
         self.hash.update(at.to_le_bytes());
         self.hash
             .update([u8::try_from(ends.0).unwrap_or(255), u8::try_from(ends.1).unwrap_or(255)]);
-        self.hash.update(bytes);
+        for chunk in bytes.utf8_chunks() {
+            chunk.valid().split(&self.scratch).for_each(|text| self.hash.update(text));
+            self.hash.update(chunk.invalid());
+        }
     }
 
     pub(crate) fn messages(&self) -> u64 {
@@ -53,5 +63,22 @@ impl Trace {
             writeln!(file, "{line}")?;
         }
         file.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_the_temporary_directory_does_not_count() {
+        let hash = |scratch: &str, file: &str| {
+            let (mut trace, error) = (Trace::new(Path::new(scratch)), format!("{scratch}/{file}"));
+            trace.message(1, (0, 1), &[b"\xff", error.as_bytes()].concat());
+            trace.note(1, 0, "errand", &error.into());
+            trace.hash()
+        };
+        assert_eq!(hash("/tmp/a", "log"), hash("/tmp/b", "log"));
+        assert_ne!(hash("/tmp/a", "log"), hash("/tmp/a", "vote"));
     }
 }

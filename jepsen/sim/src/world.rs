@@ -61,7 +61,7 @@ pub(crate) struct World {
 pub(crate) struct Shared(Arc<Mutex<World>>);
 
 impl Shared {
-    pub(crate) fn new(clocks: Vec<Clock>, plant: Option<Plant>) -> Self {
+    pub(crate) fn new(clocks: Vec<Clock>, plant: Option<Plant>, trace: Trace) -> Self {
         let kernels = clocks.into_iter().map(|clock| Kernel {
             clock,
             vips: BTreeMap::new(),
@@ -73,7 +73,7 @@ impl Shared {
         Self(Arc::new(Mutex::new(World {
             now: 0,
             kernels: kernels.collect(),
-            trace: Trace::default(),
+            trace,
             violation: None,
             plant,
             opened: BTreeMap::new(),

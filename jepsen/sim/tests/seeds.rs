@@ -61,7 +61,8 @@ fn several_directors_answer_for_a_shared_address() {
 
 #[test]
 fn what_is_planted_is_found_twice_alike() {
-    let asked = ["--seed", "4", "--hours", "0.02", "--plant", "no-wait-after-election"];
+    // It ends at the first finding. When that comes shifts with every change to the product.
+    let asked = ["--seed", "4", "--hours", "0.3", "--plant", "no-wait-after-election"];
     let [first, again] = [simulate(&asked), simulate(&asked)];
     assert!(!first.status.success() && text(&first).contains("FAILED at"), "{}", text(&first));
     let found =
