@@ -71,8 +71,11 @@ pub fn send(
     let mut sender = SyncSender::open(&ipvs::sync_daemon(daemon, SyncState::Master))?;
     let mut sent = 0;
     let in_time = || if boot_now() < until { Ok(()) } else { Err(HandoverError::Late) };
-    for connection in leasehold_ipvs::connections()? {
-        in_time()?;
+    for (nth, connection) in leasehold_ipvs::connections()?.enumerate() {
+        // On some machines, reading the clock costs more than reading an entry.
+        if nth.is_multiple_of(32) {
+            in_time()?;
+        }
         if let Some(synced) = choice.of(connection?) {
             sender.push(&synced)?;
             sent += 1;

@@ -23,6 +23,11 @@ use crate::thread::{Thread, die};
 /// How long a stop waits for its releases to commit. After that, the leases expire by their ttl.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 
+/// How long the next holder gets to announce the VIPs. Until it has, their packets still come here.
+/// Without fence and services this machine would route them, and clients would get ICMP errors and
+/// the untranslated replies of NAT.
+const ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
+
 /// How long clients of the control socket get to read their last answer.
 const FAREWELL_WITHIN: Duration = Duration::from_millis(500);
 
@@ -100,6 +105,8 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     eligibility.send_modify(|one| one.stopping = true);
     let mut state = group.state();
     let held: Vec<_> = state.borrow().held_by(node).iter().map(|one| one.group).collect();
+    let keeps_connections =
+        !held.is_empty() && state.borrow().config.global.lvs_sync_daemon.is_some();
     for group in held {
         orders.send(Order::Surrender(group, Cause::Stopped)).await.context("the lease thread")?;
     }
@@ -112,6 +119,9 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         && let Err(error) = group.transfer_leadership(to).await
     {
         tracing::warn!(%error, "leadership was not handed over");
+    }
+    if keeps_connections {
+        tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
     // The kernel thread ends when the lease thread drops its channels.
     orders.send(Order::Stop).await.context("the lease thread")?;
