@@ -10,6 +10,7 @@ use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, idle, migration, quorum, removal,
     spread, steady, writes,
 };
+use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -44,6 +45,9 @@ pub(super) enum Bench {
         /// Put a pair of Debian's keepalived through the same faults first
         #[arg(long)]
         keepalived: bool,
+        /// Only the fault of this name in the table, such as "link cut"; may be repeated
+        #[arg(long, value_parser = fault_named)]
+        fault: Vec<Fault>,
     },
     /// One VIP moves while the cluster serves many others
     Crowd {
@@ -177,8 +181,9 @@ pub(super) struct Narrow {
 pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
     let binary = find_binary()?;
     match bench {
-        Bench::Failover { runs, profile, keepalived } => {
-            table(binary, profile.name(), runs, keepalived)
+        Bench::Failover { runs, profile, keepalived, fault } => {
+            let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
+            table(binary, profile.name(), faults, runs, keepalived)
         }
         Bench::Crowd { instances, moves } => {
             rows(crowd::HEAD, instances, |count| crowd::run(binary.clone(), count, moves))
@@ -400,9 +405,15 @@ fn under_load(what: &Balancing) -> Result<bool, LabError> {
     Ok(is_good)
 }
 
+fn fault_named(name: &str) -> Result<Fault, String> {
+    let found = Fault::ALL.into_iter().find(|one| one.name() == name);
+    found.ok_or_else(|| format!("use one of {:?}", Fault::ALL.map(Fault::name)))
+}
+
 fn table(
     binary: PathBuf,
     profile: &'static str,
+    faults: &[Fault],
     runs: usize,
     keepalived: bool,
 ) -> Result<bool, LabError> {
@@ -413,7 +424,7 @@ fn table(
         failover::keepalived(3, 0.1, runs, |row| println!("{row}"))?;
     }
     let mut good = true;
-    failover::leasehold(binary, profile, runs, |row| {
+    failover::leasehold(binary, profile, faults, runs, |row| {
         good &= row.ends_with("| 0 |");
         println!("{row}");
     })?;

@@ -93,7 +93,7 @@ impl Site {
             ""
         };
         let mut plan = plan(NatSite::SUBNET, "eth0")?;
-        // User Mode Linux stalls for longer than the default ttl whenever a daemon starts.
+        // User Mode Linux keeps `wan`: it stalls for longer than the default ttl when a daemon starts.
         if !inside() {
             plan.profile = "default";
         }

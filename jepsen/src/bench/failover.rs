@@ -21,6 +21,7 @@ const SOON: Duration = Duration::from_secs(20);
 pub fn leasehold(
     binary: PathBuf,
     profile: &'static str,
+    faults: &[Fault],
     runs: usize,
     mut row: impl FnMut(String),
 ) -> Result<()> {
@@ -28,7 +29,7 @@ pub fn leasehold(
     let mut cluster = Cluster::start(&Plan { profile, ..Plan::new(binary) })?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
     cluster.wait_for_holder(INSTANCE)?;
-    for fault in Fault::ALL {
+    for &fault in faults {
         let (mut outages, mut duplicates) = (Vec::new(), 0);
         for _ in 0..runs {
             let trial = try_fault(&mut cluster, fault, INSTANCE, vip)?;

@@ -23,9 +23,10 @@ use crate::thread::{Thread, die};
 /// How long a stop waits for its releases to commit. After that, the leases expire by their ttl.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long the next holder gets to announce the VIPs. Until it has, their packets still come here.
-/// Without fence and services this machine would route them, and clients would get ICMP errors and
-/// the untranslated replies of NAT.
+/// With connection sync, how long a director stays after its releases, which a `drain` may have made
+/// just before. Its packets still come here until the next holder announces the VIPs. Without fence
+/// and services this machine would route them, and ICMP errors or the untranslated replies of NAT
+/// would end connections that the sync has saved.
 const ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long clients of the control socket get to read their last answer.
@@ -105,23 +106,22 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     eligibility.send_modify(|one| one.stopping = true);
     let mut state = group.state();
     let held: Vec<_> = state.borrow().held_by(node).iter().map(|one| one.group).collect();
-    let keeps_connections =
-        !held.is_empty() && state.borrow().config.global.lvs_sync_daemon.is_some();
+    let is_director = !threads.is_empty();
+    let keeps_connections = is_director && state.borrow().config.global.lvs_sync_daemon.is_some();
     for group in held {
         orders.send(Order::Surrender(group, Cause::Stopped)).await.context("the lease thread")?;
     }
     let free = state.wait_for(|state: &Arc<State>| state.held_by(node).is_empty());
     if tokio::time::timeout(HANDOVER_WITHIN, free).await.is_err() {
         tracing::warn!("no leader took the leases back: they end by their ttl");
+    } else if keeps_connections {
+        tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
     if group.leadership().borrow().is_leader
         && let Some(to) = group.successor()
         && let Err(error) = group.transfer_leadership(to).await
     {
         tracing::warn!(%error, "leadership was not handed over");
-    }
-    if keeps_connections {
-        tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
     // The kernel thread ends when the lease thread drops its channels.
     orders.send(Order::Stop).await.context("the lease thread")?;

@@ -16,6 +16,8 @@ pub enum Fault {
     Freeze(Duration),
     /// The holder's cable is pulled at the switch.
     CutLink,
+    /// Its link goes down and its processes end. What it had written stays on its disk.
+    PowerLoss,
     /// Nothing passes between the holder and its peers; the client reaches all.
     Partition,
     /// Nothing passes from the holder to its peers.
@@ -34,11 +36,12 @@ pub enum Fault {
 
 impl Fault {
     /// The order in which a table shows them.
-    pub const ALL: [Fault; 11] = [
+    pub const ALL: [Fault; 12] = [
         Fault::KillDaemon,
         Fault::KillAll,
         Fault::Freeze(Duration::from_secs(20)),
         Fault::CutLink,
+        Fault::PowerLoss,
         Fault::Partition,
         Fault::PartitionOut,
         Fault::PartitionIn,
@@ -54,6 +57,7 @@ impl Fault {
             Fault::KillAll => "kill -9 of daemon and guard".to_owned(),
             Fault::Freeze(span) => format!("SIGSTOP of all, {} s, SIGCONT", span.as_secs()),
             Fault::CutLink => "link cut".to_owned(),
+            Fault::PowerLoss => "power lost".to_owned(),
             Fault::Partition => "partition from its peers".to_owned(),
             Fault::PartitionOut => "one-way, holder to peers cut".to_owned(),
             Fault::PartitionIn => "one-way, peers to holder cut".to_owned(),
@@ -79,6 +83,10 @@ impl Fault {
             Fault::KillAll => cluster.daemon(holder)?.kill_tree(),
             Fault::Freeze(_) => cluster.daemon(holder)?.freeze_tree(),
             Fault::CutLink => cluster.lan.link_down(host, End::Bridge),
+            Fault::PowerLoss => {
+                cluster.lan.link_down(host, End::Bridge)?;
+                cluster.daemon(holder)?.kill_tree()
+            }
             Fault::Partition => cluster.lan.partition(&[host], &others),
             Fault::PartitionOut => cluster.lan.cut(&[host], &others, crate::Traffic::All),
             Fault::PartitionIn => cluster.lan.cut(&others, &[host], crate::Traffic::All),
@@ -108,6 +116,7 @@ impl Fault {
             }
             Fault::KillDaemon
             | Fault::KillAll
+            | Fault::PowerLoss
             | Fault::KillLeader
             | Fault::Move
             | Fault::Terminate
@@ -122,9 +131,11 @@ impl Fault {
                 cluster.daemon(holder)?.thaw_tree();
                 Ok(())
             }
-            Fault::CutLink | Fault::Partition | Fault::PartitionOut | Fault::PartitionIn => {
-                cluster.lan.heal_all()
-            }
+            Fault::CutLink
+            | Fault::PowerLoss
+            | Fault::Partition
+            | Fault::PartitionOut
+            | Fault::PartitionIn => cluster.lan.heal_all(),
             Fault::Drain => {
                 let up = cluster.any_up()?;
                 cluster.cli(up, &["undrain", &cluster.nodes()[holder].name]).map(drop)
