@@ -72,9 +72,8 @@ pub fn clear(journal: &Path) -> Result<(), BalancerError> {
     }
     let (left, unstopped) = match Ipvs::open() {
         Ok(mut ipvs) => {
-            let left = ipvs.retire(&Table::new(), journal.keys())?;
             let stopped = if journal.has_sync() { ipvs.stop_sync() } else { Ok(()) };
-            (left, stopped.err())
+            (ipvs.retire(&Table::new(), journal.keys())?, stopped.err())
         }
         Err(kernel::Error::NoIpvs) => (Failures::new(), None),
         Err(error) => return Err(error.into()),

@@ -108,8 +108,13 @@ impl Ipvs {
         Ok(failures)
     }
 
-    /// Stops the sync daemons, even if another program started them.
-    pub(crate) fn stop_sync(&mut self) -> Result<(), Error> {
+    /// Stops the sync daemons, even if another program started them. Do it before removing the
+    /// services: a connection that arrives without its service gets no real server, and with TUN the
+    /// kernel drops every later packet from that client port.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn stop_sync(&mut self) -> Result<(), Error> {
         self.set_sync(None, true)
     }
 

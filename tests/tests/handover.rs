@@ -75,6 +75,11 @@ fn connections_survive_a_move_a_drain_and_a_stop() -> Result<()> {
         survive(cluster, "drain", |cluster, holder| {
             cluster.cli(holder, &["drain", &name(cluster, holder)]).map(drop)
         })?;
-        survive(cluster, "SIGTERM", Cluster::stop)
+        survive(cluster, "SIGTERM", |cluster, holder| {
+            cluster.stop(holder)?;
+            let daemons = cluster.nodes()[holder].host.run("ipvsadm", &["--list", "--daemon"])?;
+            assert_eq!(daemons, "", "it would collect connections without their real servers");
+            Ok(())
+        })
     })
 }

@@ -271,8 +271,16 @@ impl VirtualServers {
         }
     }
 
-    /// Removes all of this node's services, as the daemon stops.
+    /// Ends connection sync and removes all of this node's services, as the daemon stops.
     pub(crate) fn end(&mut self) {
+        if self.journal.has_sync()
+            && let Some((_, Balancer::Ipvs(ipvs))) = &mut self.balancer
+        {
+            match ipvs.stop_sync() {
+                Ok(()) => drop(self.journal.note_sync(false)),
+                Err(error) => tracing::warn!(%error, "connections are still copied"),
+            }
+        }
         self.table.clear();
         self.retire();
     }
