@@ -172,8 +172,17 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             >,
         >,
     ) -> Result<(), MembershipError> {
-        match tokio::time::timeout(CHANGE_LIMIT, change).await {
-            Ok(Ok(_)) => Ok(()),
+        let mut metrics = self.engine().raft.server_metrics();
+        let shown = async {
+            let done = Some(change.await?.log_id);
+            // openraft answers before it updates the metrics that `members` reads.
+            while *metrics.borrow_and_update().membership_config.log_id() < done
+                && metrics.changed().await.is_ok()
+            {}
+            Ok(())
+        };
+        match tokio::time::timeout(CHANGE_LIMIT, shown).await {
+            Ok(Ok(())) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 Err(MembershipError::NotLeader { leader: forward.leader_id.map(NodeId) })
             }
