@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use leasehold_dataplane::real::{Mode, Use};
 use leasehold_dataplane::realserver::RealServers;
+use leasehold_lab::until;
 use leasehold_lab::vm::with_module;
 use nix::sched::{CloneFlags, unshare};
 
@@ -80,7 +82,8 @@ fn a_route_over_a_dead_wire_comes_back() {
     ip("route add default via 10.89.0.1 dev eth1 metric 100");
     ip("link set far1 down");
     let dead = || routes().iter().any(|route| route.ends_with("linkdown"));
-    assert!(dead(), "{:?}", routes());
+    // The kernel notices a lost carrier a moment later.
+    until("the route to be dead", Duration::from_secs(5), || dead().then_some(())).expect("it is");
     let mut servers = open(state.path());
     servers.up(vip(), nat("10.88.0.254")).expect("it can be");
     servers.down(vip()).expect("it can be");
