@@ -223,7 +223,7 @@ impl Ipvs {
 
 /// With this setting, IPVS balances nothing while a backup daemon runs.
 fn is_backup_only() -> bool {
-    std::fs::read_to_string("/proc/sys/net/ipv4/vs/backup_only").is_ok_and(|is| is.trim() != "0")
+    crate::sysctl::IpvsSwitch("backup_only").is_on().unwrap_or(false)
 }
 
 /// Whether a delete failed because the service, or its whole address family, does not exist.

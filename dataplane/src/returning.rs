@@ -3,35 +3,33 @@
 //! It applies to all services of the network namespace. If we change it, the journal records that,
 //! so that it is restored even if the daemon dies.
 
-use std::fs;
 use std::io;
 
 use leasehold_dataplane_core::service::{Returning, Table, returning};
 
 use crate::Journal;
+use crate::sysctl::IpvsSwitch;
 
-const SETTING: &str = "/proc/sys/net/ipv4/vs/expire_quiescent_template";
+const SETTING: IpvsSwitch = IpvsSwitch("expire_quiescent_template");
 
 /// Sets the sysctl as the services of `table` need, if we may. `others` is true if persistent
 /// services that are not ours exist. Returns a warning if it could not be set.
 pub fn follow(table: &Table, others: bool, journal: &mut Journal) -> Option<String> {
     // Without IPVS the sysctl does not exist.
-    let is_on = fs::read_to_string(SETTING).ok()?.trim() != "0";
+    let is_on = SETTING.is_on().ok()?;
     let done = match returning(table, others, is_on, journal.chooses_anew()) {
         Returning::Leave => return None,
         Returning::Shared => Err(io::Error::other("persistent services of others are here, too")),
         Returning::Choose => {
             // Record it first: an unrecorded change would never be undone.
-            let done = journal.note_choosing_anew(true).and_then(|()| fs::write(SETTING, "1"));
+            let done = journal.note_choosing_anew(true).and_then(|()| SETTING.set(true));
             if done.is_err() {
                 // If this write fails, the next pass reports it.
                 let _ = journal.note_choosing_anew(false);
             }
             done
         }
-        Returning::GiveBack => {
-            fs::write(SETTING, "0").and_then(|()| journal.note_choosing_anew(false))
-        }
+        Returning::GiveBack => SETTING.set(false).and_then(|()| journal.note_choosing_anew(false)),
     };
     let why = done.err()?;
     Some(format!(

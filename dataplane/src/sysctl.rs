@@ -2,6 +2,7 @@
 //! VIP would do harm: `promote_secondaries`, and `arp_ignore` for shared VIPs.
 
 use std::path::PathBuf;
+use std::{fmt, fs, io};
 
 use leasehold_model::Family;
 
@@ -12,6 +13,26 @@ pub struct Finding {
     pub is: String,
     pub should_be: &'static str,
     pub why: &'static str,
+}
+
+/// A setting of IPVS that is on or off, by its name in `net.ipv4.vs`. It exists only with IPVS.
+pub(crate) struct IpvsSwitch(pub(crate) &'static str);
+
+impl IpvsSwitch {
+    pub(crate) fn is_on(&self) -> io::Result<bool> {
+        Ok(fs::read_to_string(self.to_string())?.trim() != "0")
+    }
+
+    pub(crate) fn set(&self, on: bool) -> io::Result<()> {
+        fs::write(self.to_string(), if on { "1" } else { "0" })
+    }
+}
+
+/// Its path.
+impl fmt::Display for IpvsSwitch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "/proc/sys/net/ipv4/vs/{}", self.0)
+    }
 }
 
 struct Rule {
@@ -52,7 +73,7 @@ pub fn check(interface: &str) -> Vec<Finding> {
 pub fn promote_secondaries(interface: &str) -> bool {
     const NAME: &str = "promote_secondaries";
     let is_set = |of: &str| read(of, NAME).is_some_and(|is| is != "0");
-    is_set(interface) || is_set("all") || std::fs::write(path(interface, NAME), "1").is_ok()
+    is_set(interface) || is_set("all") || fs::write(path(interface, NAME), "1").is_ok()
 }
 
 /// Whether this machine passes on the IPv6 packets that come in by `interface`.
@@ -70,7 +91,7 @@ pub fn refuses_ipv6(interface: &str) -> bool {
 
 fn ipv6(interface: &str, name: &str) -> Option<String> {
     let path = PathBuf::from("/proc/sys/net/ipv6/conf").join(interface).join(name);
-    Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
+    Some(fs::read_to_string(path).ok()?.trim().to_owned())
 }
 
 /// The name of the sysctl that disables forwarding for `family`, if forwarding is off.
@@ -81,7 +102,7 @@ pub fn no_forwarding(family: Family) -> Option<&'static str> {
         Family::Inet6 => "net.ipv6.conf.all.forwarding",
     };
     let path = PathBuf::from("/proc/sys").join(name.replace('.', "/"));
-    let is = std::fs::read_to_string(path).ok()?;
+    let is = fs::read_to_string(path).ok()?;
     (is.trim() == "0").then_some(name)
 }
 
@@ -95,7 +116,7 @@ pub fn drops_detours(interface: &str) -> bool {
 /// Raises `all.arp_ignore` from 0 to 1, for good. True if it did.
 pub fn raise_arp_ignore() -> bool {
     read("all", ARP_IGNORE).is_some_and(|is| is == "0")
-        && std::fs::write(path("all", ARP_IGNORE), "1").is_ok()
+        && fs::write(path("all", ARP_IGNORE), "1").is_ok()
 }
 
 /// Whether `interface` answers ARP for addresses of other interfaces.
@@ -122,7 +143,7 @@ impl Rule {
 }
 
 fn read(interface: &str, name: &str) -> Option<String> {
-    Some(std::fs::read_to_string(path(interface, name)).ok()?.trim().to_owned())
+    Some(fs::read_to_string(path(interface, name)).ok()?.trim().to_owned())
 }
 
 fn path(interface: &str, name: &str) -> PathBuf {

@@ -31,6 +31,8 @@ impl Handover {
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     serial: u64,
+    /// The last request that was carried out.
+    done: u64,
     waiting: BTreeMap<(GroupId, Epoch), Waiting>,
 }
 
@@ -74,10 +76,14 @@ impl Handovers {
         })
     }
 
-    /// Ends the wait of the leases that were sent by a request up to `done`, or are out of time.
-    /// Returns those that were held back.
-    pub(super) fn finish(&mut self, done: u64, now: BootNanos) -> Leases {
-        let over = self.waiting.extract_if(.., |_, one| one.is_over(done, now));
+    pub(super) fn handle_done(&mut self, serial: u64) {
+        self.done = serial;
+    }
+
+    /// Ends the wait of the leases that were sent, or are out of time. Returns those that were held
+    /// back.
+    pub(super) fn finish(&mut self, now: BootNanos) -> Leases {
+        let over = self.waiting.extract_if(.., |_, one| one.is_over(self.done, now));
         over.filter(|(_, one)| one.asked.is_some()).map(|(lease, _)| lease).collect()
     }
 
@@ -101,6 +107,7 @@ mod tests {
         assert_eq!(latest.left(0, now).len(), 2, "the first request was never read");
         assert_eq!(latest.left(1, now), [(second.0, until)].into());
         assert_eq!(latest.left(0, until).len(), 0);
-        assert_eq!(handovers.finish(1, now), [first]);
+        handovers.handle_done(1);
+        assert_eq!(handovers.finish(now), [first]);
     }
 }

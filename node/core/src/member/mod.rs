@@ -123,8 +123,6 @@ pub struct Member {
     causes: BTreeMap<(GroupId, Epoch), Cause>,
     given_up: GivenUp,
     handovers: Handovers,
-    /// The last [`Handover`] that was carried out.
-    handed_over: u64,
     /// The last desired state that was sent out, and when.
     desired: Desired,
     desired_at: BootNanos,
@@ -154,7 +152,6 @@ impl Member {
             causes: BTreeMap::new(),
             given_up: GivenUp::default(),
             handovers: Handovers::default(),
-            handed_over: 0,
             desired: Desired::default(),
             desired_at: BootNanos::default(),
             postponed: None,
@@ -203,7 +200,7 @@ impl Member {
 
     /// The connections of the [`Handover`] of this serial were sent, or could not be.
     pub fn handle_handed_over(&mut self, serial: u64, now: BootNanos) {
-        self.handed_over = serial;
+        self.handovers.handle_done(serial);
         self.advance(false, now);
     }
 
@@ -408,7 +405,7 @@ impl Member {
         if let Some(handover) = self.handovers.hold_back(&mut silent, &self.state) {
             self.kernel(KernelCommand::HandOver(handover));
         }
-        silent.extend(self.handovers.finish(self.handed_over, now));
+        silent.extend(self.handovers.finish(now));
         let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
         for lease in silent {
             let cause = self.causes.get(&lease).copied().unwrap_or(Cause::Stopped);

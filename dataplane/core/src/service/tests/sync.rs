@@ -3,9 +3,9 @@
 use leasehold_model::SyncDaemon;
 
 use super::*;
-use crate::service::sync;
+use crate::service::{Sync, sync};
 
-fn sends(instance: Option<&str>, held: &[u32]) -> bool {
+fn wanted(instance: Option<&str>, held: &[u32]) -> Sync {
     let mut config = config(Vec::new());
     assert_eq!(sync(&config, &groups(), &open(held)), None);
     config.global.lvs_sync_daemon = Some(SyncDaemon {
@@ -17,7 +17,17 @@ fn sends(instance: Option<&str>, held: &[u32]) -> bool {
         ttl: None,
         group: None,
     });
-    sync(&config, &groups(), &open(held)).expect("it is configured").master
+    sync(&config, &groups(), &open(held)).expect("it is configured")
+}
+
+fn sends(instance: Option<&str>, held: &[u32]) -> bool {
+    wanted(instance, held).master
+}
+
+#[test]
+fn any_lease_makes_a_director_serve_even_if_another_sends() {
+    assert!(wanted(Some("left"), &[2]).serves);
+    assert!(!wanted(None, &[]).serves);
 }
 
 #[test]
