@@ -19,6 +19,9 @@ use super::{KernelThread, is_among};
 /// The most own addresses that a report lists, since every renewal carries the report.
 const OWN_NAMED: usize = 32;
 
+/// By instance: whether its trial passed, or why not.
+type Outcomes = BTreeMap<String, Result<(), String>>;
+
 impl KernelThread {
     /// The bindings that the kernel lacks; all of them if any interface is not fenced.
     pub(super) async fn missing(&mut self, bindings: &[Binding]) -> anyhow::Result<Vec<Binding>> {
@@ -191,13 +194,12 @@ impl KernelThread {
         if due.is_empty() {
             return Ok(());
         }
-        let tried = self.attempt(&due).await?;
+        let mut outcomes = self.attempt(&due).await?;
         for name in due {
-            let Some(failed) = &tried else {
+            let Some(outcome) = outcomes.remove(&name) else {
                 self.unable.postpone(&name, now);
                 continue;
             };
-            let outcome = failed.get(&name).map_or(Ok(()), |why| Err(why.clone()));
             match &outcome {
                 Ok(()) => tracing::info!("{name} can be served here"),
                 Err(why) if self.unable.why(&name) == Some(why) => {}
@@ -210,19 +212,17 @@ impl KernelThread {
         Ok(())
     }
 
-    /// Binds the VIPs of the instances `names`, and returns the instances that failed, and why.
-    /// `None` if the fence already follows a newer desired state than this thread has seen.
-    async fn attempt(
-        &mut self,
-        names: &[String],
-    ) -> anyhow::Result<Option<BTreeMap<String, String>>> {
+    /// Binds the VIPs of the instances `names`. Leaves out of the result those that can't be judged
+    /// now: their lease is open but an address is not bound, or the fence already follows a newer
+    /// desired state than this thread has seen.
+    async fn attempt(&mut self, names: &[String]) -> anyhow::Result<Outcomes> {
         let desired = self.desired.borrow().clone();
         let state = &desired.state;
         if self.kernel.fence.is_none() {
             // A trial bind would answer clients, so a successful last pass must do as proof.
             let why = "addresses can't be bound or unbound";
-            let failed = names.iter().filter(|_| self.carried_out.is_none());
-            return Ok(Some(failed.map(|name| (name.clone(), why.to_owned())).collect()));
+            let outcome = self.carried_out.as_ref().map(drop).ok_or_else(|| why.to_owned());
+            return Ok(names.iter().map(|name| (name.clone(), outcome.clone())).collect());
         }
         let retiring: BTreeSet<IpAddr> = state.retiring.iter().map(|one| one.vip.address).collect();
         let (mut tried, untried) = (Vec::new(), self.unable.untried());
@@ -252,17 +252,22 @@ impl KernelThread {
         let all = desired.bindings.iter().chain(closed).filter(|one| !left_out(one));
         let all: Vec<Binding> =
             all.filter(|one| !self.is_shared_on_wire(state, one)).cloned().collect();
-        let made = self.kernel.reconcile(&all, &desired.owned, self.valid_lifetime()).await;
-        let missing = match &made {
-            Ok(_) => tried.into_iter().filter(left_out).collect(),
-            Err(DataplaneError::Unfenced { .. }) => return Ok(None),
-            Err(_) => self.missing(&tried).await?,
-        };
-        let why = made.err().map_or("it is being given up".to_owned(), |error| error.to_string());
         let homes = instances_of(&state.config, &self.name);
-        let failed = missing.iter().filter_map(|one| homes.get(&one.vip()));
-        let failed = failed.map(|name| ((*name).to_owned(), why.clone()));
-        Ok(Some(failed.collect()))
+        let home = |one: &Binding| homes.get(&one.vip()).copied();
+        let waiting: BTreeSet<&str> =
+            tried.iter().filter(|one| left_out(one)).filter_map(home).collect();
+        let mut outcomes: Outcomes = names.iter().map(|name| (name.clone(), Ok(()))).collect();
+        match self.kernel.reconcile(&all, &desired.owned, self.valid_lifetime()).await {
+            Ok(_) => {}
+            Err(DataplaneError::Unfenced { .. }) => outcomes.clear(),
+            Err(error) => {
+                let missing = self.missing(&tried).await?;
+                let failed = missing.iter().filter_map(home);
+                outcomes.extend(failed.map(|name| (name.to_owned(), Err(error.to_string()))));
+            }
+        }
+        outcomes.retain(|name, _| !waiting.contains(name.as_str()));
+        Ok(outcomes)
     }
 }
 

@@ -89,7 +89,8 @@ impl Unable {
         }
     }
 
-    /// The trial could not run: an interface is missing or unfit, or a newer desired state is on its way.
+    /// The trial could not run: an interface is missing or unfit, a newer desired state is on its way,
+    /// or the instance has an open lease and is about to be bound or given up.
     pub(super) fn postpone(&mut self, name: &str, now: Instant) {
         let complaint = self.complaints.get_mut(name).map(|one| &mut one.due);
         for due in complaint.into_iter().chain(self.untried.get_mut(name)) {
