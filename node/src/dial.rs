@@ -1,5 +1,7 @@
 //! Connections to peers: with this node's certificate, and never from a VIP.
 
+mod gathered;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +17,8 @@ use leasehold_raft::network::{ChannelError, Channels, Way, over};
 use tokio::net::{TcpStream, lookup_host};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
+
+use gathered::Gathered;
 
 /// For name lookup, TCP and TLS together.
 const ESTABLISHED_WITHIN: Duration = Duration::from_secs(10);
@@ -82,14 +86,18 @@ async fn open(endpoint: Endpoint, sources: Sources, limit: Duration) -> anyhow::
 }
 
 /// Tries each address of the host for `limit`.
-async fn dial(sources: Sources, uri: Uri, limit: Duration) -> io::Result<TokioIo<TcpStream>> {
+async fn dial(
+    sources: Sources,
+    uri: Uri,
+    limit: Duration,
+) -> io::Result<TokioIo<Gathered<TcpStream>>> {
     let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
     let mut failure = io::Error::other(format!("{authority} has no address"));
     for address in lookup_host(authority).await? {
         match tokio::time::timeout(limit, sources.connect(address)).await {
             Ok(Ok(stream)) => {
                 stream.set_nodelay(true)?;
-                return Ok(TokioIo::new(stream));
+                return Ok(TokioIo::new(Gathered::new(stream)));
             }
             Ok(Err(error)) => failure = error,
             Err(late) => failure = late.into(),

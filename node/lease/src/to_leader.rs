@@ -12,6 +12,7 @@ use leasehold_raft::group::Leadership;
 use leasehold_raft::network::{Channels, Connections, Way, tuned};
 use leasehold_raft::state::{Cause, Command};
 use tokio::sync::watch;
+use tonic::transport::Endpoint;
 
 use crate::Group;
 use crate::governor::Handle;
@@ -32,7 +33,7 @@ impl ToLeader {
         Self {
             node: group.node(),
             governor,
-            connections: Arc::new(Connections::new(channels, tuned)),
+            connections: Arc::new(Connections::new(channels, tuned_for_reports)),
             leadership: group.leadership(),
             group: group.clone(),
         }
@@ -99,6 +100,12 @@ impl ToLeader {
         self.connections.forget(|peer| peer != node);
         self.connections.to(node, address, self.group.silence()).ok()
     }
+}
+
+/// A member that holds nothing reports less often than [`tuned`] pings, so each report would come with
+/// a ping. Waiting much longer would keep a hung connection until a holder's lease has ended.
+fn tuned_for_reports(endpoint: Endpoint, silence: Duration) -> Endpoint {
+    tuned(endpoint, silence).http2_keep_alive_interval(silence * 9 / 8)
 }
 
 /// A lease as peers name it.

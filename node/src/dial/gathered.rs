@@ -1,0 +1,57 @@
+//! Sends a small gRPC request in one packet.
+//!
+//! HTTP/2 flushes a request's headers, its body and its end one after another. Without Nagle's
+//! algorithm each is a packet that wakes the peer, and the second makes it send an extra ACK.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+
+/// A stream whose flush first lets the other ready tasks run, until they add nothing or the buffer
+/// is full. It never waits for a timer or for the peer.
+pub(super) struct Gathered<S> {
+    stream: BufWriter<S>,
+    /// Something was written since the last attempt to flush.
+    has_grown: bool,
+}
+
+impl<S: AsyncWrite> Gathered<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self { stream: BufWriter::new(stream), has_grown: false }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.has_grown = true;
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if std::mem::take(&mut self.has_grown) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
