@@ -17,8 +17,9 @@ use super::control::ControlService;
 use super::revise::conflict;
 use super::{disk_space, heard};
 
-const ATTEMPTS: usize = 5;
-const PAUSE: Duration = Duration::from_millis(50);
+/// The pauses between attempts. Together they outlast an election on a LAN, during which a leader
+/// that steps down refuses at once.
+const PAUSES_MS: [u64; 5] = [50, 100, 200, 400, 800];
 
 /// The answer to a change. `None` if nothing was changed and another attempt may succeed.
 pub(super) type Attempt = Result<Option<Response<ApplyResponse>>, Status>;
@@ -41,11 +42,13 @@ pub(super) struct Turn {
 pub(super) async fn persist<F: Future<Output = Attempt>>(
     attempt: impl Fn() -> F,
 ) -> Result<Response<ApplyResponse>, Status> {
-    for _ in 0..ATTEMPTS {
+    let mut pauses = PAUSES_MS.into_iter();
+    loop {
         if let Some(answer) = attempt().await? {
             return Ok(answer);
         }
-        tokio::time::sleep(PAUSE).await;
+        let Some(pause) = pauses.next() else { break };
+        tokio::time::sleep(Duration::from_millis(pause)).await;
     }
     Err(Status::unavailable(
         "not done, nothing changed: no leader kept its majority for long enough; is a majority of \
