@@ -32,6 +32,15 @@ fn sent(cluster: &Cluster, index: usize) -> Result<u64> {
     Ok(link[0]["stats64"]["tx"]["bytes"].as_u64().expect("a counter"))
 }
 
+/// The packets that found the queue of a member's link full.
+fn dropped(cluster: &Cluster, index: usize) -> Result<u64> {
+    let queues = cluster.nodes()[index]
+        .host
+        .run("tc", &["-json", "-stats", "qdisc", "show", "dev", "eth0"])?;
+    let queues: Value = serde_json::from_str(&queues).expect("JSON");
+    Ok(queues[0]["drops"].as_u64().expect("a counter"))
+}
+
 #[test]
 fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> Result<()> {
     let (mut cluster, vip) = serving()?;
@@ -69,6 +78,7 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
     let history = |index| cluster.cli(index, &["history", "--local", "--json"]).ok();
     cluster.wait_for("ds3 to catch up", |_| (history(2)? == history(0)?).then_some(()))?;
     assert!(cluster.cli(2, &["export", "--local"])? == exported);
+    assert_eq!([dropped(&cluster, 0)?, dropped(&cluster, 1)?], [0, 0]);
     assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(0)), []);
     Ok(())
 }

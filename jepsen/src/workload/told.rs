@@ -80,7 +80,7 @@ impl Ear {
             let run = self.runs[self.nth].load(Ordering::Relaxed);
             let asked = async {
                 let mut client = connect(&self.member.data_dir).await.ok()?;
-                let answer = client.status(StatusRequest {}).await.ok()?.into_inner();
+                let answer = client.status(StatusRequest::default()).await.ok()?.into_inner();
                 serde_json::from_str::<Value>(&answer.json).ok()
             };
             let status = tokio::time::timeout(ANSWER_WITHIN, asked).await.ok().flatten();

@@ -63,7 +63,13 @@ pub(crate) struct ControlService {
 
 #[tonic::async_trait]
 impl Control for ControlService {
-    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    async fn status(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<StatusResponse>, Status> {
+        if request.get_ref().members_only {
+            return Ok(Response::new(StatusResponse { json: self.view.members() }));
+        }
         // The leader is asked only if it has something to explain.
         let presence = self.view.presence();
         let is_whole = presence.instances().iter().all(|(.., lease)| presence.is_served(lease));

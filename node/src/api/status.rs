@@ -75,10 +75,6 @@ impl View {
     pub(crate) fn status(&self, outlook: Option<&Outlook>) -> serde_json::Result<String> {
         let presence = self.presence();
         let state = &presence.state;
-        let leadership = self.group.leadership().borrow().clone();
-        let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
-        let last_leader = last_leader.map(|one| &one.name);
-        let heard_ms = self.group.leader_heard_ago().map(|ago| ago.as_millis());
         let witnesses = self.witnesses(state);
         // Copies, so that no writer is blocked while the document is serialized.
         let vrrp = self.vrrp.borrow().clone();
@@ -93,6 +89,29 @@ impl View {
             loads: &loads,
             witnesses: &witnesses,
         };
+        let mut rest = self.membership(&presence, &witnesses, outlook);
+        rest["instances"] = self.instances(&presence, &vrrp, outlook).into();
+        rest["vrrp_unknown"] = json!(by_reason(&vrrp.unknown));
+        serde_json::to_string(&Document { rest, virtual_servers })
+    }
+
+    /// The document without the parts that grow with the configuration.
+    pub(super) fn members(&self) -> String {
+        let presence = self.presence();
+        self.membership(&presence, &self.witnesses(&presence.state), None).to_string()
+    }
+
+    fn membership(
+        &self,
+        presence: &Presence,
+        witnesses: &[Witness<'_>],
+        outlook: Option<&Outlook>,
+    ) -> Value {
+        let state = &presence.state;
+        let leadership = self.group.leadership().borrow().clone();
+        let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
+        let last_leader = last_leader.map(|one| &one.name);
+        let heard_ms = self.group.leader_heard_ago().map(|ago| ago.as_millis());
         let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
             json!({
                 "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
@@ -101,7 +120,7 @@ impl View {
         });
         let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
         let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
-        let rest = json!({
+        json!({
             "cluster": {
                 "id": state.cluster, "leader": last_leader.filter(|_| self.group.has_leader()),
                 "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
@@ -116,11 +135,8 @@ impl View {
                 "notice": self.address.notice(), "disk_full": full,
                 "lacks": ways.map(|ways| placement::complaints(&ways, name)),
             },
-            "nodes": self.nodes(&presence, &witnesses, outlook),
-            "instances": self.instances(&presence, &vrrp, outlook),
-            "vrrp_unknown": by_reason(&vrrp.unknown),
-        });
-        serde_json::to_string(&Document { rest, virtual_servers })
+            "nodes": self.nodes(presence, witnesses, outlook),
+        })
     }
 
     fn nodes(

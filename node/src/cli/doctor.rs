@@ -21,7 +21,7 @@ pub(super) fn doctor(target: &Target, args: &Doctor) -> anyhow::Result<()> {
         return remove(target, path);
     }
     let told = target.call(async |mut client| {
-        let status = client.status(StatusRequest {}).await?.into_inner().json;
+        let status = client.status(StatusRequest::default()).await?.into_inner().json;
         let toml =
             client.export(ExportRequest { local: true, revision: None }).await?.into_inner().toml;
         Ok((status, toml))

@@ -71,7 +71,8 @@ enum Standing {
 }
 
 fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
-    let status = target.call(async |mut client| client.status(StatusRequest {}).await);
+    let status =
+        target.call(async |mut client| client.status(StatusRequest { members_only: true }).await);
     let status = status.with_context(|| {
         format!(
             "{name} can't say that it leaves; without its daemon: `leasehold member remove {name}` \

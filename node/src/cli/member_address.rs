@@ -72,7 +72,7 @@ fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(async {
         let Ok(channel) = dial::from_command(endpoint).await else { return false };
-        ControlClient::new(channel).status(StatusRequest {}).await.is_ok()
+        ControlClient::new(channel).status(StatusRequest { members_only: true }).await.is_ok()
     }))
 }
 

@@ -94,7 +94,7 @@ fn fetch(target: &Target) -> anyhow::Result<Value> {
 }
 
 fn fetch_text(target: &Target) -> anyhow::Result<String> {
-    let answer = target.call(async |mut client| client.status(StatusRequest {}).await)?;
+    let answer = target.call(async |mut client| client.status(StatusRequest::default()).await)?;
     Ok(answer.into_inner().json)
 }
 

@@ -27,7 +27,8 @@ pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
             table(&serde_json::from_str(&json)?)
         });
     }
-    let status = target.call(async |mut client| client.status(StatusRequest {}).await)?;
+    let status = target
+        .call(async |mut client| client.status(StatusRequest { members_only: true }).await)?;
     let status: Value = serde_json::from_str(&status.get_ref().json)?;
     let timing = &status["cluster"]["timing"];
     ensure!(timing.is_object(), "this daemon is of an earlier version: restart it first");

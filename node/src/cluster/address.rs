@@ -268,7 +268,7 @@ impl Keeper {
         for (peer, address) in peers {
             let asked = async {
                 let mut client = ControlClient::new(self.connect(*peer, address).await.ok()?);
-                let answer = client.status(StatusRequest {}).await.ok()?;
+                let answer = client.status(StatusRequest { members_only: true }).await.ok()?;
                 serde_json::from_str::<Value>(&answer.into_inner().json).ok()
             };
             let Ok(Some(status)) = timeout(ANSWER_WITHIN, asked).await else { continue };
