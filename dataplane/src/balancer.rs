@@ -109,17 +109,26 @@ fn clear_nftables() {
 }
 
 impl Balancer {
-    /// Opens the configured balancer, and removes our services from the other one.
+    /// Opens the configured balancer, and removes our services from the other one. With `end_sync`,
+    /// leaving IPVS also stops its sync daemons.
     ///
     /// # Errors
     /// If this kernel lacks that balancer.
-    pub fn open_alone(choice: Dataplane, owned: &BTreeSet<Key>) -> Result<Self, BalancerError> {
+    pub fn open_alone(
+        choice: Dataplane,
+        owned: &BTreeSet<Key>,
+        end_sync: bool,
+    ) -> Result<Self, BalancerError> {
         let opened = Self::open(choice)?;
         match &opened {
             Self::Ipvs(_) => clear_nftables(),
             // Only if IPVS is already loaded: do not load it just to clean up.
             Self::Nftables(_) if Path::new("/proc/net/ip_vs").exists() => {
-                let left = Ipvs::open()?.retire(&Table::new(), owned)?;
+                let mut ipvs = Ipvs::open()?;
+                if end_sync {
+                    ipvs.stop_sync()?;
+                }
+                let left = ipvs.retire(&Table::new(), owned)?;
                 if let Some((key, why)) = left.into_iter().next() {
                     return Err(BalancerError::Left(key, why));
                 }

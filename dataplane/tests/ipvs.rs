@@ -156,7 +156,7 @@ fn an_nft_that_fails_does_not_stop_ipvs() -> Result<()> {
         }
         let pass = Pass::new(&["-t 10.0.0.1:80"]);
         let owned: BTreeSet<Key> = pass.table.keys().copied().collect();
-        let mut balancer = Balancer::open_alone(Dataplane::Ipvs, &owned).map_err(any)?;
+        let mut balancer = Balancer::open_alone(Dataplane::Ipvs, &owned, false).map_err(any)?;
         assert_eq!(pass.put(&mut balancer)?.failures.len(), 0);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");

@@ -31,6 +31,17 @@ fn config() -> String {
     .concat()
 }
 
+fn sync_daemons(cluster: &Cluster, index: usize) -> Result<String> {
+    cluster.nodes()[index].host.run("ipvsadm", &["--list", "--daemon"])
+}
+
+/// Waits until a director listens for connections, or runs no sync daemon at all.
+fn wait_for_sync(cluster: &Cluster, index: usize, listens: bool) -> Result<()> {
+    let what = if listens { "a backup daemon" } else { "no sync daemon" };
+    let is_so = |all: &String| if listens { all.contains("backup") } else { all.is_empty() };
+    until(what, LATER, || sync_daemons(cluster, index).ok().filter(is_so)).map(drop)
+}
+
 /// Connects to each VIP, has the holder give way, and only then sends the requests. The kernel syncs
 /// a connection from its third packet, and these have had two.
 fn survive(
@@ -68,6 +79,7 @@ fn connections_survive_a_move_a_drain_and_a_stop() -> Result<()> {
         let _tunnel = RealServer::start(&cluster.lan, "tunnel", 12, TUNNEL, Mode::Tunnel)?;
         cluster.client.sysctl("net.ipv4.conf.all.rp_filter", "0")?;
         cluster.apply("toml", &config())?;
+        (0..3).try_for_each(|index| wait_for_sync(cluster, index, true))?;
         let name = |cluster: &Cluster, nth: usize| cluster.nodes()[nth % 3].name.clone();
         survive(cluster, "move", |cluster, holder| {
             cluster.cli(holder, &["move", INSTANCE, "--to", &name(cluster, holder + 1)]).map(drop)
@@ -77,9 +89,24 @@ fn connections_survive_a_move_a_drain_and_a_stop() -> Result<()> {
         })?;
         survive(cluster, "SIGTERM", |cluster, holder| {
             cluster.stop(holder)?;
-            let daemons = cluster.nodes()[holder].host.run("ipvsadm", &["--list", "--daemon"])?;
+            let daemons = sync_daemons(cluster, holder)?;
             assert_eq!(daemons, "", "it would collect connections without their real servers");
             Ok(())
         })
+    })
+}
+
+#[test]
+fn sync_ends_where_the_services_leave_ipvs() -> Result<()> {
+    with_module("ip_vs", "sync_ends_where_the_services_leave_ipvs", || {
+        let site = NatSite::start()?;
+        let cluster = &site.cluster;
+        cluster.apply("toml", &config())?;
+        (0..3).try_for_each(|index| wait_for_sync(cluster, index, true))?;
+        cluster.cli(0, &["member", "remove", "ds3"])?;
+        wait_for_sync(cluster, 2, false)?;
+        let nat = NatSite::config("rr", [1, 1, 1], "");
+        cluster.apply("toml", &format!("[global]\ndataplane = \"nftables\"\n{nat}"))?;
+        (0..2).try_for_each(|index| wait_for_sync(cluster, index, false))
     })
 }

@@ -158,7 +158,9 @@ impl VirtualServers {
     fn carry_out(&mut self, desired: &Desired, shared: &[Key]) -> BTreeMap<GroupId, String> {
         let config = &desired.state.config;
         let open = desired.open.keys().copied().collect();
-        let sync = service::sync(config, &desired.state.groups, &open);
+        // Only a member has the services that synced connections need: see `served_here`.
+        let is_member = desired.state.members.contains_key(&self.node);
+        let sync = service::sync(config, &desired.state.groups, &open).filter(|_| is_member);
         let wishes = Wishes {
             table: &self.table,
             owned: self.journal.keys(),
@@ -301,7 +303,7 @@ fn put(
 ) -> Result<Done, BalancerError> {
     let mut opened = match balancer.take().filter(|(is, _)| *is == choice) {
         Some((_, opened)) => opened,
-        None => Balancer::open_alone(choice, wishes.owned)?,
+        None => Balancer::open_alone(choice, wishes.owned, wishes.end_sync)?,
     };
     let done = opened.put(wishes, drains, boot_now())?;
     *balancer = Some((choice, opened));
