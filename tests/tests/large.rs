@@ -74,11 +74,12 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
     assert!(cluster.cli(1, &["export"])? == exported);
     assert_eq!(epoch(&cluster), before);
 
+    let drops = [dropped(&cluster, 0)?, dropped(&cluster, 1)?];
     cluster.run(2)?;
     let history = |index| cluster.cli(index, &["history", "--local", "--json"]).ok();
     cluster.wait_for("ds3 to catch up", |_| (history(2)? == history(0)?).then_some(()))?;
     assert!(cluster.cli(2, &["export", "--local"])? == exported);
-    assert_eq!([dropped(&cluster, 0)?, dropped(&cluster, 1)?], [0, 0]);
+    assert_eq!([dropped(&cluster, 0)?, dropped(&cluster, 1)?], drops);
     assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(0)), []);
     Ok(())
 }

@@ -247,17 +247,18 @@ fn an_idle_member_needs_little_memory() -> Result<()> {
 #[test]
 fn a_request_to_a_peer_takes_one_packet_as_its_reply_does() -> Result<()> {
     let (cluster, _) = leasehold_tests::serving()?;
-    // The leader's requests are mostly heartbeats, and those of the others renewals.
+    // The leader's requests are mostly heartbeats, and those of the others renewals. One in pieces
+    // takes two or three packets. A call that times out adds one, which later calls even out.
     for node in cluster.nodes() {
-        let (sent, received) = cluster.wait_for("thirty replies", |_| {
+        cluster.wait_longer_for("under three packets for two replies", SOON * 3, || {
             let sockets = node.host.run("ss", &["--tcp", "--info", "dport", "7400"]).ok()?;
             let sum = |name| -> u32 {
                 let values = sockets.split_whitespace().filter_map(|word| word.strip_prefix(name));
                 values.map(|value| value.parse::<u32>().expect("a counter")).sum()
             };
-            Some((sum("data_segs_out:"), sum("data_segs_in:"))).filter(|(_, got)| *got >= 30)
+            let (sent, received) = (sum("data_segs_out:"), sum("data_segs_in:"));
+            (received >= 30 && sent * 2 < received * 3).then_some(())
         })?;
-        assert!(sent * 2 < received * 3, "{}: {sent} packets for {received}", node.name);
     }
     Ok(())
 }

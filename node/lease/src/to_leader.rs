@@ -102,10 +102,11 @@ impl ToLeader {
     }
 }
 
-/// A member that holds nothing reports less often than [`tuned`] pings, so each report would come with
-/// a ping. Waiting much longer would keep a hung connection until a holder's lease has ended.
+/// Gives a hung connection up as soon as [`tuned`] does, but pings later. In the default profile, each
+/// report of a member that holds nothing would otherwise bring a ping.
 fn tuned_for_reports(endpoint: Endpoint, silence: Duration) -> Endpoint {
-    tuned(endpoint, silence).http2_keep_alive_interval(silence * 9 / 8)
+    let (ping_after, answer_within) = (silence * 9 / 8, silence * 5 / 8);
+    tuned(endpoint, silence).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)
 }
 
 /// A lease as peers name it.

@@ -17,8 +17,8 @@ use super::control::ControlService;
 use super::revise::conflict;
 use super::{disk_space, heard};
 
-/// The pauses between attempts. Together they outlast an election on a LAN, during which a leader
-/// that steps down refuses at once.
+/// The pauses between attempts. A leader that is stepping down refuses at once, so they alone must
+/// outlast an election on a LAN.
 const PAUSES_MS: [u64; 5] = [50, 100, 200, 400, 800];
 
 /// The answer to a change. `None` if nothing was changed and another attempt may succeed.

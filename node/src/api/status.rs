@@ -95,7 +95,7 @@ impl View {
         serde_json::to_string(&Document { rest, virtual_servers })
     }
 
-    /// The document without the parts that grow with the configuration.
+    /// The document without instances and virtual servers.
     pub(super) fn members(&self) -> String {
         let presence = self.presence();
         self.membership(&presence, &self.witnesses(&presence.state), None).to_string()

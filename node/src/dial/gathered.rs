@@ -3,14 +3,15 @@
 //! HTTP/2 flushes a request's headers, its body and its end one after another. Without Nagle's
 //! algorithm each is a packet that wakes the peer, and the second makes it send an extra ACK.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 /// A stream whose flush first lets the other ready tasks run, until they add nothing or the buffer
-/// is full. It never waits for a timer or for the peer.
+/// is full. It never waits for a timer or for the peer. What is not flushed is lost with the
+/// stream, as a fatal TLS alert is.
 pub(super) struct Gathered<S> {
     stream: BufWriter<S>,
     /// Something was written since the last attempt to flush.
@@ -43,8 +44,22 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.has_grown = true;
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if std::mem::take(&mut self.has_grown) {
+            // Yield, so that the rest of the request can be written.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

@@ -144,6 +144,8 @@ def conversation(channel):
     control = control_pb2_grpc.ControlStub(channel)
     status = json.loads(ask(control.Status, control_pb2.StatusRequest()).json)
     assert len(status["nodes"]) == 3, status
+    brief = json.loads(ask(control.Status, control_pb2.StatusRequest(members_only=True)).json)
+    assert sorted(brief) == ["cluster", "node", "nodes"] and len(brief["nodes"]) == 3, brief
     print("status of cluster", status["cluster"]["id"])
 
     before = ask(control.Export, control_pb2.ExportRequest())
