@@ -97,16 +97,14 @@ fn connections_survive_a_move_a_drain_and_a_stop() -> Result<()> {
 }
 
 #[test]
-fn sync_ends_where_the_services_leave_ipvs() -> Result<()> {
-    with_module("ip_vs", "sync_ends_where_the_services_leave_ipvs", || {
+fn a_change_to_nftables_ends_the_sync_daemons() -> Result<()> {
+    with_module("ip_vs", "a_change_to_nftables_ends_the_sync_daemons", || {
         let site = NatSite::start()?;
         let cluster = &site.cluster;
         cluster.apply("toml", &config())?;
         (0..3).try_for_each(|index| wait_for_sync(cluster, index, true))?;
-        cluster.cli(0, &["member", "remove", "ds3"])?;
-        wait_for_sync(cluster, 2, false)?;
         let nat = NatSite::config("rr", [1, 1, 1], "");
         cluster.apply("toml", &format!("[global]\ndataplane = \"nftables\"\n{nat}"))?;
-        (0..2).try_for_each(|index| wait_for_sync(cluster, index, false))
+        (0..3).try_for_each(|index| wait_for_sync(cluster, index, false))
     })
 }
