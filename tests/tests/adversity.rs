@@ -1,5 +1,5 @@
-//! What must move no lease and lose no change: crowds of callers, a time of day that jumps, and a
-//! log that nobody reads. Full disks are in `durability.rs`.
+//! What must move no lease and lose no change: crowds of callers, a time of day that jumps, a log
+//! that nobody reads, and changes that affect all directors alike. Full disks are in `durability.rs`.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,7 +16,7 @@ const CROWD: usize = 200;
 /// The holder does not lead, so that its lease depends on the network, and its calls are forwarded.
 const HOLDER: usize = 0;
 
-/// With so many virtual servers, which are on no VIP and so in no kernel.
+/// With so many virtual servers, which are on no VIP and so get no traffic.
 fn document(servers: u16) -> String {
     let server = |port| {
         format!(
@@ -138,6 +138,30 @@ fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
             assert_eq!(cluster.daemon(index)?.output(), [""; 0], "its log goes nowhere");
         }
         (1..=3).try_for_each(|servers| is_changed_and_renewed(cluster, servers))
+    })
+}
+
+#[test]
+fn a_change_that_affects_all_directors_alike() -> Result<()> {
+    // Each director gains 100, the holder last.
+    let script = "track_script = { well = 100 }\n\
+                  [script.well]\nscript = '/bin/true'\ntimeout_ms = 5000\ninit_fail = true\n\
+                  script_at.ds1 = '/bin/sleep 0.5'\n";
+    moves_no_lease(&Plan::new(find_binary()?), |cluster| {
+        let reported_by = |count, what: &str| {
+            cluster.wait_for(&format!("`{what}` of {count} directors"), |this| {
+                let told = this.cli(HOLDER, &["explain", INSTANCE]).ok()?;
+                (told.matches(what).count() == count).then_some(())
+            })
+        };
+        // Without forwarding, a NAT service impairs each director.
+        cluster.nodes().iter().try_for_each(|one| one.host.sysctl("net.ipv4.ip_forward", "0"))?;
+        for (servers, impaired) in [(1, 3), (0, 0)].repeat(3) {
+            cluster.apply("toml", &document(servers))?;
+            reported_by(impaired, "ip_forward is 0")?;
+        }
+        cluster.apply("toml", &(document(0) + script))?;
+        reported_by(3, "+100")
     })
 }
 

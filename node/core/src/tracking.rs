@@ -21,7 +21,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, Eligibility, Instance, OWNER, Tracking, Weight};
+use leasehold_model::{Config, Eligibility, Instance, OWNER, Revision, Tracking, Weight};
 
 pub use counting::{Quorum, Streak};
 pub use reading::{ProcessName, number, oddity};
@@ -108,7 +108,9 @@ pub fn foresee(before: &Config, after: &Config, director: &str, now: &Eligibilit
         [before, after].map(|config| judge_part(config, director, &facts, &BTreeMap::new(), part));
     let mut report = now.clone();
     report.untried.clear();
+    (report.tracked, report.services_checked) = (None, None);
     report.ways.take_if(|ways| ways.looking);
+    report.ways.iter_mut().for_each(|ways| ways.revision = Revision(u64::MAX));
     for (name, new) in new {
         let old = old.remove(&name).unwrap_or_default();
         let delta = report.priority_delta.entry(name.clone()).or_default();

@@ -130,6 +130,8 @@ impl Services {
         self.inputs.eligibility.send_if_modified(|one| {
             let differs = one.impaired != now;
             one.impaired = now;
+            // A new revision alone can go with the next regular renewal.
+            one.services_checked = Some(self.rehearsals.revision());
             differs
         });
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane::rehearse;
 use leasehold_dataplane::service::{self, Health, Key, Service, Table};
-use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol};
+use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol, Revision};
 use leasehold_raft::state::State;
 
 /// In a burst of changes, the search for new kinds uses about `1 / SEARCH_SHARE` of the time.
@@ -31,6 +31,7 @@ struct Kind {
 #[derive(Debug, Default)]
 pub(super) struct Rehearsals {
     config: Arc<Config>,
+    revision: Revision,
     searched: Option<Instant>,
     took: Duration,
     /// Each kind that was rehearsed, and why it failed if it did.
@@ -44,6 +45,11 @@ impl Rehearsals {
         self.groups.iter().map(|(group, why)| (*group, why.as_str()))
     }
 
+    /// The latest revision that [`groups`](Self::groups) accounts for.
+    pub(super) fn revision(&self) -> Revision {
+        self.revision
+    }
+
     pub(super) fn follow(&mut self, state: &State) {
         let config = &state.config;
         if config.virtual_servers.is_empty()
@@ -54,9 +60,16 @@ impl Rehearsals {
         let since = self.searched.map_or(Duration::MAX, |at| at.elapsed());
         let is_new = !Arc::ptr_eq(config, &self.config) && since >= self.took * SEARCH_SHARE;
         let is_retry = !self.groups.is_empty() && since >= RETRY_EVERY;
-        if config.virtual_servers.is_empty() || !(is_new || is_retry) {
-            return;
+        if !config.virtual_servers.is_empty() && (is_new || is_retry) {
+            self.search(state);
         }
+        if config.virtual_servers.is_empty() || Arc::ptr_eq(config, &self.config) {
+            self.revision = state.revision;
+        }
+    }
+
+    fn search(&mut self, state: &State) {
+        let config = &state.config;
         let begun = Instant::now();
         (self.config, self.searched) = (config.clone(), Some(begun));
         let all = state.groups.values().copied().collect();

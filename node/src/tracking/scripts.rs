@@ -28,6 +28,8 @@ struct Running {
     job: Result<Job, WordsError>,
     interval: Duration,
     streak: Streak,
+    /// With `init_fail`, the streak has a verdict before this is true.
+    has_run: bool,
     /// The failure that last made the script count as failed.
     why: String,
     /// Why the last run could not be started at all.
@@ -75,6 +77,7 @@ impl Scripts {
             }
             let same = known.filter(|known| words(&known.job) == words(&job));
             let unusable = same.and_then(|same| same.unusable.clone());
+            let has_run = same.is_some_and(|same| same.has_run);
             let (streak, why) = match same {
                 Some(same) => (same.streak, same.why.clone()),
                 None if script.init_fail => {
@@ -86,7 +89,8 @@ impl Scripts {
             let again = repeat(name.clone(), self.tasks, job.clone(), interval, tell.clone());
             let alive = Alive(tokio::spawn(again).abort_handle());
             let task = self.tasks;
-            let one = Running { task, job, interval, streak, why, unusable, _alive: alive };
+            let one =
+                Running { task, job, interval, streak, has_run, why, unusable, _alive: alive };
             self.running.insert(name.clone(), one);
         }
     }
@@ -109,6 +113,7 @@ impl Scripts {
         if one.unusable.take().is_some() {
             tracing::info!(script = %name, "the script can be started, and counts again");
         }
+        one.has_run = true;
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
         if one.streak.handle_result(good, script.rise, script.fall) {
@@ -122,7 +127,8 @@ impl Scripts {
     }
 
     pub(super) fn conditions(&self) -> BTreeMap<String, Condition> {
-        let condition = |one: &Running| match (&one.unusable, one.streak.well()) {
+        let well = |one: &Running| one.streak.well().filter(|_| one.has_run);
+        let condition = |one: &Running| match (&one.unusable, well(one)) {
             (Some(why), _) => Condition::Unusable(why.clone()),
             (None, None) => Condition::Unknown,
             (None, Some(true)) => Condition::Well,

@@ -96,6 +96,10 @@ pub struct Eligibility {
     /// program, with the reason. It gets them only if no other director does better.
     #[serde(default)]
     pub impaired: BTreeMap<String, String>,
+    /// The latest revision whose virtual servers `impaired` accounts for. `None` if unknown, as in
+    /// a report from an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services_checked: Option<Revision>,
     /// The first few permanent addresses of the director's machine. Using one as a VIP would cause
     /// an address conflict.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

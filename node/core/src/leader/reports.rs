@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, NodeId, Revision};
+use leasehold_model::{BootNanos, Eligibility, NodeId};
 
 use super::Contact;
 use crate::placement::Lag;
@@ -16,16 +16,6 @@ pub struct Report {
     heard: BootNanos,
     pub(super) contact: Contact,
     pub(super) lag: Lag,
-}
-
-impl Report {
-    /// Whether the member has yet to check scripts, addresses or routes for this revision.
-    pub(super) fn is_undecided(&self, revision: Revision) -> bool {
-        let Eligibility { tracked, untried, ways, .. } = &self.eligibility;
-        tracked.is_some_and(|tracked| tracked < revision)
-            || !untried.is_empty()
-            || ways.as_ref().is_some_and(|ways| ways.looking || ways.revision < revision)
-    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -47,7 +47,6 @@ impl<'a> Situation<'a> {
                     drained: member.drained,
                     report: report.map(|one| &one.eligibility),
                     lag: report.map_or(Lag::None, |one| one.lag),
-                    undecided: report.is_some_and(|one| one.is_undecided(self.state.revision)),
                 }
             })
             .collect()
@@ -65,6 +64,7 @@ impl<'a> Situation<'a> {
                     shares.iter().find(|(_, one)| **one == group).map(|(node, _)| *node)
                 }),
                 members: unit.members,
+                revision: self.state.revision,
                 holder: lease.holder,
                 over: *over,
                 handover: lease.handover,

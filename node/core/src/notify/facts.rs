@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use leasehold_model::{
-    Cause, Config, Eligibility, Epoch, GroupId, Instance, NodeId, Notify, Role, Unit,
+    Cause, Config, Eligibility, Epoch, GroupId, Instance, NodeId, Notify, Revision, Role, Unit,
 };
 
 use super::Kind;
@@ -104,13 +104,13 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
                 role: Role::Director,
                 drained: false,
                 report: Some(report),
-                undecided: false,
                 lag: Lag::None,
             },
             &Slot {
                 group: GroupId(0),
                 name,
                 members: vec![(name, instance)],
+                revision: Revision::default(),
                 owner: None,
                 holder: None,
                 over: true,

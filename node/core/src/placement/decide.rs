@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, GroupId, Lack, NodeId};
 
+use super::contest::Contest;
 use super::shares::{AGREES_WITHIN, Step};
 use super::standing::{Bar, Soundness, Standing};
 use super::{Cause, Decision, Director, Placement, Reach, Slot};
@@ -38,6 +39,8 @@ pub struct Placer {
     /// Each pinned director's best condition since it was pinned. If its condition gets worse, the
     /// group moves despite the pin. A pin to a director that was impaired already is respected.
     pinned_as: BTreeMap<(GroupId, NodeId), Condition>,
+    /// The groups that the last round wanted to move from a holder that still serves.
+    pub(super) contests: BTreeMap<GroupId, Contest>,
 }
 
 /// Whether a director can program all of a group, and how many lacks (of routes, say) it reports,
@@ -67,7 +70,11 @@ impl Placer {
     ) -> Placement {
         let board = Board::new(directors, slots, leader);
         self.observe(&board, now);
-        Round { board, placer: self, now, placement: Placement::default() }.run()
+        let (placement, contests) = Default::default();
+        let Round { placement, contests, .. } =
+            Round { board, placer: self, now, placement, contests }.run();
+        self.contests = contests;
+        placement
     }
 
     /// Since when `node` has been eligible for `group` with at least its present fitness.
@@ -248,10 +255,11 @@ struct Round<'a> {
     placer: &'a Placer,
     now: BootNanos,
     placement: Placement,
+    contests: BTreeMap<GroupId, Contest>,
 }
 
 impl Round<'_> {
-    fn run(mut self) -> Placement {
+    fn run(mut self) -> Self {
         let slots = self.board.slots;
         for (index, slot) in slots.iter().enumerate() {
             if let Some(later) = self.not_before(slot) {
@@ -268,7 +276,7 @@ impl Round<'_> {
         if self.placement.decisions.is_empty() && !under_way {
             self.balance();
         }
-        self.placement
+        self
     }
 
     fn share(&mut self, index: usize, slot: &Slot<'_>, owner: NodeId) {
@@ -282,7 +290,9 @@ impl Round<'_> {
                 self.placement.decisions.push(Decision::Grant { group, to: owner, cause });
             }
             Step::Leave { to, cause } => {
-                self.placement.decisions.push(Decision::Handover { group, to, cause });
+                if !self.board.eligible(index, owner) || self.is_decided(slot, owner, to, cause) {
+                    self.placement.decisions.push(Decision::Handover { group, to, cause });
+                }
             }
         }
     }
@@ -291,7 +301,8 @@ impl Round<'_> {
     fn not_before(&self, slot: &Slot<'_>) -> Option<BootNanos> {
         // After a yield, wait: the foreign master is unknown here until a director reports it.
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
-        let undecided = || self.board.directors.iter().any(|one| one.undecided && !one.drained);
+        let is_awaited = |one: &Director<'_>| one.is_undecided(slot.revision) && !one.drained;
+        let undecided = || self.board.directors.iter().any(is_awaited);
         let fresh = self.placer.fresh.get(&slot.group).filter(|_| undecided());
         let wait = if slot.preempt() { FIRST_RESULTS_PREEMPTING } else { FIRST_RESULTS };
         yielded.or_else(|| fresh.map(|since| since.after(wait))).filter(|at| self.now < *at)
@@ -319,12 +330,24 @@ impl Round<'_> {
                     |node, _: &_| node != holder && (!serves || self.board.is_ready(index, node));
                 self.board.best(index, will_do).map(|to| (to, cause))
             }
-            None => self.better(index, slot, holder, &own),
+            None => self.better(index, slot, holder, &own).filter(|(to, cause)| {
+                *cause == Cause::Moved || self.is_decided(slot, holder, *to, *cause)
+            }),
         }) else {
             return;
         };
         self.board.moves(Some(holder), to);
         self.placement.decisions.push(Decision::Handover { group: slot.group, to, cause });
+    }
+
+    /// Whether the group may move to a director that looks better than its holder: see [`Contest`].
+    fn is_decided(&mut self, slot: &Slot<'_>, holder: NodeId, to: NodeId, cause: Cause) -> bool {
+        let before = self.placer.contests.get(&slot.group);
+        let contest = Contest::new(before, to, slot.revision, self.now);
+        self.contests.insert(slot.group, contest);
+        let is_decided = contest.is_decided(self.board.directors, holder, cause, self.now);
+        self.wake_at((!is_decided).then_some(contest.until));
+        is_decided
     }
 
     /// The director that should take the group from a holder that is still eligible, if any.
@@ -392,10 +415,10 @@ impl Round<'_> {
             }
         }
         if let Some((_, index, holder, to)) = best {
-            let group = self.board.slots[index].group;
-            self.board.moves(Some(holder), to);
-            let cause = Cause::Balanced;
-            self.placement.decisions.push(Decision::Handover { group, to, cause });
+            let (slot, cause) = (&self.board.slots[index], Cause::Balanced);
+            if self.is_decided(slot, holder, to, cause) {
+                self.placement.decisions.push(Decision::Handover { group: slot.group, to, cause });
+            }
         } else {
             self.wake_at(next);
         }

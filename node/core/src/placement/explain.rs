@@ -66,13 +66,17 @@ impl Placer {
     ) -> Option<Explanation> {
         let index = slots.iter().position(|slot| slot.group == group)?;
         let slot = &slots[index];
-        let placement = self.clone().place(directors, slots, leader, now);
+        let mut after = self.clone();
+        let placement = after.place(directors, slots, leader, now);
         let decision = placement.decisions.iter().find(|one| one.group() == group);
         let board = Board::new(directors, slots, leader);
         let teller = Teller { placer: self, board: &board, index, slot, now };
         let (holding, parts, next) = match slot.owner {
             Some(_) => teller.shared(),
-            None => (teller.holding(), teller.parts(), teller.next(decision)),
+            None => {
+                let rival = after.contests.get(&group).map(|contest| contest.rival);
+                (teller.holding(), teller.parts(), teller.next(decision, rival))
+            }
         };
         Some(Explanation {
             instance: slot.name.to_owned(),
@@ -160,7 +164,8 @@ impl Teller<'_> {
         (Holding::Shared(holders.collect()), parts, shares.iter().filter_map(next).collect())
     }
 
-    fn next(&self, decision: Option<&Decision>) -> Vec<String> {
+    /// `rival` looks better than the holder, though the decision may still be pending.
+    fn next(&self, decision: Option<&Decision>, rival: Option<NodeId>) -> Vec<String> {
         match decision {
             Some(Decision::Grant { to, .. }) => return vec![format!("{} gets it", self.name(*to))],
             Some(Decision::Handover { to, cause, .. }) => {
@@ -185,6 +190,12 @@ impl Teller<'_> {
             && self.board.eligible(self.index, to)
         {
             return vec![format!("{} gets it when {} lets go", self.name(to), self.name(holder))];
+        }
+        if let Some(rival) = rival.map(|rival| self.name(rival)) {
+            return vec![format!(
+                "it moves to {rival} if that is still the better director when both have checked \
+                 the new configuration"
+            )];
         }
         self.next_of_held(holder)
     }

@@ -15,6 +15,7 @@
 //! Placement converges. A preemption raises the sum of the holders' fitness; a balancing move keeps
 //! that sum and evens out the loads. So with unchanged reports, groups never move in circles.
 
+mod contest;
 mod decide;
 mod explain;
 mod outlook;
@@ -29,7 +30,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Cause, Eligibility, ForeignMaster, GroupId, Instance, Lack, NodeId, Role,
+    BootNanos, Cause, Eligibility, ForeignMaster, GroupId, Instance, Lack, NodeId, Revision, Role,
 };
 use serde::{Deserialize, Serialize};
 
@@ -48,14 +49,21 @@ pub struct Director<'a> {
     pub drained: bool,
     /// Absent: not heard within the ttl.
     pub report: Option<&'a Eligibility>,
-    /// The member has not finished checking its fitness since the configuration changed.
-    pub undecided: bool,
     pub lag: Lag,
 }
 
 impl Director<'_> {
     pub(crate) fn find(all: &[Self], node: NodeId) -> Option<&Self> {
         all.iter().find(|one| one.node == node)
+    }
+
+    /// Whether the member has yet to check scripts, addresses or routes for this revision.
+    pub(super) fn is_undecided(&self, revision: Revision) -> bool {
+        self.report.is_some_and(|Eligibility { tracked, untried, ways, .. }| {
+            tracked.is_some_and(|tracked| tracked < revision)
+                || !untried.is_empty()
+                || ways.as_ref().is_some_and(|ways| ways.looking || ways.revision < revision)
+        })
     }
 
     /// The name of `node`, or its number if it is not among `all`.
@@ -72,6 +80,8 @@ pub struct Slot<'a> {
     pub name: &'a str,
     /// Never empty.
     pub members: Vec<(&'a str, &'a Instance)>,
+    /// The revision of the configuration that `members` is from.
+    pub revision: Revision,
     /// Of a share: the only director that may hold it. An instance's shares are listed in a row.
     pub owner: Option<NodeId>,
     pub holder: Option<NodeId>,

@@ -1,12 +1,13 @@
 //! The rules of placement, one sentence each.
 
+mod contest;
 mod reach;
 mod settle;
 mod world;
 
 use std::time::Duration;
 
-use leasehold_model::{Foreigner, GroupId, NodeId, Role};
+use leasehold_model::{Foreigner, GroupId, NodeId, Revision, Role};
 
 use super::*;
 use world::World;
@@ -29,15 +30,15 @@ fn without_preemption_the_first_results_of_all_are_waited_for() {
     let mut world = World::of(&[100, 90]);
     world.groups[0].instance.preempt = false;
     world.report(1).faults.insert("web".to_owned(), "no result yet".to_owned());
-    world.undecided = vec![NodeId(1)];
+    (world.revision, world.report(1).tracked) = (Revision(1), Some(Revision(0)));
     assert_eq!(world.decisions(), []);
     let wake = world.place().wake.expect("it is looked at again");
     world.report(1).faults.clear();
-    world.undecided.clear();
+    world.report(1).tracked = Some(world.revision);
     assert_eq!(world.decisions(), grant(1, Cause::Created));
 
     world.report(1).faults.insert("web".to_owned(), "no result yet".to_owned());
-    world.undecided = vec![NodeId(1)];
+    world.report(1).tracked = Some(Revision(0));
     world.now = wake;
     assert_eq!(world.decisions(), grant(2, Cause::Created), "a script that hangs silences nothing");
 }

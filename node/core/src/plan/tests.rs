@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Cause, Config, Eligibility, GroupId, NodeId, Role, Ways};
+use leasehold_model::{Cause, Config, Eligibility, GroupId, NodeId, Revision, Role, Ways};
 use leasehold_node_config::document;
 
 use super::*;
@@ -106,7 +106,12 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let interfaces_up = ["eth0".to_owned()].into();
-        Self { up: Eligibility { interfaces_up, ..Eligibility::default() }, drained: false }
+        // No director has checked a revision that is only planned.
+        let tracked = Some(Revision(0));
+        Self {
+            up: Eligibility { interfaces_up, tracked, ..Eligibility::default() },
+            drained: false,
+        }
     }
 
     fn directors(&self) -> Vec<Director<'_>> {
@@ -116,7 +121,6 @@ impl Site {
             role: Role::Director,
             drained,
             report: Some(&self.up),
-            undecided: false,
             lag: Lag::None,
         };
         vec![director(1, "ds1", false), director(2, "ds2", self.drained)]
@@ -154,6 +158,7 @@ impl Site {
                     group: GroupId(group),
                     name: unit.name,
                     members: unit.members.clone(),
+                    revision: Revision(1),
                     owner: None,
                     holder,
                     over: holder.is_none(),

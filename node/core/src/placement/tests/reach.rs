@@ -231,8 +231,8 @@ fn a_pin_ends_by_a_new_lack_of_its_own_director_alone() {
 fn a_new_group_that_tracks_a_script_waits_for_first_results() {
     let mut world = World::of(&[100, 100]);
     world.groups[0].instance.tracking.scripts.insert("chk".to_owned(), Default::default());
-    world.undecided = vec![NodeId(2)];
+    (world.revision, world.report(2).tracked) = (Revision(1), Some(Revision(0)));
     assert_eq!(world.decisions(), []);
-    world.undecided.clear();
+    world.report(2).tracked = Some(world.revision);
     assert_eq!(world.decisions(), grant(2, Cause::Created));
 }

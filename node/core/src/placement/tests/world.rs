@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Candidate, Eligibility, GroupId, Instance, NodeId, Role, Scope, Vip,
+    BootNanos, Candidate, Eligibility, GroupId, Instance, NodeId, Revision, Role, Scope, Vip,
 };
 
 use super::super::*;
@@ -18,8 +18,7 @@ pub(super) struct World {
     pub(super) groups: Vec<Group>,
     pub(super) placer: Placer,
     pub(super) now: BootNanos,
-    /// Directors that something tracked has no result at yet.
-    pub(super) undecided: Vec<NodeId>,
+    pub(super) revision: Revision,
 }
 
 #[derive(Debug)]
@@ -62,7 +61,7 @@ impl World {
             groups: Vec::new(),
             placer: Placer::new(),
             now: BootNanos(1_000_000_000_000),
-            undecided: Vec::new(),
+            revision: Revision::default(),
         }
     }
 
@@ -129,7 +128,6 @@ impl World {
                 role: *role,
                 drained: *drained,
                 report: report.as_ref(),
-                undecided: self.undecided.contains(node),
                 lag: Lag::None,
             })
             .collect();
@@ -141,6 +139,7 @@ impl World {
                 group: GroupId(u32::try_from(index).unwrap()),
                 name: &group.name,
                 members: group.members(),
+                revision: self.revision,
                 owner: None,
                 holder: group.holder,
                 over: group.over,

@@ -1,0 +1,101 @@
+//! A new configuration moves a group only when the holder and its rival have both checked it.
+
+use leasehold_model::{Revision, Ways};
+
+use super::super::contest::CHECKED_WITHIN;
+use super::*;
+
+/// ds1 holds the group, and nobody has checked the new revision.
+fn changed() -> World {
+    let mut world = World::of(&[150, 100]);
+    world.held_by(1);
+    for node in [1, 2] {
+        let checked = Some(world.revision);
+        (world.report(node).tracked, world.report(node).services_checked) = (checked, checked);
+    }
+    world.revision = Revision(2);
+    world
+}
+
+fn checks_services(world: &mut World, node: u64, is_impaired: bool) {
+    world.report(node).services_checked = Some(Revision(2));
+    let impaired = is_impaired.then(|| ("web".to_owned(), "no forwarding".to_owned()));
+    world.report(node).impaired = impaired.into_iter().collect();
+}
+
+fn tracks(world: &mut World, node: u64, delta: i16) {
+    world.report(node).tracked = Some(Revision(2));
+    world.report(node).priority_delta.insert("web".to_owned(), delta);
+}
+
+#[test]
+fn a_service_that_impairs_all_moves_nothing() {
+    let mut world = changed();
+    checks_services(&mut world, 1, true);
+    assert_eq!(world.decisions(), []);
+    assert!(world.explain().contains("moves to ds2 if that is still the better director"));
+    checks_services(&mut world, 2, true);
+    assert_eq!(world.place(), Placement::default());
+}
+
+#[test]
+fn a_script_that_raises_all_moves_nothing() {
+    let mut world = changed();
+    tracks(&mut world, 2, 100);
+    assert_eq!(world.decisions(), []);
+    tracks(&mut world, 1, 100);
+    assert_eq!(world.place(), Placement::default());
+}
+
+#[test]
+fn balancing_waits_for_a_new_script_too() {
+    let mut world = changed();
+    let other = world.add("other", &[150, 100]);
+    (other.holder, other.over) = (Some(NodeId(1)), false);
+    assert_eq!(world.decisions(), []);
+    world.wait(BALANCE_AFTER);
+    tracks(&mut world, 1, -50);
+    assert_eq!(world.decisions(), [], "equal priorities, but ds2 has no result yet");
+    tracks(&mut world, 2, 0);
+    assert_eq!(world.decisions(), handover(2, Cause::Balanced));
+}
+
+#[test]
+fn a_rival_that_stays_better_gets_it_though_changes_go_on() {
+    let mut world = changed();
+    checks_services(&mut world, 1, true);
+    assert_eq!(world.decisions(), []);
+    world.revision = Revision(3);
+    world.report(2).ways = Some(Ways { revision: Revision(1), ..Ways::default() });
+    checks_services(&mut world, 2, false);
+    assert_eq!(world.decisions(), [], "it has not checked its routes");
+    world.report(2).ways = Some(Ways { revision: Revision(2), ..Ways::default() });
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+}
+
+#[test]
+fn preemption_does_not_wait_for_the_services() {
+    let mut world = changed();
+    tracks(&mut world, 1, -100);
+    tracks(&mut world, 2, 0);
+    assert_eq!(world.decisions(), handover(2, Cause::Preempted));
+}
+
+#[test]
+fn a_check_that_hangs_delays_the_move_for_a_limited_time() {
+    let mut world = changed();
+    tracks(&mut world, 2, 100);
+    assert_eq!(world.place().wake, Some(world.now.after(CHECKED_WITHIN)));
+    world.wait(CHECKED_WITHIN);
+    assert_eq!(world.decisions(), handover(2, Cause::Preempted));
+}
+
+#[test]
+fn neither_an_operator_nor_a_holder_that_cannot_serve_waits() {
+    let mut world = changed();
+    world.groups[0].pin = Some(NodeId(2));
+    assert_eq!(world.decisions(), handover(2, Cause::Moved));
+    let mut world = changed();
+    world.report(1).interfaces_up.clear();
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+}
