@@ -145,8 +145,8 @@ fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
 fn a_change_that_affects_all_directors_alike() -> Result<()> {
     // Each director gains 100, the holder last.
     let script = "track_script = { well = 100 }\n\
-                  [script.well]\nscript = '/bin/true'\ntimeout_ms = 5000\ninit_fail = true\n\
-                  script_at.ds1 = '/bin/sleep 0.5'\n";
+                  [script.well]\nscript = '/bin/true'\ntimeout_ms = 5000\ninterval_ms = 100\n\
+                  init_fail = true\nrise = 2\nscript_at.ds1 = '/bin/sleep 0.3'\n";
     moves_no_lease(&Plan::new(find_binary()?), |cluster| {
         let reported_by = |count, what: &str| {
             cluster.wait_for(&format!("`{what}` of {count} directors"), |this| {

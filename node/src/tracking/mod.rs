@@ -353,7 +353,8 @@ impl Tracker {
             .filter_map(|(name, one)| Some((name.clone(), one.remark.clone()?)))
             .collect();
         self.verdicts = verdicts;
-        let complete = self.facts.are_complete(&self.followed).then_some(self.revision);
+        let is_complete = self.facts.are_complete(&self.followed) && !self.scripts.is_any_rising();
+        let complete = is_complete.then_some(self.revision);
         eligibility.send_if_modified(|one| {
             let tracked = complete.or(one.tracked).or(Some(Revision::default()));
             // A wake-up costs a renewal. A new revision alone can go with the next regular one.

@@ -28,8 +28,8 @@ struct Running {
     job: Result<Job, WordsError>,
     interval: Duration,
     streak: Streak,
-    /// With `init_fail`, the streak has a verdict before this is true.
-    has_run: bool,
+    /// It counts as failed only because of `init_fail`: no run has failed, and too few succeeded.
+    is_rising: bool,
     /// The failure that last made the script count as failed.
     why: String,
     /// Why the last run could not be started at all.
@@ -77,7 +77,7 @@ impl Scripts {
             }
             let same = known.filter(|known| words(&known.job) == words(&job));
             let unusable = same.and_then(|same| same.unusable.clone());
-            let has_run = same.is_some_and(|same| same.has_run);
+            let is_rising = same.map_or(script.init_fail, |same| same.is_rising);
             let (streak, why) = match same {
                 Some(same) => (same.streak, same.why.clone()),
                 None if script.init_fail => {
@@ -90,7 +90,7 @@ impl Scripts {
             let alive = Alive(tokio::spawn(again).abort_handle());
             let task = self.tasks;
             let one =
-                Running { task, job, interval, streak, has_run, why, unusable, _alive: alive };
+                Running { task, job, interval, streak, is_rising, why, unusable, _alive: alive };
             self.running.insert(name.clone(), one);
         }
     }
@@ -113,7 +113,6 @@ impl Scripts {
         if one.unusable.take().is_some() {
             tracing::info!(script = %name, "the script can be started, and counts again");
         }
-        one.has_run = true;
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
         if one.streak.handle_result(good, script.rise, script.fall) {
@@ -124,11 +123,16 @@ impl Scripts {
                 tracing::warn!(script = %name, "the script {}", one.why);
             }
         }
+        one.is_rising &= good && one.streak.well() == Some(false);
+    }
+
+    /// Whether a script with `init_fail` has yet to show that it works or fails.
+    pub(super) fn is_any_rising(&self) -> bool {
+        self.running.values().any(|one| one.is_rising && one.unusable.is_none())
     }
 
     pub(super) fn conditions(&self) -> BTreeMap<String, Condition> {
-        let well = |one: &Running| one.streak.well().filter(|_| one.has_run);
-        let condition = |one: &Running| match (&one.unusable, well(one)) {
+        let condition = |one: &Running| match (&one.unusable, one.streak.well()) {
             (Some(why), _) => Condition::Unusable(why.clone()),
             (None, None) => Condition::Unknown,
             (None, Some(true)) => Condition::Well,

@@ -1,6 +1,6 @@
 //! Which directors the leader lets serve a shared instance.
 
-use leasehold_model::{Down, Protocol, RealName, Service};
+use leasehold_model::{Down, Protocol, RealName, Revision, Service};
 use leasehold_node_config::document::parse_toml;
 
 use super::*;
@@ -101,6 +101,19 @@ fn impaired_directors_serve_only_if_all_are() {
     assert_eq!(site.servers(), [DS3]);
     site.impair(DS3);
     assert_eq!(site.servers(), ALL);
+}
+
+#[test]
+fn an_impaired_director_stays_until_a_sound_one_has_checked_the_same_services() {
+    let mut site = sharing(&[DS1, DS2]);
+    site.director(DS2).eligibility.services_checked = Some(Revision(0));
+    site.run(TTL);
+    site.impair(DS1);
+    site.run(TTL);
+    assert!(!site.director(DS1).confirmed.is_empty());
+    site.director(DS2).eligibility.services_checked = Some(site.state.revision);
+    site.run(TTL);
+    assert!(site.director(DS1).confirmed.is_empty());
 }
 
 #[test]
