@@ -408,14 +408,24 @@ impl Member {
         silent.extend(self.handovers.finish(now));
         let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
         for lease in silent {
-            let cause = self.causes.get(&lease).copied().unwrap_or(Cause::Stopped);
-            by_cause.entry(cause).or_default().push(lease);
+            by_cause.entry(self.cause_of_release(lease)).or_default().push(lease);
         }
         let together = if self.state.format_read() > 1 { usize::MAX } else { 1 };
         for (cause, leases) in by_cause {
             let release = |leases: &[_]| MemberCommand::Release { leases: leases.to_vec(), cause };
             self.commands.extend(leases.chunks(together).map(release));
         }
+    }
+
+    /// This node's own reason, or else that of the handover that it obeys: a follower can apply the
+    /// handover before the leader does. Only an own yield is passed on as such, since the leader
+    /// names no successor for it.
+    fn cause_of_release(&self, (group, epoch): (GroupId, Epoch)) -> Cause {
+        let asked = self.state.leases.get(&group).filter(|lease| {
+            lease.epoch == epoch && lease.handover.is_some() && lease.cause != Cause::Yielded
+        });
+        let own = self.causes.get(&(group, epoch)).copied();
+        own.or(asked.map(|lease| lease.cause)).unwrap_or(Cause::Stopped)
     }
 
     fn kernel(&mut self, command: KernelCommand) {

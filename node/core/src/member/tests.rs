@@ -187,6 +187,19 @@ fn a_removed_address_leaves_the_fence_only_after_it_is_unbound() {
     assert_eq!(bench.programmed(), "fence:1 bind:1");
 }
 
+/// The leader may get the release before it has applied the handover itself.
+#[test]
+fn a_release_names_the_cause_of_the_handover_that_it_obeys() {
+    let mut bench = Bench::holding(Fencing::Program);
+    let lease = bench.state.leases.get_mut(&GROUP).unwrap();
+    (lease.handover, lease.cause) = (Some(NodeId(2)), Cause::Drained);
+    bench.member.handle_applied(Arc::new(bench.state), bench.now);
+    let mut commands = std::iter::from_fn(|| bench.member.poll_command());
+    let is_drained =
+        |command| matches!(command, MemberCommand::Release { cause: Cause::Drained, .. });
+    assert!(commands.any(is_drained));
+}
+
 /// The leader names no successor for a lease that was yielded.
 #[test]
 fn the_cause_of_a_release_does_not_outlive_its_epoch() {
