@@ -53,7 +53,10 @@ impl Command {
     pub fn format(&self) -> u8 {
         match self {
             Self::Retime { .. } | Self::Shortened { .. } => TIMING,
-            // No recursion: Rust 1.95 miscompiles `command.format().max(EVENTS)` when it optimises.
+            // No recursion: Rust 1.95 miscompiles `command.format().max(EVENTS)` at opt-level 3. It
+            // gives the range of that `max` to the whole function, so `format() < 3` is false even
+            // for an arm that returns 1. No other function of this shape was found in Leasehold;
+            // its dependencies were not searched.
             Self::Asked { command, .. } if matches!(**command, Self::Retime { .. }) => TIMING,
             Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
             Self::Revise(part) if part.changes.iter().any(writes_shared) => SHARED,
