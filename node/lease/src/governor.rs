@@ -239,7 +239,7 @@ async fn takeover_bound(group: Group, timing: Timing) -> Option<Takeover> {
                 earliest: each.fold(latest, Ord::min),
             });
         }
-        // A later reply would add no information, and the voters may change from then on.
+        // A later reply would add no information: the wait that it could shorten is over.
         if boot_now().since(begun) > group.timing().ttl {
             return None;
         }

@@ -21,8 +21,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// A blocked step is logged only after this long: a member may be about to start.
 const TOLD_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a new leader leaves the membership alone. It first asks the voters when they last
-/// acknowledged an earlier leader, and these must still be the voters that elected it.
+/// How long a new leader leaves the membership alone. It first asks the voters of its election when
+/// they last acknowledged an earlier leader, and can't ask those that it has removed.
 pub(crate) fn settled(timing: &Timing) -> Duration {
     timing.ttl * 2
 }

@@ -49,7 +49,7 @@ pub struct Acknowledgement {
     pub ago: Duration,
 }
 
-/// What the voters of the current membership answered.
+/// What the voters of a leader's election answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
     /// The term of the leader who asked.
@@ -87,7 +87,8 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         Ok(boot_now().since(latest))
     }
 
-    /// Asks the voters, this node included, when each last acknowledged an older leader.
+    /// Asks the voters of this leader's election, this node included, when each last acknowledged
+    /// an older leader. Later voter sets need not share a voter with an older leader's quorum.
     /// Returns as soon as a majority of each voter set has answered, or with what there is
     /// when the time is up: check [`Acknowledged::is_enough`].
     pub async fn ask_last_acknowledged(&self) -> Result<Acknowledged, NotLeader> {
@@ -97,21 +98,22 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             return Err(NotLeader::Follows { leader: leadership.leader });
         }
         let term = leadership.term;
-        let members = self.members();
-        let mut collected =
-            Acknowledged { term, voter_sets: members.voter_sets, answers: Vec::new() };
+        let voter_sets = leadership.first_voter_sets.to_vec();
         let mut asking = JoinSet::new();
-        for (node, peer) in members.voters {
-            let group = self.clone();
-            asking.spawn(async move { group.ask(node, &peer.address, term).await });
+        let members = self.members();
+        for (node, peer) in members.voters.into_iter().chain(members.learners) {
+            if voter_sets.iter().any(|set| set.contains(&node)) {
+                let group = self.clone();
+                asking.spawn(async move { group.ask(node, &peer.address, term).await });
+            }
         }
+        let mut collected = Acknowledged { term, voter_sets, answers: Vec::new() };
         let collect = async {
             while !collected.is_enough() {
                 match asking.join_next().await {
-                    Some(Ok(answer)) => collected.answers.push(answer),
-                    // A task that panicked gave no answer; the others may suffice.
-                    Some(Err(_)) => {}
-                    None => return,
+                    Some(answer) => collected.answers.extend(answer.ok()),
+                    // The others were removed. Returning early would make a caller that retries spin.
+                    None => std::future::pending().await,
                 }
             }
         };

@@ -1,6 +1,8 @@
 //! Who leads, and moving leadership on request.
 
+use std::collections::BTreeSet;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
@@ -11,6 +13,7 @@ use openraft::{Raft, ServerState};
 use tokio::sync::watch;
 
 use super::Group;
+use super::members::voter_sets;
 use crate::TypeConfig;
 use crate::clock::boot_now;
 
@@ -24,6 +27,9 @@ pub struct Leadership {
     pub leader_address: Option<String>,
     /// When this node first saw this leader and term; never earlier than the election.
     pub since: BootNanos,
+    /// The voter sets at that time. On the leader they are those of its election, as it changes no
+    /// voter before it has seen that it leads.
+    pub first_voter_sets: Arc<[BTreeSet<NodeId>]>,
 }
 
 impl Leadership {
@@ -79,6 +85,7 @@ fn observe<SM: RaftStateMachine<TypeConfig>>(
         leader_address: address,
         // Read after the metrics, so the time is later than the change that they show.
         since: boot_now(),
+        first_voter_sets: voter_sets(metrics.membership_config.membership()).into(),
     }
 }
 
@@ -92,8 +99,9 @@ async fn follow<SM: RaftStateMachine<TypeConfig>>(
         metrics.borrow_and_update();
         let seen = observe(&raft, me);
         send.send_if_modified(|now| {
-            let since = if now.is_of(&seen) { now.since } else { seen.since };
-            let next = Leadership { since, ..seen };
+            let first = if now.is_of(&seen) { &*now } else { &seen };
+            let (since, first_voter_sets) = (first.since, Arc::clone(&first.first_voter_sets));
+            let next = Leadership { since, first_voter_sets, ..seen };
             let changed = *now != next;
             *now = next;
             changed

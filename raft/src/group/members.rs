@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::NodeId;
-use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::storage::RaftStateMachine;
+use openraft::{ChangeMembers, Membership};
 
 use super::Group;
 use crate::TypeConfig;
@@ -50,6 +50,11 @@ pub(super) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], agree: impl Fn(NodeId) 
     voter_sets.iter().all(|set| set.iter().filter(|node| agree(**node)).count() > set.len() / 2)
 }
 
+pub(super) fn voter_sets(membership: &Membership<u64, Peer>) -> Vec<BTreeSet<NodeId>> {
+    let sets = membership.get_joint_config().iter();
+    sets.map(|set| set.iter().copied().map(NodeId).collect()).collect()
+}
+
 impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     #[must_use]
     pub fn members(&self) -> Members {
@@ -61,12 +66,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
             .nodes()
             .map(|(id, peer)| (NodeId(*id), peer.clone()))
             .partition(|(id, _)| voting.contains(&id.0));
-        let voter_sets = membership
-            .get_joint_config()
-            .iter()
-            .map(|set| set.iter().copied().map(NodeId).collect())
-            .collect();
-        Members { voters, learners, voter_sets }
+        Members { voters, learners, voter_sets: voter_sets(membership) }
     }
 
     /// Adds a node that is sent the log and does not vote. It need not run yet.

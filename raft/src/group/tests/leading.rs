@@ -207,6 +207,31 @@ async fn a_voter_tells_of_older_leaders_only_and_only_once_it_cannot_follow_them
     assert!(cluster.group(2).last_acknowledged(b"nonsense").is_err());
 }
 
+/// A majority of the later voters, 3 and 4, need not have a voter of the earlier leader's quorum.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
+    let mut cluster = Cluster::of(3).await;
+    cluster.join(4).await;
+    within(cluster.group(1).transfer_leadership(NodeId(3))).await.unwrap();
+    let leader = cluster.group(3);
+    within(leader.leadership().wait_for(|leadership| leadership.is_leader)).await.unwrap();
+    // A new leader changes no members before it has committed an entry.
+    within(leader.confirm()).await.unwrap();
+    within(leader.propose(token(1))).await.unwrap();
+    within(leader.promote(NodeId(4))).await.unwrap();
+    within(leader.demote(NodeId(1))).await.unwrap();
+    within(leader.remove(NodeId(2))).await.unwrap();
+
+    let asked = within(leader.ask_last_acknowledged()).await.unwrap();
+    assert_eq!(asked.voter_sets, [[1, 2, 3].map(NodeId).into()]);
+    let mut answered: Vec<_> = asked.answers.iter().map(|answer| answer.node).collect();
+    answered.sort();
+    assert_eq!(answered, [1, 3].map(NodeId));
+
+    within(leader.remove(NodeId(1))).await.unwrap();
+    assert!(!within(leader.ask_last_acknowledged()).await.unwrap().is_enough());
+}
+
 /// A lease that was over in the earlier term may have been renewed by the leader in between.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_decision_of_an_earlier_term_is_refused_though_the_same_node_leads_again() {
