@@ -3,6 +3,8 @@
 //! The guard feeds it, not the daemon: a guard that runs can deal with a dead or hung daemon
 //! without a reset. See `Documentation/watchdog/watchdog-api.rst` in the kernel's sources.
 
+mod nowayout;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -14,9 +16,6 @@ use leasehold_raft::lease::Timing;
 use nix::sys::stat::{major, minor};
 
 use crate::sys;
-
-/// The old name of `watchdog0`.
-const FIRST_DEVICE: (u64, u64) = (10, 130);
 
 /// Used if no timeout can be shorter than the lease: a short one would only risk needless resets.
 const LENIENT_SECONDS: u64 = 15;
@@ -100,22 +99,9 @@ impl Watchdog {
     }
 }
 
-/// Asks sysfs, because opening the device arms it. Fails for anything but a watchdog, which must
-/// not be written to.
+/// Fails for anything but a watchdog, which must not be written to.
 fn is_unstoppable(path: &Path) -> anyhow::Result<bool> {
     let device = fs::metadata(path).context("load its driver, or softdog")?;
-    let folder = match (major(device.rdev()), minor(device.rdev())) {
-        FIRST_DEVICE => PathBuf::from("/sys/class/watchdog/watchdog0"),
-        (major, minor) => PathBuf::from(format!("/sys/dev/char/{major}:{minor}")),
-    };
-    let class = fs::read_link(folder.join("subsystem")).unwrap_or_default();
-    ensure!(
-        device.file_type().is_char_device() && class.ends_with("watchdog"),
-        "it is no watchdog device"
-    );
-    let nowayout = fs::read_to_string(folder.join("nowayout"));
-    Ok(nowayout
-        .context("without CONFIG_WATCHDOG_SYSFS, it is unknown if it can be disarmed")?
-        .trim()
-        != "0")
+    ensure!(device.file_type().is_char_device(), "it is no watchdog device");
+    nowayout::is_set(Path::new("/sys"), (major(device.rdev()), minor(device.rdev())))
 }
