@@ -32,6 +32,7 @@ mod events;
 mod script;
 mod thread;
 
+mod panics;
 mod priority;
 
 mod adverts;
@@ -47,5 +48,6 @@ mod utc;
 mod wake;
 
 fn main() -> std::process::ExitCode {
+    panics::end_the_process();
     cli::main()
 }

@@ -262,6 +262,9 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
         if line.contains("expect(unsafe_code") && !unsafe_belongs_here {
             faults.push(format!("{path}:{number}: unsafe code lives in the fence, or in a sys.rs"));
         }
+        if line.contains("catch_unwind") && !in_tests && !path.starts_with("jepsen/") {
+            faults.push(format!("{path}:{number}: no panic unwinds: see node/src/panics.rs"));
+        }
         if in_tests && line.contains("sleep(") && !explained {
             faults.push(format!(
                 "{path}:{number}: a test that sleeps hopes: await the event itself, or say in a \
@@ -375,6 +378,13 @@ mod judged {
         let text = "//! A loop.\nuse leasehold_raft::lease::HolderCommand;\n";
         assert_eq!(source_faults("jepsen/sim/src/holding.rs", text).len(), 1);
         assert_eq!(source_faults("node/core/src/member/mod.rs", text).len(), 0);
+    }
+
+    #[test]
+    fn a_product_that_catches_panics_is_found() {
+        let text = "//! x\nuse std::panic::catch_unwind;\n";
+        assert_eq!(source_faults("raft/src/store/writer.rs", text).len(), 1);
+        assert_eq!(source_faults("raft/src/store/tests/damage.rs", text).len(), 0);
     }
 
     #[test]

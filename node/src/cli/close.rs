@@ -36,11 +36,13 @@ pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     // The BPF program may list VIPs that the log no longer has, and the log some that the program
     // never had. So both sets are unbound, even if one fails.
     let stripped = remainders::strip_program(&pins, out::note).await;
+    let journal = services_journal(&directory.identity());
+    let cleared = journal.map(|journal| leasehold_dataplane::clear(&journal));
+    // Last, because it reads the log, and a damaged log can end the process.
     let unbound = remainders::unbind(directory).await;
-    let cleared = leasehold_dataplane::clear(&services_journal(&directory.identity())?);
     stripped?;
     unbound?;
-    Ok(cleared?)
+    Ok(cleared??)
 }
 
 /// Needs no data directory: leftovers are found in the kernel and in `/run`.

@@ -48,7 +48,6 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     let mut told = Told::new();
     let all = async {
         while let Some(done) = calls.join_next().await {
-            // A call that panicked counts as unanswered, like one that times out.
             told.extend(done.ok());
         }
     };

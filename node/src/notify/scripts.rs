@@ -180,7 +180,6 @@ impl Scripts {
     fn handle_end(&mut self, ended: Result<(Id, (Planned, Ended)), JoinError>) {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let Some(key) = self.whose.remove(&id) else { return };
-        // The runtime has said what a panic was about.
         if let Ok((_, (planned, ended))) = &ended {
             report(planned, ended);
         }

@@ -21,6 +21,7 @@ use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 
 use super::engine::{Engine, Meta, Op};
+use super::error::EngineError;
 use super::frame;
 use super::mark::Mark;
 use super::writer::{self, Committed, Done, Job, Writer};
@@ -154,8 +155,8 @@ impl Shared {
 
     fn decode(&self, index: u64, record: &[u8]) -> io::Result<Entry> {
         let damaged = |what: String| {
-            let path = self.path.display();
-            io::Error::new(io::ErrorKind::InvalidData, format!("{path}: entry {index}: {what}"))
+            let damage = EngineError::Corrupt(format!("entry {index}: {what}"));
+            damage.into_io(&self.path, "read the Raft log")
         };
         let entry: Entry = frame::decode(record).map_err(|broken| damaged(broken.to_string()))?;
         if entry.log_id.index != index {

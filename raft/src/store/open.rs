@@ -19,7 +19,6 @@ use super::machine::StateMachine;
 use super::mark::Mark;
 use super::redb::RedbEngine;
 use super::snapshot::{Content, SnapshotFile};
-use super::writer::guarded;
 use crate::group::Stores;
 use crate::{Entry, LogId, SnapshotMeta};
 
@@ -57,13 +56,11 @@ pub fn open_existing(dir: &Path) -> Result<Opened, StoreError> {
     open_by(dir, |path, content, marked| {
         keep_names(dir)?;
         let mut refused = None;
-        let opened = guarded(|| {
-            RedbEngine::open_where(path, |copy| {
-                trust(copy, path, content, marked).map(drop).map_err(|error| {
-                    let what = error.to_string();
-                    refused = Some(error.of_what_is_read());
-                    EngineError::Corrupt(what)
-                })
+        let opened = RedbEngine::open_where(path, |copy| {
+            trust(copy, path, content, marked).map(drop).map_err(|error| {
+                let what = error.to_string();
+                refused = Some(error.of_what_is_read());
+                EngineError::Corrupt(what)
             })
         });
         opened.map_err(|error| {
@@ -75,7 +72,7 @@ pub fn open_existing(dir: &Path) -> Result<Opened, StoreError> {
 /// Opens the store for inspection, without changing the log.
 pub(super) fn look_into(dir: &Path) -> Result<Opened, StoreError> {
     open_by(dir, |path, _, _| {
-        guarded(|| RedbEngine::look(path)).map_err(StoreError::engine(path, "read the Raft log"))
+        RedbEngine::look(path).map_err(StoreError::engine(path, "read the Raft log"))
     })
 }
 
@@ -175,8 +172,7 @@ pub(super) fn create(dir: &Path) -> Result<PathBuf, StoreError> {
     let io = |path: &Path| StoreError::io(path, "create the store");
     DirBuilder::new().recursive(true).mode(0o700).create(&root).map_err(io(&root))?;
     remove(&unfinished).map_err(io(&unfinished))?;
-    let made = guarded(|| {
-        let mut engine = RedbEngine::create(&unfinished)?;
+    let made = RedbEngine::create(&unfinished).and_then(|mut engine| {
         let format = frame::encode(&FIRST).map_err(io::Error::from)?;
         engine.write(&[Op::Put(Meta::Format, format)])
     });
@@ -213,7 +209,7 @@ pub(super) fn remove(unfinished: &Path) -> io::Result<()> {
 
 /// Opens the engine of a store that is there.
 pub(super) fn open_engine(path: &Path) -> Result<RedbEngine, StoreError> {
-    guarded(|| RedbEngine::open(path)).map_err(StoreError::engine(path, "open the Raft log"))
+    RedbEngine::open(path).map_err(StoreError::engine(path, "open the Raft log"))
 }
 
 /// Reads and checks the whole log, so that damage is found at startup and not during an election.
@@ -283,8 +279,8 @@ struct Checked<'a> {
 
 impl Checked<'_> {
     fn meta<T: DeserializeOwned>(&self, key: Meta) -> Result<Option<T>, StoreError> {
-        let record = guarded(|| self.engine.meta(key))
-            .map_err(StoreError::engine(self.path, "read the Raft log"))?;
+        let record =
+            self.engine.meta(key).map_err(StoreError::engine(self.path, "read the Raft log"))?;
         let name = key.name();
         record.map(|record| self.decode(&record, || format!("the {name} record"))).transpose()
     }
@@ -298,13 +294,13 @@ impl Checked<'_> {
         let action = "read the Raft log";
         let engine = |error| StoreError::engine(self.path, action)(error);
         let mut last = purged;
-        let Some((first, end)) = guarded(|| self.engine.bounds()).map_err(engine)? else {
+        let Some((first, end)) = self.engine.bounds().map_err(engine)? else {
             return Ok(last);
         };
         let mut from = first;
         while from <= end {
             let to = end.saturating_add(1).min(from.saturating_add(CHECK));
-            for (index, record) in guarded(|| self.engine.read(from, to)).map_err(engine)? {
+            for (index, record) in self.engine.read(from, to).map_err(engine)? {
                 let expected = last.map_or(0, |last| last.index + 1);
                 if index != expected {
                     return Err(self.damaged(format!(

@@ -12,7 +12,6 @@ use super::engine::{Engine, Meta, Op};
 use super::error::StoreError;
 use super::open::{create, log_path, look_into, open_engine, open_existing};
 use super::snapshot::{Content, SnapshotFile};
-use super::writer::guarded;
 use super::{frame, machine};
 use crate::{LogId, Peer, SnapshotMeta, StoredMembership, Vote};
 
@@ -91,7 +90,7 @@ pub fn transplant(
     let path = log_path(&root);
     let mut log = open_engine(&path)?;
     let begun = [Op::Put(Meta::Vote, vote), Op::Put(Meta::Purged, purged)];
-    guarded(|| log.write(&begun)).map_err(StoreError::engine(&path, "begin the Raft log"))?;
+    log.write(&begun).map_err(StoreError::engine(&path, "begin the Raft log"))?;
     drop(log);
     // Verify now that the new store opens.
     open_existing(dir).map(drop)

@@ -9,8 +9,8 @@ use redb::{
 
 use super::engine::{Engine, Meta, Op};
 use super::error::EngineError;
+use super::panics::Origin;
 use super::synced::{self, Held};
-use super::writer::guarded;
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
@@ -18,7 +18,9 @@ const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 const CACHE_BYTES: usize = 2 << 20;
 
 pub struct RedbEngine {
-    database: Database,
+    /// Absent only while it is dropped.
+    database: Option<Database>,
+    origin: Origin,
 }
 
 impl RedbEngine {
@@ -29,7 +31,7 @@ impl RedbEngine {
         transaction.open_table(LOG)?;
         transaction.open_table(META)?;
         transaction.commit()?;
-        Ok(Self { database })
+        Ok(Self { database: Some(database), origin: Origin::file(path) })
     }
 
     /// Opens a file made before, and checks every page's checksum.
@@ -46,7 +48,8 @@ impl RedbEngine {
         let held = Held::new(path)?;
         if held.is_in_doubt() {
             let bytes = held.bytes()?;
-            let seen = guarded(|| is_good(&Self::of(&bytes)?));
+            let seen =
+                Self::of(&bytes, Origin::doubtful_file(path)).and_then(|copy| is_good(&copy));
             seen.map_err(|error| match error {
                 EngineError::Corrupt(what) => EngineError::Doubtful(what),
                 EngineError::Doubtful(_) | EngineError::Io(_) | EngineError::InUse => error,
@@ -56,74 +59,103 @@ impl RedbEngine {
         if std::fs::metadata(path)?.len() == 0 {
             return Err(EngineError::Corrupt("the file is empty".to_owned()));
         }
-        Self::whole(held.open()?)
+        Self::whole(held.open()?, Origin::file(path))
     }
 
     /// Opens an in-memory copy for inspection: nothing is changed on the disk.
     pub(super) fn look(path: &Path) -> Result<Self, EngineError> {
-        Self::of(&synced::look(path)?)
+        Self::of(&synced::look(path)?, Origin::file(path))
     }
 
-    fn of(bytes: &[u8]) -> Result<Self, EngineError> {
+    fn of(bytes: &[u8], origin: Origin) -> Result<Self, EngineError> {
         if bytes.is_empty() {
             return Err(EngineError::Corrupt("the file is empty".to_owned()));
         }
-        Self::whole(synced::in_memory(bytes)?)
+        Self::whole(synced::in_memory(bytes)?, origin)
     }
 
-    fn whole(backend: impl StorageBackend) -> Result<Self, EngineError> {
-        let mut database = database(backend)?;
-        if !database.check_integrity()? {
-            return Err(EngineError::Corrupt("pages failed their checksums".to_owned()));
-        }
-        Ok(Self { database })
+    fn whole(backend: impl StorageBackend, origin: Origin) -> Result<Self, EngineError> {
+        let database = origin.enter(|| {
+            let mut database = database(backend)?;
+            if !database.check_integrity()? {
+                return Err(EngineError::Corrupt("pages failed their checksums".to_owned()));
+            }
+            Ok(database)
+        })?;
+        Ok(Self { database: Some(database), origin })
+    }
+
+    /// Every use of the database goes through here, so that its panics are reported as damage.
+    fn with_database<T>(
+        &self,
+        call: impl FnOnce(&Database) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        let database = self.database.as_ref().expect("it is there until the engine is dropped");
+        self.origin.enter(|| call(database))
+    }
+}
+
+impl Drop for RedbEngine {
+    /// Closing reads and writes pages too.
+    fn drop(&mut self) {
+        self.origin.enter(|| drop(self.database.take()));
     }
 }
 
 impl Engine for RedbEngine {
     fn write(&mut self, batch: &[Op]) -> Result<(), EngineError> {
-        let transaction = begin(&self.database)?;
-        {
-            let mut log = transaction.open_table(LOG)?;
-            let mut meta = transaction.open_table(META)?;
-            for op in batch {
-                match op {
-                    Op::Append { index, record } => {
-                        log.insert(index, record.as_slice())?;
-                    }
-                    Op::TruncateFrom(from) => log.retain_in(*from.., |_, _| false)?,
-                    Op::PurgeUpTo(upto) => log.retain_in(..=*upto, |_, _| false)?,
-                    Op::Put(key, record) => {
-                        meta.insert(key.name(), record.as_slice())?;
-                    }
-                }
-            }
-        }
-        transaction.commit()?;
-        Ok(())
+        self.with_database(|database| {
+            let transaction = begin(database)?;
+            apply(&transaction, batch)?;
+            Ok(transaction.commit()?)
+        })
     }
 
     fn read(&self, from: u64, to: u64) -> Result<Vec<(u64, Vec<u8>)>, EngineError> {
-        let log = self.database.begin_read()?.open_table(LOG)?;
-        let mut records = Vec::new();
-        for pair in log.range(from..to)? {
-            let (index, record) = pair?;
-            records.push((index.value(), record.value().to_vec()));
-        }
-        Ok(records)
+        self.with_database(|database| {
+            let log = database.begin_read()?.open_table(LOG)?;
+            let mut records = Vec::new();
+            for pair in log.range(from..to)? {
+                let (index, record) = pair?;
+                records.push((index.value(), record.value().to_vec()));
+            }
+            Ok(records)
+        })
     }
 
     fn bounds(&self) -> Result<Option<(u64, u64)>, EngineError> {
-        let log = self.database.begin_read()?.open_table(LOG)?;
-        let first = log.first()?.map(|(index, _)| index.value());
-        let last = log.last()?.map(|(index, _)| index.value());
-        Ok(first.zip(last))
+        self.with_database(|database| {
+            let log = database.begin_read()?.open_table(LOG)?;
+            let first = log.first()?.map(|(index, _)| index.value());
+            let last = log.last()?.map(|(index, _)| index.value());
+            Ok(first.zip(last))
+        })
     }
 
     fn meta(&self, key: Meta) -> Result<Option<Vec<u8>>, EngineError> {
-        let meta = self.database.begin_read()?.open_table(META)?;
-        Ok(meta.get(key.name())?.map(|record| record.value().to_vec()))
+        self.with_database(|database| {
+            let meta = database.begin_read()?.open_table(META)?;
+            Ok(meta.get(key.name())?.map(|record| record.value().to_vec()))
+        })
     }
+}
+
+fn apply(transaction: &redb::WriteTransaction, batch: &[Op]) -> Result<(), EngineError> {
+    let mut log = transaction.open_table(LOG)?;
+    let mut meta = transaction.open_table(META)?;
+    for op in batch {
+        match op {
+            Op::Append { index, record } => {
+                log.insert(index, record.as_slice())?;
+            }
+            Op::TruncateFrom(from) => log.retain_in(*from.., |_, _| false)?,
+            Op::PurgeUpTo(upto) => log.retain_in(..=*upto, |_, _| false)?,
+            Op::Put(key, record) => {
+                meta.insert(key.name(), record.as_slice())?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn database(backend: impl StorageBackend) -> Result<Database, EngineError> {

@@ -4,7 +4,6 @@
 //! queued writes form one batch with one sync, and are acknowledged only after it.
 
 use std::io;
-use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -215,7 +214,7 @@ impl Writer {
         }
         let number = self.written + 1;
         ops.push(Op::Put(Meta::Batch, frame::encode(&number).map_err(io::Error::from)?));
-        guarded(|| self.engine.write(ops))?;
+        self.engine.write(ops)?;
         self.written = number;
         // Acknowledged data does not rest on the mark.
         if let Err(error) = self.mark.advance(number) {
@@ -226,8 +225,7 @@ impl Writer {
 
     fn read(&self, from: u64, to: u64) -> io::Result<Records> {
         self.check()?;
-        guarded(|| self.engine.read(from, to))
-            .map_err(|error| error.into_io(&self.path, "read the Raft log"))
+        self.engine.read(from, to).map_err(|error| error.into_io(&self.path, "read the Raft log"))
     }
 
     fn check(&self) -> io::Result<()> {
@@ -255,19 +253,6 @@ impl Batch {
     fn is_full(&self) -> bool {
         self.waiting.len() >= BATCH_JOBS || self.bytes >= BATCH_BYTES
     }
-}
-
-/// Turns an engine's panic into an error. Otherwise, where a panic does not end the process,
-/// pending writes would never get a result.
-pub(super) fn guarded<T>(call: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
-    std::panic::catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        Err(EngineError::Corrupt(format!(
-            "the storage engine panicked: {}",
-            text.unwrap_or("without a message")
-        )))
-    })
 }
 
 #[cfg(test)]

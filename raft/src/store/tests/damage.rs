@@ -8,6 +8,8 @@ use openraft::storage::RaftLogStorage;
 use super::*;
 use crate::store::engine::{Engine, Meta, Op};
 use crate::store::frame;
+use crate::store::log::{Known, LogStore};
+use crate::store::mark::Mark;
 use crate::store::open::log_path;
 use crate::store::{RedbEngine, StoreError, exists, open_existing};
 
@@ -23,7 +25,7 @@ async fn fill(dir: &Path) -> PathBuf {
 }
 
 fn refusal(dir: &Path) -> String {
-    let error = open_existing(dir).err().expect("a damaged store was opened");
+    let error = open_or_report(dir).err().expect("a damaged store was opened");
     assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
     let text = error.to_string();
     assert!(text.contains("leasehold member remove NAME"), "{text}");
@@ -44,6 +46,20 @@ fn a_wrong_checksum_is_damage() {
         *record.last_mut().unwrap() ^= 1;
         let text = tamper(dir, &[Op::Append { index: 12, record }]).await;
         assert!(text.contains("entry 12: its checksum is wrong"), "{text}");
+    });
+}
+
+#[test]
+fn an_entry_that_is_damaged_after_the_start_is_reported_with_advice() {
+    in_a_directory(async |dir| {
+        let path = dir.join("log.redb");
+        let mut engine = RedbEngine::create(&path).unwrap();
+        engine.write(&[Op::Append { index: 0, record: vec![1; 40] }]).unwrap();
+        let known = Known { last: Some(id(1, 0)), ..Known::default() };
+        let (mark, _) = Mark::open(dir).unwrap();
+        let mut log = LogStore::start(Box::new(engine), path, mark, known).unwrap();
+        let error = log.get_log_reader().await.try_get_log_entries(..).await.unwrap_err();
+        assert!(error.to_string().contains("leasehold member remove NAME"), "{error}");
     });
 }
 
@@ -193,7 +209,7 @@ fn a_bit_flipped_anywhere_is_refused_or_harmless() {
             let mut flipped = whole.clone();
             flipped[offset] ^= 1 << (offset % 8);
             fs::write(copy.path().join(path.strip_prefix(dir).unwrap()), flipped).unwrap();
-            match open_existing(copy.path()) {
+            match open_or_report(copy.path()) {
                 Err(StoreError::Damaged { what, .. }) => {
                     refused += 1;
                     by_mark += u32::from(what.contains("fell back"));

@@ -17,7 +17,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 
 use super::engine::{Engine, Meta, Op};
-use super::{EngineError, Opened, open};
+use super::{EngineError, Opened, StoreError, open, open_existing, take_damage_behind_panic};
 use crate::{Entry, LogId, Proposal, TypeConfig};
 
 /// An engine that is only asked to write.
@@ -46,6 +46,13 @@ fn in_a_directory(test: impl AsyncFnOnce(&Path)) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dir = tempfile::tempdir().unwrap();
     runtime.block_on(test(dir.path()));
+}
+
+/// Opens the store. A panic counts as the damage that the binary's panic hook would report.
+fn open_or_report(dir: &Path) -> Result<Opened, StoreError> {
+    std::panic::catch_unwind(|| open_existing(dir)).unwrap_or_else(|_| {
+        Err(take_damage_behind_panic("see above").expect("a panic outside the storage engine"))
+    })
 }
 
 fn id(term: u64, index: u64) -> LogId {

@@ -80,7 +80,7 @@ fn what_is_read_and_not_whole_takes_the_place_of_nothing() {
         fs::write(&log, bytes).unwrap();
         fs::write(dir.join(NOTE), IN_USE).unwrap();
         let file = file_of(dir);
-        let why = open(dir).err().unwrap().to_string();
+        let why = open_or_report(dir).err().unwrap().to_string();
         assert!(why.contains("damaged") && why.contains("reboot the machine"), "{why}");
         assert_eq!(file_of(dir), file);
         assert!(!dir.join("raft/log.redb.new").exists());
