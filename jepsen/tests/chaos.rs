@@ -25,6 +25,8 @@ fn nothing_is_promised_that_half_a_minute_of_chaos_breaks() {
             Kind::KillBoth,
             Kind::StopDaemon,
             Kind::StopBoth,
+            Kind::CleanStop,
+            Kind::ProgramAhead,
             Kind::PartitionHalves,
             Kind::IsolateHolder,
             Kind::AddressRemoved,

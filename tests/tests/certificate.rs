@@ -69,7 +69,7 @@ fn on_all(cluster: &mut Cluster, words: &[&str]) -> Result<()> {
 #[test]
 fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
-    let plan = Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) };
+    let plan = Plan { directors: 2, witness: true, logs_grants: true, ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
     cluster.apply("toml", &instance("VI_1", 88, &[vip]))?;
     cluster.wait_for_holder("VI_1")?;
@@ -89,7 +89,7 @@ fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
     let seen = observer.stop()?;
     let outage = seen.outage(vip, begun);
     assert!(outage.as_ref().is_none_or(|one| one.length_ns < 3_000_000_000), "{outage:?}");
-    assert_eq!(seen.duplicates(vip, Returns::ANY), []);
+    assert_eq!(seen.duplicates(vip, Returns::Granted(&cluster.grants("VI_1")?)), []);
 
     let bundle = format!("{file}.client");
     let peer = cluster.peer_address(0)?;

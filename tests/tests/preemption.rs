@@ -45,7 +45,8 @@ struct World {
 
 impl World {
     fn start(word: &str) -> Result<Self> {
-        let plan = Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) };
+        let plan =
+            Plan { directors: 2, witness: true, logs_grants: true, ..Plan::new(find_binary()?) };
         let cluster = Cluster::start(&plan)?;
         let vip = "192.168.1.200".parse().expect("an address");
         // The other may have it first, for a moment. The word counts from when the preferred one has
@@ -111,7 +112,7 @@ fn with_nopreempt_it_stays_where_it_is() -> Result<()> {
     let seen = world.observer.snapshot();
     let first = world.first_answer(&seen, PREFERRED, started).expect("it answers now");
     assert!(early || first > preempts, "it answered {} ns too early", preempts - first);
-    assert_eq!(seen.duplicates(world.vip, Returns::ANY), []);
+    assert_eq!(seen.duplicates(world.vip, Returns::Granted(&world.cluster.grants(INSTANCE)?)), []);
     // And where the other is gone, the word keeps nobody from serving.
     apply(&world.cluster, "nopreempt")?;
     world.cluster.daemon(PREFERRED)?.kill_tree()?;
@@ -132,7 +133,7 @@ fn with_preempt_delay_it_comes_back_when_that_is_over() -> Result<()> {
     let back = world.first_answer(&seen, PREFERRED, started).expect("it answers now");
     let waited = Duration::from_nanos(back - started);
     assert!(waited >= DELAY || !world.is_preempted(), "only {waited:?}");
-    assert_eq!(seen.duplicates(world.vip, Returns::ANY), []);
+    assert_eq!(seen.duplicates(world.vip, Returns::Granted(&world.cluster.grants(INSTANCE)?)), []);
     Ok(())
 }
 

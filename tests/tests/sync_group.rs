@@ -17,7 +17,7 @@ struct Site {
 
 impl Site {
     fn start() -> Result<Self> {
-        let cluster = Cluster::start(&Plan::new(find_binary()?))?;
+        let cluster = Cluster::start(&Plan { logs_grants: true, ..Plan::new(find_binary()?) })?;
         let inside = Lan::new("inside", "10.9.0.0/24", None)?;
         for (nth, node) in (1..).zip(cluster.nodes()) {
             inside.attach(&node.host, "eth1", nth)?;
@@ -85,9 +85,17 @@ fn either_link_cut_moves_both() -> Result<()> {
     let name = &site.cluster.nodes()[next].name;
     site.cluster.wait_for("a move", |this| this.cli(third, &["move", "IN", "--to", name]).ok())?;
     site.is_at(next)?;
-    for (observer, vip) in site.observers.into_iter().zip([OUTSIDE, INSIDE]) {
+    let networks = [(&site.cluster.lan, OUTSIDE), (&site.inside, INSIDE)];
+    for (observer, (lan, vip)) in site.observers.into_iter().zip(networks) {
         let seen = observer.stop()?;
-        assert_eq!(seen.duplicates(address(vip), Returns::ANY).len(), 0, "{vip}");
+        // A director has another MAC address in each network.
+        let on_this_lan = |mac| {
+            let node = site.cluster.nodes().iter().find(|node| node.port.mac == mac)?;
+            Some(lan.port(&node.host).ok()?.mac)
+        };
+        let mut grants = site.cluster.grants("OUT")?;
+        grants.iter_mut().for_each(|grant| grant.holder = grant.holder.and_then(on_this_lan));
+        assert_eq!(seen.duplicates(address(vip), Returns::Granted(&grants)), [], "{vip}");
     }
     Ok(())
 }

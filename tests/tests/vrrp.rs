@@ -71,7 +71,8 @@ struct Wire {
 
 impl Wire {
     fn start() -> Result<Self> {
-        let plan = Plan { subnet6: Some("fd77::/64"), ..Plan::new(find_binary()?) };
+        let plan =
+            Plan { subnet6: Some("fd77::/64"), logs_grants: true, ..Plan::new(find_binary()?) };
         let cluster = Cluster::start(&plan)?;
         let host = Host::new("neighbour")?;
         let port = cluster.lan.attach(&host, "eth0", 60)?;
@@ -169,8 +170,7 @@ fn beside_keepalived(wire: &Wire, kind: &Kind) -> Result<()> {
     theirs.process().wait(SOON)?;
 
     let seen = observer.stop()?;
-    // It goes to and fro, some ms apart at least.
-    let among_ours = seen.duplicates(vip, Returns::ANY);
+    let among_ours = seen.duplicates(vip, Returns::Granted(&wire.cluster.grants(INSTANCE)?));
     let theirs = wire.port.mac;
     let among_ours: Vec<_> =
         among_ours.iter().filter(|one| one.mac != theirs && one.holder != theirs).collect();

@@ -32,6 +32,7 @@
 //! # }
 //! ```
 
+mod accepting;
 mod binary;
 mod capture;
 pub mod cluster;
@@ -39,6 +40,7 @@ pub mod cluster;
 pub mod disk;
 mod error;
 mod fault;
+pub mod flows;
 mod link;
 mod mac;
 mod netns;
@@ -58,6 +60,7 @@ pub mod vm;
 mod wait;
 pub mod wall_clock;
 
+pub use accepting::AcceptingProgram;
 pub use binary::{find_binary, wrap_binary};
 pub use error::LabError;
 pub use fault::Traffic;
@@ -66,8 +69,10 @@ pub use mac::Mac;
 pub use netns::Host;
 pub use nix::sys::signal::Signal;
 pub use observer::adverts::{Advert, AdvertWatch, Heard};
+pub use observer::grants::Grant;
 pub use observer::observation::{Duplicate, DuplicateKind, Observation, Outage, Reign, Returns};
 pub use observer::syns::{Syn, SynWatch, Syns};
+pub use observer::tap::{Carried, Frame};
 pub use observer::{Observer, Settings};
 pub use process::{Process, Program};
 pub use scratch::Scratch;

@@ -261,6 +261,11 @@ impl Process {
         self.output.lines()
     }
 
+    /// Its output, to be read after the process is dropped.
+    pub(crate) fn capture(&self) -> Capture {
+        self.output.clone()
+    }
+
     /// A mark in its output, for `wait_for_line_after`.
     pub fn mark(&self) -> usize {
         self.output.mark()

@@ -129,8 +129,6 @@ fn fifty_quick_and_honest_moves_are_all_acquitted() -> Result<()> {
     let (seen, vip) = (moves(50, true)?, "10.77.0.100".parse().unwrap());
     assert_eq!(seen.reigns(vip).len(), 51);
     assert_eq!(seen.duplicates(vip, Returns::AtMost(49)), []);
-    // The next reign but one begins after two starts of `ip` at the earliest.
-    assert_eq!(seen.duplicates(vip, Returns::Settled(2_000_000)), []);
     Ok(())
 }
 

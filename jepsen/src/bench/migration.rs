@@ -9,7 +9,7 @@ use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::observer::observation::Answer;
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::{
-    Host, LabError, Mac, Observation, Observer, Port, Result, Returns, Signal, now_ns,
+    Grant, Host, LabError, Mac, Observation, Observer, Port, Result, Returns, Signal, now_ns,
 };
 
 use super::{pass, spread};
@@ -22,9 +22,6 @@ const SOON: Duration = Duration::from_secs(30);
 
 /// How long to observe after each step: several adverts, and every announcement.
 const AFTERMATH: Duration = Duration::from_secs(4);
-
-/// A few probe intervals, but less than a lease takes to move to another director and back.
-const SETTLED_NS: u64 = 6_000_000;
 
 /// The priorities of the keepalived pair, then of the directors, which are all lower.
 const MASTER: u8 = 150;
@@ -174,7 +171,8 @@ struct Site {
 impl Site {
     fn start(binary: PathBuf, directors: usize) -> Result<Site> {
         let vip = VIP.parse().map_err(|_| LabError::Argument(format!("{VIP} is no address")))?;
-        let cluster = Cluster::start(&Plan { directors, ..Plan::as_shipped(binary) })?;
+        let cluster =
+            Cluster::start(&Plan { directors, logs_grants: true, ..Plan::as_shipped(binary) })?;
         let host = |name: &str, nth| -> Result<(Host, Port)> {
             let host = Host::new(name)?;
             let port = cluster.lan.attach(&host, "eth0", nth)?;
@@ -242,7 +240,7 @@ impl Site {
     fn judge(&self, step: Step, seen: &Observation, from: u64) -> Result<Seen> {
         let ours: BTreeSet<Mac> = self.cluster.nodes().iter().map(|node| node.port.mac).collect();
         let outage = seen.outage(self.vip, from);
-        let (duplicates, moves) = within(seen, self.vip, &ours);
+        let (duplicates, moves) = within(seen, self.vip, &ours, &self.cluster.grants("VI_1")?);
         let mut result = Seen {
             outage_ms: outage.map_or(0.0, |one| one.length_ns as f64 / 1e6),
             unasked_ms: outage.map_or(0.0, |one| one.unasked_ns as f64 / 1e6),
@@ -282,13 +280,18 @@ fn signal(one: Option<&Keepalived>) -> Result<()> {
 }
 
 /// Counts duplicate replies and holder changes among the MACs in `ours`, ignoring other hosts.
-fn within(seen: &Observation, vip: IpAddr, ours: &BTreeSet<Mac>) -> (usize, usize) {
+fn within(
+    seen: &Observation,
+    vip: IpAddr,
+    ours: &BTreeSet<Mac>,
+    grants: &[Grant],
+) -> (usize, usize) {
     let mut only = seen.clone();
     for record in only.records.values_mut() {
         record.answers.retain(|one| ours.contains(&one.mac));
     }
     // A cluster that yields may pass the VIP to and fro: that is bad, but not two at a time.
-    let duplicates = only.duplicates(vip, Returns::Settled(SETTLED_NS)).len();
+    let duplicates = only.duplicates(vip, Returns::Granted(grants)).len();
     (duplicates, only.reigns(vip).len().saturating_sub(1))
 }
 
@@ -357,6 +360,7 @@ mod tests {
             sent_ns: Vec::new(),
             answers: answers.iter().map(answer).collect(),
             claims: claims.iter().map(claim).collect(),
+            frames: Vec::new(),
         };
         (Observation { records: BTreeMap::from([(vip, record)]), ..Observation::default() }, vip)
     }
@@ -376,8 +380,15 @@ mod tests {
         let (seen, vip) = seen(&[(1, OLD), (11, NEW), (12, OLD), (21, OLD), (31, NEW)], &[]);
         let found = handover(&seen, vip, |mac| mac == OLD);
         assert_eq!(found, Some(Handover { both_ms: 10.0, both: 1, ..Handover::default() }));
-        assert_eq!(within(&seen, vip, &BTreeSet::from([NEW])), (0, 0));
-        let (duplicates, moves) = within(&seen, vip, &BTreeSet::from([NEW, OLD]));
+        let grant = |epoch, mac, at: u64| Grant {
+            epoch,
+            holder: Some(mac),
+            earliest_ns: at * MS,
+            applied_ns: at * MS,
+        };
+        let grants = [grant(1, OLD, 0), grant(2, NEW, 5), grant(3, OLD, 15), grant(4, NEW, 25)];
+        assert_eq!(within(&seen, vip, &BTreeSet::from([NEW]), &grants), (0, 0));
+        let (duplicates, moves) = within(&seen, vip, &BTreeSet::from([NEW, OLD]), &grants);
         assert_eq!((duplicates, moves), (1, 3), "12 is a second answer, 31 a return in peace");
         assert_eq!(handover(&seen, vip, |_| true), None);
     }

@@ -171,6 +171,7 @@ pub(super) fn seen(answers: &[(Nanos, Nanos, u8)]) -> Observations {
             .map(|&(sent_ns, received_ns, by)| Answer { sent_ns, received_ns, mac: mac(by) })
             .collect(),
         claims: Vec::new(),
+        frames: Vec::new(),
     };
     let ended_ns = answers.last().map_or(0, |answer| answer.1);
     let started_ns = answers.first().map_or(0, |answer| answer.0);

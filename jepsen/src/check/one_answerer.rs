@@ -2,17 +2,19 @@
 //!
 //! A reply was sent at some time between the sending of its probe and its own arrival. So a reply
 //! *certainly precedes* another only if it arrived, timestamp error included, before the other's
-//! probe was sent. There are three proofs of a violation:
+//! probe was sent. There are four proofs of a violation:
 //! 1. one question answered by two directors;
 //! 2. an answer that no grant explains: answers in certain order must fall to epochs in order, and
 //!    after a newer epoch was known to anybody, or its holder's own end of it was said, nobody
 //!    answers by an older one. Each answer takes the oldest epoch of its director that these allow;
 //!    constraints only bound epochs from below, so if that fails every other choice fails too;
 //! 3. a director that comes back, after another answered, sooner than an address can move there
-//!    and back: for records without grants.
+//!    and back: for records without grants;
+//! 4. any frame with the VIP as its source that no grant explains, as in 2.
 //!
 //! An answer that a fault may have held back proves nothing by 1, but still by 2.
 
+mod frames;
 mod granted;
 mod incident;
 mod returned;
@@ -51,6 +53,8 @@ impl Answer {
 struct Found {
     violations: Vec<Violation>,
     doubts: Vec<String>,
+    /// Frames that were not judged, because a fault had put their sender's fence out of action.
+    unfenced: usize,
 }
 
 pub(super) fn judge(run: &Run) -> Judged {
@@ -72,6 +76,7 @@ pub(super) fn judge(run: &Run) -> Judged {
         let of_vip = one_vip(run, *vip, group, &faults);
         found.violations.extend(of_vip.violations);
         found.doubts.extend(of_vip.doubts);
+        found.unfenced += of_vip.unfenced;
     }
     for (name, seen) in witnesses {
         if seen.frames_lost > 0 {
@@ -85,7 +90,8 @@ pub(super) fn judge(run: &Run) -> Judged {
         ms(run.setup.error_bound_ns)
     ));
     let grains = witnesses.iter().map(|(name, seen)| grain(name, seen));
-    Judged::by(found.violations, &found.doubts, notes.chain(grains).collect())
+    let notes = notes.chain(grains).chain(frames::note(run, found.unfenced));
+    Judged::by(found.violations, &found.doubts, notes.collect())
 }
 
 fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
@@ -114,7 +120,10 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
         }
         return found;
     }
-    let unexplained = grants.unexplained(vip, &answers);
+    let mut unexplained = grants.unexplained(vip, &answers, "answers");
+    let (ungranted, unfenced) = frames::unexplained(run, vip, &grants, faults);
+    unexplained.extend(ungranted);
+    found.unfenced = unfenced;
     if run.setup.grants_complete {
         found.violations.extend(unexplained);
     } else if let Some(first) = unexplained.first() {

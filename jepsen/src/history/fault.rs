@@ -43,6 +43,9 @@ pub struct Effect {
     /// Packets of the service network may arrive twice.
     #[serde(default, skip_serializing_if = "is_false")]
     pub duplicates: bool,
+    /// The fence of the fault's nodes is out of action; their daemons have so long to restore it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unfenced_ns: u64,
 }
 
 /// Packets from one to the other.

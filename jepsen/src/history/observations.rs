@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_lab::Observation;
 use leasehold_lab::observer::observation::{Answer, Claim};
+use leasehold_lab::{Carried, Frame, Observation};
 use serde::{Deserialize, Serialize};
 
 use super::setup::mac_text;
@@ -89,6 +89,10 @@ impl Observations {
                 serde_json::from_str(line).map_err(|error| LineError::new(number, &error))?;
             read.add(line);
         }
+        let witnesses = read.neighbours.values_mut().chain(read.echoes.values_mut());
+        for record in witnesses.flat_map(|seen| seen.records.values_mut()) {
+            record.frames.sort_unstable();
+        }
         Ok(read)
     }
 
@@ -113,6 +117,15 @@ impl Observations {
             Line::Claimed { by, medium, vip, mac, times_ns } => {
                 let claims = times_ns.into_iter().map(|received_ns| Claim { received_ns, mac });
                 self.seen(medium, by).records.entry(vip).or_default().claims.extend(claims);
+            }
+            Line::Sent { by, medium, vip, mac, carried, times_ns } => {
+                let frames = times_ns.into_iter().map(|[earliest_ns, received_ns]| Frame {
+                    received_ns,
+                    earliest_ns,
+                    mac,
+                    carried,
+                });
+                self.seen(medium, by).records.entry(vip).or_default().frames.extend(frames);
             }
             Line::Told(told) => self.told.push(told),
         }
@@ -167,7 +180,26 @@ enum Line {
         mac: leasehold_lab::Mac,
         times_ns: Vec<Nanos>,
     },
+    Sent {
+        by: String,
+        medium: Medium,
+        vip: IpAddr,
+        #[serde(with = "mac_text")]
+        mac: leasehold_lab::Mac,
+        #[serde(with = "CarriedForm")]
+        carried: Carried,
+        times_ns: Vec<[Nanos; 2]>,
+    },
     Told(Told),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Carried", rename_all = "lowercase")]
+enum CarriedForm {
+    Arp,
+    Tcp(u16),
+    Udp(u16),
+    Other(u8),
 }
 
 fn lines_of(by: &str, medium: Medium, seen: &Observation) -> Vec<Line> {
@@ -203,6 +235,20 @@ fn lines_of(by: &str, medium: Medium, seen: &Observation) -> Vec<Line> {
                 vip,
                 mac: some[0].mac,
                 times_ns: some.iter().map(|one| one.received_ns).collect(),
+            }));
+        }
+        let mut frames = record.frames.clone();
+        frames.sort_by_key(|frame| (frame.mac, frame.carried));
+        for run in
+            frames.chunk_by(|frame, next| (frame.mac, frame.carried) == (next.mac, next.carried))
+        {
+            lines.extend(run.chunks(INSTANTS_PER_LINE).map(|some| Line::Sent {
+                by: by(),
+                medium,
+                vip,
+                mac: some[0].mac,
+                carried: some[0].carried,
+                times_ns: some.iter().map(|frame| [frame.earliest_ns, frame.received_ns]).collect(),
             }));
         }
     }

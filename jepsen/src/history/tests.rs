@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use leasehold_lab::observer::observation::{Answer, Claim, Record};
-use leasehold_lab::{Mac, Observation};
+use leasehold_lab::{Carried, Frame, Mac, Observation};
 
 use super::*;
 
@@ -154,6 +154,15 @@ fn observations_are_read_again_as_they_were() {
             Claim { received_ns: 6_999, mac: mac(2) },
             Claim { received_ns: 7_001, mac: mac(1) },
         ],
+        frames: (1..)
+            .zip([Carried::Udp(7), Carried::Arp, Carried::Tcp(8), Carried::Other(58)])
+            .map(|(at, carried)| Frame {
+                received_ns: at + 5,
+                earliest_ns: at,
+                mac: mac(1),
+                carried,
+            })
+            .collect(),
     };
     let vip = |text: &str| text.parse().expect("an address");
     let records =

@@ -58,6 +58,9 @@ impl Package for FenceDetached {
         let Ok(pins) = world.cluster.pin_dir(member) else {
             return Err(Skipped::because("it has no data directory"));
         };
+        if world.cluster.status(member).is_none() {
+            return Err(Skipped::because("its daemon does not answer"));
+        }
         let links = links(&pins);
         if links.is_empty() {
             return Err(Skipped::because("no link is pinned: a kernel without tcx, or a witness"));
@@ -71,10 +74,10 @@ impl Package for FenceDetached {
                 Err(error) if error.to_string().contains("failed to execute bpftool") => {
                     return Err(Skipped::because("bpftool is not installed"));
                 }
-                Err(error) => return Ok(Broken::in_doubt(names, &error)),
+                Err(error) => return Ok(Broken::in_doubt(names, &error).unfenced()),
             }
         }
-        Ok(Broken::installed(names, Effect::default()))
+        Ok(Broken::installed(names, Effect::default()).unfenced())
     }
 
     fn heal(&mut self, _: &mut World) -> Result<Outcome, LabError> {

@@ -6,6 +6,7 @@
 
 mod active;
 mod disk;
+mod displaced;
 mod firewall;
 mod kernel;
 mod late;
@@ -22,7 +23,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use leasehold_lab::LabError;
+use leasehold_lab::{LabError, nanos};
 
 use crate::history::{Effect, Outcome};
 use crate::random::Random;
@@ -32,6 +33,9 @@ pub use active::{Active, Noted};
 pub use firewall::firewall_silence_max;
 pub use schedule::{Generator, Planned, Step};
 pub use world::{Subject, Target, World};
+
+/// The time that a daemon has to restore its fence. It checks the fence once a second.
+const FENCE_RESTORED_WITHIN: Duration = Duration::from_secs(2);
 
 /// What can be done to a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -45,6 +49,7 @@ pub enum Kind {
     StopBoth,
     StopAll,
     Restart,
+    CleanStop,
     RollingRestart,
     PartitionHalves,
     PartitionOut,
@@ -63,6 +68,7 @@ pub enum Kind {
     LinkFlap,
     AddressRemoved,
     FenceDetached,
+    ProgramAhead,
     DiskFull,
     DiskStall,
     FsyncSlow,
@@ -95,16 +101,17 @@ impl Kind {
     }
 
     /// Whether this fault must not overlap with others. An operator changes membership only in a
-    /// healthy cluster. Detaching the fence *and* stopping the processes that would restore it
-    /// leaves no guarantee to test. A relay's frames bypass other partitions. An address moves in
-    /// time only in a quiet cluster. The silence under a firewall is judged only while no other
-    /// fault could explain it.
+    /// healthy cluster. Detaching or displacing the fence *and* stopping the processes that would
+    /// restore it leaves no guarantee to test. A relay's frames bypass other partitions. An address
+    /// moves in time only in a quiet cluster. The silence under a firewall is judged only while no
+    /// other fault could explain it.
     #[must_use]
     pub fn stands_alone(self) -> bool {
         match self {
             Kind::Rejoin
             | Kind::Demote
             | Kind::FenceDetached
+            | Kind::ProgramAhead
             | Kind::RollingRestart
             | Kind::FirewallLeader
             | Kind::Delay
@@ -122,6 +129,7 @@ impl Kind {
             | Kind::StopBoth
             | Kind::StopAll
             | Kind::Restart
+            | Kind::CleanStop
             | Kind::PartitionHalves
             | Kind::PartitionOut
             | Kind::PartitionIn
@@ -192,9 +200,13 @@ impl Kind {
             | Kind::FsyncFailing
             | Kind::ReadFailing
             | Kind::MemoryPressure => (ttl / 5, ttl * 4),
-            Kind::AddressRemoved | Kind::FenceDetached | Kind::Churn | Kind::Move => {
-                (seconds(1), seconds(3))
+            // Until another director has held the VIP for a while.
+            Kind::CleanStop => (ttl * 2 + seconds(1), ttl * 4 + seconds(2)),
+            Kind::ProgramAhead => {
+                (FENCE_RESTORED_WITHIN + ttl * 3, FENCE_RESTORED_WITHIN + ttl * 5)
             }
+            Kind::FenceDetached => (FENCE_RESTORED_WITHIN, seconds(3)),
+            Kind::AddressRemoved | Kind::Churn | Kind::Move => (seconds(1), seconds(3)),
             Kind::Drain | Kind::Demote | Kind::Rejoin => (seconds(1), seconds(4)),
             Kind::RollingRestart => (seconds(8), seconds(15)),
             Kind::ClockJump => (ttl / 2, ttl * 3),
@@ -214,6 +226,7 @@ impl Kind {
             Kind::StopBoth => process::stop(Part::Both, random, site),
             Kind::StopAll => process::stop_all(),
             Kind::Restart => process::restart(random, site),
+            Kind::CleanStop => process::clean_stop(random, site),
             Kind::RollingRestart => process::rolling(),
             Kind::PartitionHalves => network::halves(random, site),
             Kind::PartitionOut => network::one_way_out(random, site),
@@ -232,6 +245,7 @@ impl Kind {
             Kind::LinkFlap => network::link_flap(random, site),
             Kind::AddressRemoved => kernel::address_removed(random, site),
             Kind::FenceDetached => kernel::fence_detached(random, site),
+            Kind::ProgramAhead => displaced::program_ahead(random, site),
             Kind::DiskFull => disk::full(random, site),
             Kind::DiskStall => disk::stall(random, site),
             Kind::FsyncSlow => disk::slow(random, site),
@@ -284,6 +298,12 @@ impl Broken {
             Ok(()) => Broken::installed(nodes, Effect::default()),
             Err(why) => Broken::in_doubt(nodes, &why),
         }
+    }
+
+    /// Adds that the fence of its nodes is out of action until their daemons restore it.
+    fn unfenced(mut self) -> Broken {
+        self.effect.unfenced_ns = nanos(FENCE_RESTORED_WITHIN);
+        self
     }
 
     fn in_doubt(nodes: Vec<String>, why: &impl ToString) -> Broken {

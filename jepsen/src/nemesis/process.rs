@@ -78,6 +78,12 @@ pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(Restart { whom, down: Vec::new() })
 }
 
+/// Stops a holder, whose open flows then meet a host without a daemon.
+pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Package> {
+    let whom = Whom::One(Target::Holder(random.below(site.instances)));
+    Box::new(Restart { whom, down: Vec::new() })
+}
+
 pub(super) fn rolling() -> Box<dyn Package> {
     Box::new(Rolling { next: 0, waiting: 0, down: None })
 }

@@ -40,6 +40,7 @@ fn run() -> Run {
         sent_ns: vec![1_001_000_000],
         answers: vec![answer(1), answer(2)],
         claims: vec![],
+        frames: vec![],
     };
     let seen = Observation {
         started_ns: 1_000_000_000,

@@ -5,10 +5,9 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::history::{Source, Told, Word};
+use leasehold_lab::cluster::LoggedGrant;
 
-/// The prefix of a daemon's log message for an applied grant (`raft/src/store/machine.rs`).
-const MARK: &str = "leasehold::grants: granted ";
+use crate::history::{Source, Told, Word};
 
 /// Reads the grants from all logs in `folder`, each named `NODE.START.log`. Some member applies and
 /// logs each grant, either before it exits or after its next start.
@@ -49,20 +48,9 @@ pub(super) fn has_all(grants: &[Told], told: &[Told]) -> bool {
 }
 
 fn grant(line: &str, source: &Source) -> Option<Told> {
-    let (_, fields) = line.split_once(MARK)?;
-    let field = |name: &str| {
-        let of = |word: &str| Some(word.strip_prefix(name)?.strip_prefix('=')?.to_owned());
-        fields.split(' ').find_map(of)
-    };
-    let text = |name: &str| Some(field(name)?.trim_matches('"').to_owned());
-    Some(Told {
-        seen_ns: field("boot_ns")?.parse().ok()?,
-        source: source.clone(),
-        word: Word::Holds,
-        group: text("group")?,
-        epoch: field("epoch")?.parse().ok()?,
-        holder: text("holder")?,
-    })
+    let LoggedGrant { applied_ns, instance: group, epoch, holder } = LoggedGrant::parse(line)?;
+    let (seen_ns, source) = (applied_ns, source.clone());
+    Some(Told { seen_ns, source, word: Word::Holds, group, epoch, holder })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::disk::Make;
 use leasehold_lab::peers::web::Web;
-use leasehold_lab::{Host, LabError, Lan, Observation, Observer, nanos, until};
+use leasehold_lab::{Host, LabError, Lan, Observation, Observer, flows, nanos, until};
 use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, granted};
@@ -23,6 +23,9 @@ use crate::workload::web::Browser;
 /// By name, its VIP, and its virtual router's number.
 pub(super) const INSTANCES: [(&str, &str, u8); 2] =
     [("VI_1", "192.168.1.100", 51), ("VI_2", "192.168.1.101", 52)];
+
+/// A further VIP of the first instance.
+const IPV6_VIP: &str = "fd77::100";
 
 /// The wandering VIP, which configuration changes move between instances.
 const WANDERER: &str = "192.168.1.102";
@@ -131,7 +134,7 @@ impl Stage {
             .enable_all()
             .build()
             .map_err(|error| LabError::Argument(format!("starting tokio: {error}")))?;
-        let vips = INSTANCES.iter().map(|(_, vip, _)| *vip).chain([WANDERER]);
+        let vips = INSTANCES.iter().map(|(_, vip, _)| *vip).chain([IPV6_VIP, WANDERER]);
         let vips: Result<Vec<IpAddr>, LabError> = vips.map(address).collect();
         Ok(Stage {
             folder,
@@ -162,15 +165,18 @@ impl Stage {
             logs: Some(self.folder.join(LOGS)),
             disk: Some((settings.disk.make(), DISK_MIB)),
             wall_clocks: true,
+            subnet6: Some("fd77::/64"),
             ..Plan::new(settings.binary.clone())
         };
-        let cluster = Cluster::start(&plan)?;
+        let mut cluster = Cluster::start(&plan)?;
+        cluster.keep_flows(settings.directors, self.settled_vips())?;
         let back = Lan::new("back", "10.9.0.0/24", None)?;
         for (nth, node) in (11..).zip(&cluster.nodes()[..settings.directors]) {
             back.attach(&node.host, "eth1", nth)?;
             node.host.sysctl("net.ipv4.ip_forward", "1")?;
             node.host.sysctl("net.ipv4.conf.all.arp_ignore", "1")?;
             node.host.sysctl("net.ipv4.conf.all.promote_secondaries", "1")?;
+            node.host.sysctl("net.ipv6.conf.all.keep_addr_on_down", "1")?;
         }
         for nth in [1, 2] {
             let host = Host::new(&format!("rs{nth}"))?;
@@ -180,7 +186,7 @@ impl Stage {
             self._real.push((host, web));
         }
         self._back = Some(back);
-        cluster.apply("toml", &configuration(settings.ballast))?;
+        cluster.apply("toml", &configuration(settings.ballast, self.settled_vips()))?;
         for (name, ..) in INSTANCES {
             cluster.wait_for_holder(name)?;
         }
@@ -202,7 +208,7 @@ impl Stage {
     /// Starts the observer, the status polling and the clients.
     pub(super) fn open(&mut self, settings: &Settings, world: &mut World) -> Result<(), LabError> {
         let cluster = &world.cluster;
-        let observer = cluster.lan.observe(&cluster.client, &self.vips)?;
+        let observer = cluster.observe_frames(&self.vips)?;
         observer.wait_for_all(SOON)?;
         self.observer = Some(observer);
         let members = addresses(cluster);
@@ -273,7 +279,12 @@ impl Stage {
 
     /// The last of the VIPs.
     pub(super) fn wanderer(&self) -> IpAddr {
-        self.vips[INSTANCES.len()]
+        self.vips[self.vips.len() - 1]
+    }
+
+    /// The other VIPs, which stay in their instances.
+    fn settled_vips(&self) -> &[IpAddr] {
+        &self.vips[..self.vips.len() - 1]
     }
 
     pub(super) fn observer(&self) -> Option<&Observer> {
@@ -290,7 +301,7 @@ impl Stage {
         let desk = world.cluster.desk(0);
         let (revision, document) =
             until("the first configuration", SOON, || end::export(&desk, false).ok())?;
-        let groups = INSTANCES.iter().map(|(name, ..)| (*name).to_owned());
+        let groups = INSTANCES.iter().chain(&INSTANCES[..1]).map(|(name, ..)| (*name).to_owned());
         let firewall_ns = nanos(firewall_silence_max(settings.profile.ttl()));
         self.setup = Setup {
             command: settings.command(),
@@ -343,7 +354,7 @@ pub(super) fn address(text: &str) -> Result<IpAddr, LabError> {
     text.parse().map_err(|error| LabError::Argument(format!("{text}: {error}")))
 }
 
-fn configuration(ballast: u16) -> String {
+fn configuration(ballast: u16, vips_of_flows: &[IpAddr]) -> String {
     let mut text = String::new();
     for (nth, (name, vip, vrid)) in INSTANCES.iter().enumerate() {
         let more = if nth == 0 {
@@ -351,10 +362,15 @@ fn configuration(ballast: u16) -> String {
         } else {
             String::new()
         };
+        let excluded = if nth == 0 {
+            format!("virtual_ipaddress_excluded = [\"{IPV6_VIP}/64\"]\n")
+        } else {
+            String::new()
+        };
         // Each instance prefers a different director, so that they seldom share one.
         text += &format!(
             "[instance.{name}]\nvirtual_router_id = {vrid}\ninterface = \"eth0\"\n\
-             virtual_ipaddress = [\"{vip}/24\"{more}]\n\
+             virtual_ipaddress = [\"{vip}/24\"{more}]\n{excluded}\
              [instance.{name}.director.ds{}]\npriority = 200\n",
             nth + 1
         );
@@ -364,6 +380,7 @@ fn configuration(ballast: u16) -> String {
          real_server = [{{ address = \"10.9.0.1:80\" }}, {{ address = \"10.9.0.2:80\" }}]\n",
         INSTANCES[0].1
     );
+    text += &flows::virtual_servers(vips_of_flows);
     text.extend((1..=ballast).map(Document::ballast));
     let first = Document::parse(&text).map(|document| document.with_value(1).text());
     first.unwrap_or(text)

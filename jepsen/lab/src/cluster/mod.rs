@@ -2,6 +2,8 @@
 
 mod errand;
 mod fault;
+mod flows;
+mod grants;
 mod pair;
 #[cfg(feature = "full")]
 mod power;
@@ -16,12 +18,16 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::capture::Capture;
 use crate::disk::{Disk, Make};
+use crate::flows::Flows;
 use crate::wall_clock::WallClock;
 use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, Scratch, until};
 
 pub use errand::{Desk, Errand};
 pub use fault::Fault;
+pub use flows::{FLOWS_INSTANCE, FLOWS_VIPS};
+pub use grants::LoggedGrant;
 pub use pair::{Pair, Router};
 pub use trial::{Trial, try_fault};
 
@@ -48,6 +54,8 @@ pub struct Plan {
     pub run: Vec<&'static str>,
     /// The directory for the daemons' logs, one file per start.
     pub logs: Option<PathBuf>,
+    /// Whether the daemons log every grant, for [`Cluster::grants`].
+    pub logs_grants: bool,
     /// A file system of its own for each data directory, of so many MiB.
     pub disk: Option<(Make, u64)>,
     /// A time of day of its own for each member.
@@ -72,6 +80,7 @@ impl Plan {
             interface: "eth0",
             run: Vec::new(),
             logs: None,
+            logs_grants: false,
             disk: None,
             wall_clocks: false,
         }
@@ -116,6 +125,9 @@ pub struct Cluster {
     logs: Option<PathBuf>,
     disk: Option<(Make, u64)>,
     wall_clocks: bool,
+    /// The output of every daemon that was started, if the plan has them log grants.
+    outputs: Option<Vec<Capture>>,
+    flows: Option<Flows>,
     nodes: Vec<Node>,
     /// Set if the nodes run keepalived instead of the product.
     pair: Option<Pair>,
@@ -138,6 +150,8 @@ impl Cluster {
             logs: plan.logs.clone(),
             disk: plan.disk,
             wall_clocks: plan.wall_clocks,
+            outputs: plan.logs_grants.then(Vec::new),
+            flows: None,
             nodes: Vec::new(),
             pair: None,
             client,
@@ -224,11 +238,16 @@ impl Cluster {
         if let Some(clock) = &node.wall_clock {
             program = clock.on(program);
         }
-        if let Some(logs) = &self.logs {
+        if self.logs.is_some() || self.outputs.is_some() {
             program = program.env("RUST_LOG", LOGGED);
+        }
+        if let Some(logs) = &self.logs {
             program = program.log_to(logs.join(format!("{}.{:03}.log", node.name, node.starts)));
         }
-        node.daemon = Some(program.start(&node.host)?);
+        let daemon = node.daemon.insert(program.start(&node.host)?);
+        if let Some(outputs) = &mut self.outputs {
+            outputs.push(daemon.capture());
+        }
         Ok(())
     }
 
@@ -413,6 +432,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             let _ = writeln!(std::io::stderr(), "the daemons said:{}", self.last_words());
         }
+        self.flows = None;
         for node in &self.nodes {
             if let Some(daemon) = &node.daemon {
                 // The next run's sweep removes processes that can't be killed here.

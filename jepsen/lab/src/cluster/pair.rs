@@ -87,6 +87,8 @@ impl Cluster {
             logs: pair.logs.clone(),
             disk: None,
             wall_clocks: false,
+            outputs: None,
+            flows: None,
             nodes: Vec::new(),
             pair: None,
             client,

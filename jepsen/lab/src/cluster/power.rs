@@ -24,14 +24,16 @@ impl Cluster {
         Ok(at_stake)
     }
 
-    /// Like `crash_disk`, and also takes the link down and removes the VIPs and the fence.
-    pub fn power_off(&self, index: usize, unsynced: Unsynced) -> Result<usize> {
+    /// Like `crash_disk`, and also takes the link down and removes the VIPs, the open flows and
+    /// the fence.
+    pub fn power_off(&mut self, index: usize, unsynced: Unsynced) -> Result<usize> {
         let at_stake = self.crash_disk(index, unsynced)?;
         let host = &self.nodes[index].host;
         self.lan.link_down(host, End::Host)?;
         // Addresses with a lifetime are the product's; the lab's have none.
         host.ip("addr flush dynamic")?;
-        // Removing the fence is safe now: no VIP is bound, and the link is down.
+        self.forget_flows(index)?;
+        // Removing the fence is safe now: no VIP is bound, no flow is open, and the link is down.
         let pins = self.pin_dir(index)?;
         if pins.exists() {
             fs::remove_dir_all(&pins).map_err(LabError::system(pins.display().to_string()))?;

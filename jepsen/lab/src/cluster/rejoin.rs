@@ -14,6 +14,7 @@ impl Cluster {
         }
         self.mark_down(index);
         self.wait_for_lifetimes(index)?;
+        self.forget_flows(index)?;
         let address = self.nodes[index].port.v4;
         let address = address.ok_or_else(|| LabError::Argument("no IPv4 address".into()))?;
         let listen = format!("{address}:7400");
@@ -27,7 +28,7 @@ impl Cluster {
         let token = token.trim();
         let words = ["join", "--name", &name, "--listen", &listen, "--token", token, &peer];
         self.cli(index, &words)?;
-        // This drops the old member's pins and fence, which is safe as no VIP is bound any more.
+        // This drops the old member's pins and fence, which is safe: no VIP or flow is left.
         self.nodes[index]._pins = Some(PinDir::new(self.pin_dir(index)?)?);
         self.launch_again(index)
     }
@@ -38,7 +39,7 @@ impl Cluster {
         let host = &self.nodes[index].host;
         until("addresses that were left to end", SOON, || {
             // "valid_lft 3sec", not "valid_lft forever".
-            let text = host.ip("-4 addr show").ok()?;
+            let text = host.ip("addr show").ok()?;
             (!text.contains("sec ")).then_some(())
         })
     }

@@ -18,6 +18,8 @@ pub struct Trial {
     pub outage: Outage,
     /// Replies from two directors at once, or from a former holder after a takeover.
     pub duplicates: usize,
+    /// What was sent from a VIP without a grant, if the cluster keeps flows open.
+    pub ungranted: Vec<String>,
 }
 
 impl Trial {
@@ -42,7 +44,13 @@ pub fn try_fault(
         })?;
     }
     let mac = cluster.nodes()[holder].port.mac;
-    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    let has_flows = cluster.vips_of_flows().contains(&vip);
+    let observer = if has_flows {
+        cluster.wait_for_flows(holder)?;
+        cluster.observe_frames(cluster.vips_of_flows())?
+    } else {
+        cluster.lan.observe(&cluster.client, &[vip])?
+    };
     let begun = observer.wait_for(vip, Some(mac), SOON);
     begun.map_err(|error| cluster.told(&format!("before {}", fault.name()), error))?;
     let from = now_ns();
@@ -56,6 +64,7 @@ pub fn try_fault(
     linger(now_ns(), AFTERMATH)?;
     revive(cluster)?;
     let seen = observer.stop()?;
+    let ungranted = if has_flows { cluster.duplicates(instance, &seen)? } else { Vec::new() };
     let name =
         |mac: Option<crate::Mac>| mac.map_or_else(|| "nobody".to_owned(), |m| cluster.named(m));
     let outage = seen.worst_outage(from).unwrap_or(Outage {
@@ -73,6 +82,7 @@ pub fn try_fault(
         after: name(seen.last_answer(vip).map(|answer| answer.mac)),
         outage,
         duplicates: seen.duplicates(vip, Returns::AtMost(0)).len(),
+        ungranted: cluster.summarize(&ungranted),
     })
 }
 

@@ -10,10 +10,12 @@ mod asking;
 mod dated;
 mod echo;
 mod frame;
+pub mod grants;
 mod listener;
 mod neighbours;
 pub mod observation;
 pub mod syns;
+pub mod tap;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -30,8 +32,9 @@ use self::asking::{Asking, Medium};
 use self::echo::Echoes;
 use self::neighbours::Neighbours;
 use self::observation::{Answer, Observation, Record};
+use self::tap::Tap;
 use crate::wait::patience;
-use crate::{Host, LabError, Mac, Result, now_ns};
+use crate::{Host, LabError, Lan, Mac, Result, now_ns};
 
 /// How an observer probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +70,7 @@ impl Settings {
 pub struct Observer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<Result<()>>>,
+    tap: Option<Tap>,
     _host: Host,
 }
 
@@ -125,7 +129,15 @@ impl Observer {
         started
             .recv()
             .map_err(|_| LabError::Argument("the observer's thread died".to_owned()))??;
-        Ok(Observer { shared, thread: Some(thread), _host: host.clone() })
+        Ok(Observer { shared, thread: Some(thread), tap: None, _host: host.clone() })
+    }
+
+    /// From now on also records every frame on `lan` that one of `directors` sends from an observed
+    /// address. [`Returns::Granted`](observation::Returns::Granted) judges those frames.
+    pub fn with_tap(mut self, lan: &Lan, directors: &[Mac]) -> Result<Observer> {
+        let vips: Vec<IpAddr> = self.shared.seen().records.keys().copied().collect();
+        self.tap = Some(Tap::start(lan.bridge(), &vips, directors)?);
+        Ok(self)
     }
 
     /// Waits for a reply to a probe of `vip` sent from now on; from `mac` if one is given.
@@ -167,13 +179,18 @@ impl Observer {
     pub fn snapshot(&self) -> Observation {
         let mut seen = self.shared.seen().clone();
         seen.ended_ns = now_ns();
+        if let Some(tap) = &self.tap {
+            tap.copy_into(&mut seen);
+        }
         seen
     }
 
     /// Stops probing and returns the observation.
     pub fn stop(mut self) -> Result<Observation> {
         self.end()?;
-        Ok(std::mem::take(&mut *self.shared.seen()))
+        let mut seen = std::mem::take(&mut *self.shared.seen());
+        self.tap.take().map_or(Ok(()), |tap| tap.stop_into(&mut seen))?;
+        Ok(seen)
     }
 
     fn end(&mut self) -> Result<()> {

@@ -2,14 +2,16 @@
 //! two did at once.
 //!
 //! Two directors that answer for one VIP show in three ways. Both reply to one probe. Or they reply
-//! in turns, so that one returns after the other took over: that is legitimate only if the caller
-//! moved the address back, which [`Returns`] states. Or they share a MAC address, and one probe
-//! gets two replies from it.
+//! in turns, so that one returns after the other took over: that is legitimate only if the
+//! address was moved back, which [`Returns`] states. Or they share a MAC address, and one probe
+//! gets two replies from it. With a tap and the grants, any frame of a former holder shows it too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
+use super::grants::{Grant, explaining_epoch, in_force};
+use super::tap::{Carried, Frame};
 use crate::Mac;
 
 /// A reply to a probe of the observer.
@@ -41,6 +43,8 @@ pub struct Record {
     pub answers: Vec<Answer>,
     /// Gratuitous ARPs and unsolicited advertisements.
     pub claims: Vec<Claim>,
+    /// What directors sent from the address, in the order of arrival, if the observer had a tap.
+    pub frames: Vec<Frame>,
 }
 
 /// All that an observer saw. Instants are nanoseconds of CLOCK_BOOTTIME.
@@ -90,18 +94,12 @@ pub struct Outage {
 
 /// When a former holder may legitimately reply again after another director took over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Returns {
+pub enum Returns<'a> {
     /// The caller moved the address back at most so many times.
     AtMost(usize),
-    /// Any return, if the displaced director then stays silent for so many ns: for runs where
-    /// faults move an address to and fro. Must be shorter than the quickest legitimate round trip.
-    Settled(u64),
-}
-
-impl Returns {
-    /// For directors with the default profile, also on a busy machine: a lease takes longer than
-    /// this to go to another director and back.
-    pub const ANY: Returns = Returns::Settled(50_000_000);
+    /// Whenever these grants allow it, however briefly; and nobody may answer, or send a frame
+    /// that the tap records, without one. They must be all grants of the address's group.
+    Granted(&'a [Grant]),
 }
 
 /// The evidence that two directors answered for one address.
@@ -109,10 +107,12 @@ impl Returns {
 pub enum DuplicateKind {
     /// Two MAC addresses replied to one probe.
     TwoAnswerers,
-    /// A director answered after another had taken over.
+    /// A director answered after another had taken over, or without a grant.
     AfterTakeover,
     /// One MAC address replied twice to one probe.
     Twice,
+    /// A director sent this from the address while it had no grant.
+    Ungranted(Carried),
 }
 
 /// A reply that proves that two directors answered for one address.
@@ -124,7 +124,7 @@ pub struct Duplicate {
     pub mac: Mac,
     /// Who held the address.
     pub holder: Mac,
-    /// When the probe was sent.
+    /// When the probe was sent; for a frame, the earliest that it can have been.
     pub sent_ns: u64,
     /// When the answer came.
     pub received_ns: u64,
@@ -151,15 +151,14 @@ impl Observation {
         reigns
     }
 
-    /// Every answer that proves two answerers, each once.
-    pub fn duplicates(&self, vip: IpAddr, returns: Returns) -> Vec<Duplicate> {
-        let answers = self.answers(vip);
+    /// Every answer or frame that proves two answerers, each once.
+    pub fn duplicates(&self, vip: IpAddr, returns: Returns<'_>) -> Vec<Duplicate> {
         let mut found = Vec::new();
         let mut answered: BTreeMap<u64, Mac> = BTreeMap::new();
         let mut seen: BTreeSet<Mac> = BTreeSet::new();
         let mut holder: Option<Mac> = None;
-        let mut returned = 0;
-        for (index, answer) in answers.iter().enumerate() {
+        let (mut returned, mut epoch) = (0, 0);
+        for answer in self.answers(vip) {
             let held_by = holder.unwrap_or(answer.mac);
             let mut report = |kind, holder| {
                 let Answer { sent_ns, received_ns, mac } = *answer;
@@ -174,26 +173,45 @@ impl Observation {
                 }
                 Some(other) => report(DuplicateKind::TwoAnswerers, other),
             }
-            let is_new = seen.insert(answer.mac);
-            let innocent = is_new
-                || held_by == answer.mac
-                || match returns {
-                    Returns::AtMost(limit) => returned < limit,
-                    Returns::Settled(for_ns) => stays_silent(&answers[index..], held_by, for_ns),
-                };
+            let is_return = !seen.insert(answer.mac) && held_by != answer.mac;
+            let innocent = match returns {
+                Returns::AtMost(limit) => !is_return || returned < limit,
+                Returns::Granted(grants) => {
+                    let between = (answer.sent_ns, answer.received_ns);
+                    let explained = explaining_epoch(grants, answer.mac, epoch, between);
+                    epoch = explained.unwrap_or(epoch);
+                    explained.is_some()
+                }
+            };
             if innocent {
-                returned += usize::from(!is_new && held_by != answer.mac);
+                returned += usize::from(is_return);
                 holder = Some(answer.mac);
             } else if first.is_none() {
                 // Otherwise it is on the list already, as a second answer.
                 report(DuplicateKind::AfterTakeover, held_by);
             }
         }
+        if let Returns::Granted(grants) = returns {
+            found.extend(self.ungranted_frames(vip, grants));
+        }
         found
     }
 
+    fn ungranted_frames(&self, vip: IpAddr, grants: &[Grant]) -> Vec<Duplicate> {
+        let frames = self.record(vip).into_iter().flat_map(|record| &record.frames);
+        let ungranted = |frame: &Frame| {
+            let Frame { earliest_ns: sent_ns, received_ns, mac, carried } = *frame;
+            explaining_epoch(grants, mac, 0, (sent_ns, received_ns)).is_none().then(|| {
+                let holder = in_force(grants, sent_ns).and_then(|grant| grant.holder);
+                let kind = DuplicateKind::Ungranted(carried);
+                Duplicate { kind, mac, holder: holder.unwrap_or(mac), sent_ns, received_ns }
+            })
+        };
+        frames.filter_map(ungranted).collect()
+    }
+
     /// The number of duplicates over all addresses.
-    pub fn duplicates_total(&self, returns: Returns) -> usize {
+    pub fn duplicates_total(&self, returns: Returns<'_>) -> usize {
         self.records.keys().map(|vip| self.duplicates(*vip, returns).len()).sum()
     }
 
@@ -280,13 +298,15 @@ impl Observation {
     }
 }
 
-/// Whether `mac` gives no answer among `answers` for so long after the first of them.
-fn stays_silent(answers: &[Answer], mac: Mac, for_ns: u64) -> bool {
-    let Some(first) = answers.first() else { return true };
-    answers
-        .iter()
-        .take_while(|answer| answer.received_ns < first.received_ns + for_ns)
-        .all(|answer| answer.mac != mac)
+impl fmt::Display for DuplicateKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DuplicateKind::TwoAnswerers => f.write_str("answers to a probe that another answered"),
+            DuplicateKind::AfterTakeover => f.write_str("answers after a takeover"),
+            DuplicateKind::Twice => f.write_str("second answers to a probe"),
+            DuplicateKind::Ungranted(carried) => write!(f, "{carried} without a grant"),
+        }
+    }
 }
 
 impl fmt::Display for Outage {

@@ -8,11 +8,10 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use socket2::{SockFilter, SockRef};
 
 use super::dated::Dated;
+use super::frame::ETHERTYPE_IPV4;
 use super::listener::Listener;
 use super::wire::{link_address, packet_socket};
 use crate::{Host, LabError, Result};
-
-const ETHERTYPE_IPV4: u16 = 0x0800;
 
 /// Minutes of ten thousand checks a second; more are counted as lost.
 const SYNS_MAX: usize = 8_000_000;

@@ -2,7 +2,7 @@
 
 use super::observation::{Answer, Claim, Record};
 use super::*;
-use crate::{DuplicateKind, Observation, Returns};
+use crate::{Carried, DuplicateKind, Frame, Grant, Observation, Returns};
 
 const A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
 const B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
@@ -37,8 +37,77 @@ fn seen(script: &str) -> Observation {
     }
 }
 
-fn kinds(script: &str, returns: Returns) -> Vec<DuplicateKind> {
+fn kinds(script: &str, returns: Returns<'_>) -> Vec<DuplicateKind> {
     seen(script).duplicates(vip(), returns).iter().map(|duplicate| duplicate.kind).collect()
+}
+
+/// One letter per probe again: the director that is granted the lease just before that probe.
+/// `-` is a release.
+fn grants(script: &str) -> Vec<Grant> {
+    let grant = |(epoch, letter): (u64, char)| {
+        let holder = [('A', Some(A)), ('B', Some(B)), ('-', None)];
+        let (_, holder) = holder.into_iter().find(|(name, _)| *name == letter)?;
+        let applied_ns = (epoch * 2 * MS).saturating_sub(MS);
+        Some(Grant { epoch, holder, earliest_ns: applied_ns, applied_ns })
+    };
+    (0..).zip(script.chars()).filter_map(grant).collect()
+}
+
+fn granted(answers: &str, script: &str) -> Vec<DuplicateKind> {
+    kinds(answers, Returns::Granted(&grants(script)))
+}
+
+#[test]
+fn a_granted_reign_is_lawful_however_short() {
+    assert_eq!(granted("AAABAAA", "A..BA.."), []);
+    assert_eq!(granted("AABABB", "A.BAB."), []);
+}
+
+#[test]
+fn a_return_without_a_grant_is_a_duplicate_however_long_the_other_is_silent() {
+    let answers = format!("AA-BB-A{}", "-".repeat(100));
+    assert_eq!(granted(&answers, "A..B"), [DuplicateKind::AfterTakeover]);
+    assert_eq!(granted("AA-A", "A.-."), [DuplicateKind::AfterTakeover], "after a release");
+    assert_eq!(granted("AABB", "A..."), [DuplicateKind::AfterTakeover; 2], "never granted");
+}
+
+#[test]
+fn a_later_grant_does_not_excuse_an_answer_before_it() {
+    assert_eq!(granted("AABBA--AA", "A.B....A."), [DuplicateKind::AfterTakeover]);
+}
+
+#[test]
+fn grants_excuse_no_probe_that_two_answered() {
+    assert_eq!(
+        granted("AA2BB", "A.B.."),
+        [DuplicateKind::AfterTakeover, DuplicateKind::TwoAnswerers]
+    );
+    assert_eq!(granted("AA=AA", "A...."), [DuplicateKind::Twice]);
+}
+
+#[test]
+fn grants_of_unknown_begin_still_bind_answers_to_their_order() {
+    let early = |grant| Grant { earliest_ns: 0, ..grant };
+    let grants: Vec<Grant> = grants("A..B....A").into_iter().map(early).collect();
+    assert_eq!(kinds("AABBBBBAA", Returns::Granted(&grants)), []);
+    assert_eq!(kinds("AABBABBAA", Returns::Granted(&grants)), [DuplicateKind::AfterTakeover; 2]);
+}
+
+#[test]
+fn a_frame_is_a_duplicate_if_it_was_certainly_sent_after_the_next_grant() {
+    let mut seen = seen("AAA-BBB");
+    let frame = |earliest_ns, mac| Frame {
+        received_ns: 12 * MS,
+        earliest_ns,
+        mac,
+        carried: Carried::Udp(7),
+    };
+    let frames = vec![frame(6 * MS, A), frame(8 * MS, A), frame(6 * MS, B)];
+    seen.records.get_mut(&vip()).unwrap().frames = frames;
+    let found = seen.duplicates(vip(), Returns::Granted(&grants("A...B..")));
+    let [found] = found.as_slice() else { panic!("not exactly one: {found:?}") };
+    assert_eq!(found.kind, DuplicateKind::Ungranted(Carried::Udp(7)));
+    assert_eq!((found.mac, found.holder, found.sent_ns), (A, B, 8 * MS));
 }
 
 #[test]
@@ -60,13 +129,13 @@ fn one_question_answered_by_two_is_a_duplicate() {
 fn taking_turns_is_a_duplicate_however_lenient_the_caller() {
     assert!(kinds("AABABABB", Returns::AtMost(0)).len() >= 2);
     assert!(!kinds("AABABABB", Returns::AtMost(1)).is_empty());
-    assert!(!kinds("AABABABB", Returns::Settled(20 * MS)).is_empty());
+    assert_eq!(granted("AABABABB", "A.B.....").len(), 2);
 }
 
 #[test]
 fn a_last_word_after_the_takeover_is_a_duplicate() {
     assert_eq!(kinds("AAA-BB-ABB", Returns::AtMost(0)), [DuplicateKind::AfterTakeover]);
-    assert_eq!(kinds("AAA-BB-ABB", Returns::Settled(20 * MS)), [DuplicateKind::AfterTakeover]);
+    assert_eq!(granted("AAA-BB-ABB", "A...B....."), [DuplicateKind::AfterTakeover]);
 }
 
 #[test]
@@ -78,7 +147,7 @@ fn two_behind_one_hardware_address_are_found() {
 fn a_return_that_was_allowed_is_a_new_reign() {
     assert_eq!(kinds("AAA-BBB-AAA", Returns::AtMost(1)), []);
     assert_eq!(kinds("AAA-BBB-AAA", Returns::AtMost(0)).len(), 3);
-    assert_eq!(kinds("AA--BB--AA--BB--AA", Returns::Settled(8 * MS)), []);
+    assert_eq!(granted("AA--BB--AA--BB--AA", "A..B...A...B...A.."), []);
 }
 
 #[test]

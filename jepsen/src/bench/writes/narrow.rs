@@ -81,8 +81,11 @@ impl std::fmt::Display for Row {
 /// # Errors
 /// If the cluster does not come up, or does not recover from a document.
 pub fn run(binary: PathBuf, plan: &Plan<'_>, mut row: impl FnMut(&Row)) -> Result<()> {
-    let mut cluster =
-        Cluster::start(&ClusterPlan { profile: plan.profile, ..ClusterPlan::new(binary) })?;
+    let mut cluster = Cluster::start(&ClusterPlan {
+        profile: plan.profile,
+        logs_grants: true,
+        ..ClusterPlan::new(binary)
+    })?;
     cluster.apply("toml", &small())?;
     (plan.up..3).try_for_each(|index| cluster.stop(index))?;
     cluster.wait_for_holder("VI_1")?;
@@ -134,7 +137,7 @@ fn measure(cluster: &Cluster, plan: &Plan<'_>, cell: String, file: &str) -> Resu
         unasked_ns: added.unasked_ns,
         removal_ns: seen.outage(vip, removing).map_or(0, |outage| outage.length_ns),
         terms: term()? - before,
-        duplicates: seen.duplicates_total(Returns::ANY),
+        duplicates: seen.duplicates_total(Returns::Granted(&cluster.grants("VI_1")?)),
     })
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Desk, Plan, SOON, instance};
 use leasehold_lab::observer::observation::Duplicate;
-use leasehold_lab::{Observer, Result, Returns, now_ns};
+use leasehold_lab::{Observation, Observer, Result, Returns, now_ns};
 
 use super::failed;
 use super::leasehold::toml;
@@ -86,7 +86,7 @@ struct Upgrade<'a> {
 /// If a step can't be done, changes do not get through after it, or the members end up different.
 pub fn run(old: &Path, new: &Path, mut row: impl FnMut(&Row)) -> Result<()> {
     let old = old.canonicalize().map_err(|error| failed(format!("{}: {error}", old.display())))?;
-    let cluster = Cluster::start(&Plan::as_shipped(old.clone()))?;
+    let cluster = Cluster::start(&Plan { logs_grants: true, ..Plan::as_shipped(old.clone()) })?;
     cluster.apply("toml", &document())?;
     let observer = cluster.lan.observe(&cluster.client, &VIPS.map(IpAddr::from))?;
     observer.wait_for_all(SOON)?;
@@ -164,10 +164,19 @@ impl Upgrade<'_> {
             failed: pairs().map(|(now, then)| now.1 - then.1).sum(),
             lost,
             silence_ns: seen.worst_outage(begun).map_or(0, |outage| outage.length_ns),
-            duplicates: VIPS.map(|vip| seen.duplicates(vip.into(), Returns::ANY)).concat(),
+            duplicates: self.duplicates(&seen)?,
         };
         (self.row)(&row);
         Ok(())
+    }
+
+    fn duplicates(&self, seen: &Observation) -> Result<Vec<Duplicate>> {
+        let mut found = Vec::new();
+        for (vrid, vip) in (1..).zip(VIPS) {
+            let grants = self.cluster.grants(&format!("VI_{vrid}"))?;
+            found.extend(seen.duplicates(vip.into(), Returns::Granted(&grants)));
+        }
+        Ok(found)
     }
 
     /// How many changes of each writer were acknowledged, and how many failed.

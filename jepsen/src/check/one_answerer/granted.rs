@@ -48,8 +48,13 @@ impl Grants {
     }
 
     /// One violation for each run of answers by one director that no epoch of its explains.
-    /// `answers` are in the order of their questions.
-    pub(super) fn unexplained(&self, vip: IpAddr, answers: &[Answer]) -> Vec<Violation> {
+    /// `answers` are in the order of their questions, and `noun` says what they are.
+    pub(super) fn unexplained(
+        &self,
+        vip: IpAddr,
+        answers: &[Answer],
+        noun: &str,
+    ) -> Vec<Violation> {
         let mut runs: Vec<Run> = Vec::new();
         let mut open: BTreeMap<&str, usize> = BTreeMap::new();
         let mut floors = self.floors.iter().peekable();
@@ -90,7 +95,7 @@ impl Grants {
                 }
             }
         }
-        runs.iter().map(|run| self.violation(vip, run)).collect()
+        runs.iter().map(|run| self.violation(vip, run, noun)).collect()
     }
 
     /// Whether the grant may have been applied by the latest time at which the reply was sent.
@@ -99,7 +104,7 @@ impl Grants {
         applied.is_none_or(|first_ns| first_ns.saturating_sub(self.error_ns) <= answer.until_ns)
     }
 
-    fn violation(&self, vip: IpAddr, run: &Run) -> Violation {
+    fn violation(&self, vip: IpAddr, run: &Run, noun: &str) -> Violation {
         let Run { by, first_ns, last_ns, answers, floor, after } = run;
         let older = self.holders.range(..floor).rev();
         let own = older.filter(|(_, holders)| holders.contains(by)).map(|(epoch, _)| epoch).next();
@@ -111,7 +116,7 @@ impl Grants {
         Violation::new(
             *first_ns,
             format!(
-                "{vip}: {by} gave {answers} answers in {} when epoch {floor} was the least in \
+                "{vip}: {by} gave {answers} {noun} in {} when epoch {floor} was the least in \
                  force{after}; {own}",
                 ms(last_ns.saturating_sub(*first_ns))
             ),

@@ -1,5 +1,6 @@
 //! Histories with and without two answerers, and those that only look so.
 
+use leasehold_lab::{Carried, Frame};
 use proptest::prelude::*;
 
 use super::super::made::*;
@@ -29,6 +30,44 @@ fn one_after_the_other_is_lawful() {
     assert_eq!(judged.verdict, Verdict::Valid);
     assert!(judged.notes[0].contains("dating is right to 1.0 ms"), "{:?}", judged.notes);
     assert!(judged.notes[1].contains("every 2.0 ms"), "the grain is said: {:?}", judged.notes);
+}
+
+/// A lawful move, after which ds1 sends datagrams with these stamps, each 1 ms on its way.
+fn with_late_frames(stamps_ns: &[Nanos], made: Made) -> Judged {
+    let answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
+    let mut observations = Observations { told: moved(), ..seen(&answers) };
+    let frame = |at_ns: &Nanos| Frame {
+        received_ns: at_ns + MS,
+        earliest_ns: *at_ns,
+        mac: mac(1),
+        carried: Carried::Udp(7),
+    };
+    for record in observations.neighbours.values_mut().flat_map(|seen| seen.records.values_mut()) {
+        record.frames = stamps_ns.iter().map(frame).collect();
+    }
+    judge(&run(made.history(), observations))
+}
+
+#[test]
+fn a_frame_of_a_former_holder_is_proof_though_it_answers_no_probe() {
+    assert_eq!(with_late_frames(&[90 * MS], Made::default()).verdict, Verdict::Valid);
+    let judged = with_late_frames(&[90 * MS, 250 * MS, 260 * MS], Made::default());
+    let [violation] = violations(&judged) else { panic!("one run of two: {judged:?}") };
+    assert!(violation.what.contains("ds1 gave 2 frames of UDP from port 7"), "{violation}");
+}
+
+#[test]
+fn a_fence_out_of_action_excuses_its_own_director_until_it_must_be_restored() {
+    let judged = |node, stamp_ns| {
+        let effect = Effect { unfenced_ns: 50 * MS, ..Effect::default() };
+        let mut made = Made::default();
+        made.fault(&Fault::new(1, "program-ahead").on(&[node]).with(effect), 220 * MS, 900 * MS);
+        with_late_frames(&[stamp_ns], made)
+    };
+    assert_eq!(judged("ds1", 250 * MS).verdict, Verdict::Valid);
+    for (node, stamp_ns) in [("ds1", 210 * MS), ("ds1", 280 * MS), ("ds2", 250 * MS)] {
+        assert_eq!(violations(&judged(node, stamp_ns)).len(), 1);
+    }
 }
 
 #[test]

@@ -34,7 +34,8 @@ impl Site {
         let [tarball, old, new] =
             ["debian.tar", "old.deb", "new.deb"].map(|one| packages.join(one));
         let binary = unpack(&old, &folder)?;
-        let peers = Cluster::start(&Plan { directors: 2, profile: "wan", ..Plan::new(binary) })?;
+        let plan = Plan { directors: 2, profile: "wan", logs_grants: true, ..Plan::new(binary) };
+        let peers = Cluster::start(&plan)?;
         let guest = Guest::boot(&tarball, &[&old, &new], &peers.lan)?;
         Ok(Self { guest, peers, folder, packages: packages.to_owned() })
     }
@@ -93,7 +94,9 @@ impl Site {
         observer.wait_for(VIP, Some(guest::MAC), LONG)?;
         let seen = observer.stop()?;
         let silence = seen.outage(VIP, seen.started_ns).map_or(0, |one| one.length_ns);
-        let (silence, twice) = (Duration::from_nanos(silence), seen.duplicates(VIP, Returns::ANY));
+        let silence = Duration::from_nanos(silence);
+        let grants = self.peers.grants_with("VI_1", &[("ds3", guest::MAC)])?;
+        let twice = seen.duplicates(VIP, Returns::Granted(&grants));
         println!("== {what}: silent for {} ms, {} duplicates", silence.as_millis(), twice.len());
         ensure!(twice.is_empty() && silence <= limit, "{what}: {limit:?} of silence are allowed");
         Ok(seen)

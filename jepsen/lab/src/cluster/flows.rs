@@ -1,0 +1,100 @@
+//! A cluster with [open flows](crate::flows), and the observer that judges their frames.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use super::{Cluster, Plan, SOON, instance};
+use crate::flows::{Flows, virtual_servers};
+use crate::{Duplicate, Host, LabError, Mac, Observation, Observer, Result, Returns, now_ns};
+
+/// The instance that [`Cluster::with_flows`] configures.
+pub const FLOWS_INSTANCE: &str = "VI_1";
+
+/// Its VIPs.
+pub const FLOWS_VIPS: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100)),
+    IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x100)),
+];
+
+impl Cluster {
+    /// A cluster with an IPv4 and an IPv6 VIP, and every kind of flow open with their holder.
+    pub fn with_flows(plan: &Plan) -> Result<Cluster> {
+        let plan = Plan { subnet6: Some("fd77::/64"), logs_grants: true, ..plan.clone() };
+        let mut cluster = Cluster::start(&plan)?;
+        cluster.keep_flows(plan.directors, &FLOWS_VIPS)?;
+        let [v4, v6] = FLOWS_VIPS;
+        let document = format!(
+            "[global]\ndataplane = \"nftables\"\n{}virtual_ipaddress_excluded = [\"{v6}/64\"]\n{}",
+            instance(FLOWS_INSTANCE, 88, &[v4]),
+            virtual_servers(&FLOWS_VIPS)
+        );
+        cluster.apply("toml", &document)?;
+        cluster.wait_for_flows(cluster.wait_for_holder(FLOWS_INSTANCE)?)?;
+        Ok(cluster)
+    }
+
+    /// Keeps flows to `vips` open with the first so many members, from now on. The configuration
+    /// needs their [`virtual_servers`].
+    pub fn keep_flows(&mut self, directors: usize, vips: &[IpAddr]) -> Result<()> {
+        let hosts: Vec<&Host> = self.nodes.iter().take(directors).map(|node| &node.host).collect();
+        self.flows = Some(Flows::start(&self.lan, &hosts, vips)?);
+        Ok(())
+    }
+
+    /// The VIPs to which flows are kept open, if any.
+    pub fn vips_of_flows(&self) -> &[IpAddr] {
+        self.flows.as_ref().map_or(&[], Flows::vips)
+    }
+
+    /// Waits until the client of this director gets new answers on every kind of flow.
+    pub fn wait_for_flows(&self, director: usize) -> Result<()> {
+        let (from_ns, mut silent) = (now_ns(), None);
+        let what = format!("answers on every flow through {}", self.nodes[director].name);
+        let answered = self.wait_longer_for(&what, SOON, || {
+            silent = self.flows.as_ref()?.silent_since(director, from_ns);
+            silent.as_ref()?.is_empty().then_some(())
+        });
+        answered.map_err(|error| LabError::Argument(format!("{error}\n  silent: {silent:?}")))
+    }
+
+    /// Probes `vips` from the client, and records every frame that a member sends from them.
+    pub fn observe_frames(&self, vips: &[IpAddr]) -> Result<Observer> {
+        let members: Vec<Mac> = self.nodes.iter().map(|node| node.port.mac).collect();
+        self.lan.observe(&self.client, vips)?.with_tap(&self.lan, &members)
+    }
+
+    /// The answers and frames in `seen` that the grants of `instance` do not allow, by VIP.
+    pub fn duplicates(
+        &self,
+        instance: &str,
+        seen: &Observation,
+    ) -> Result<Vec<(IpAddr, Duplicate)>> {
+        if seen.frames_lost > 0 {
+            return Err(LabError::Argument(format!("{} frames were lost", seen.frames_lost)));
+        }
+        let grants = self.grants(instance)?;
+        let of = |vip: &IpAddr| {
+            let (vip, found) = (*vip, seen.duplicates(*vip, Returns::Granted(&grants)));
+            found.into_iter().map(move |duplicate| (vip, duplicate))
+        };
+        Ok(seen.records.keys().flat_map(of).collect())
+    }
+
+    /// One line for each sender, VIP and kind among `duplicates`: how many, and for how long.
+    pub fn summarize(&self, duplicates: &[(IpAddr, Duplicate)]) -> Vec<String> {
+        let key = |(vip, duplicate): &(IpAddr, Duplicate)| (duplicate.mac, *vip, duplicate.kind);
+        let mut sorted = duplicates.to_vec();
+        sorted.sort_by_key(|found| (key(found), found.1.received_ns));
+        let line = |alike: &[(IpAddr, Duplicate)]| {
+            let ((vip, first), (_, last)) = (alike[0], alike[alike.len() - 1]);
+            let span_ms = (last.received_ns - first.received_ns) / 1_000_000;
+            let (name, count) = (self.named(first.mac), alike.len());
+            format!("{name} from {vip}: {count} in {span_ms} ms, {}", first.kind)
+        };
+        sorted.chunk_by(|left, right| key(left) == key(right)).map(line).collect()
+    }
+
+    /// Ends a member's sockets and tracked connections, which must not outlive its fence.
+    pub(super) fn forget_flows(&mut self, index: usize) -> Result<()> {
+        self.flows.as_mut().map_or(Ok(()), |flows| flows.forget(index, &self.nodes[index].host))
+    }
+}

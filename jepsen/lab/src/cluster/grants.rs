@@ -1,0 +1,86 @@
+//! Reads the grants from the daemons' logs, since polling a member's status can miss a short one.
+
+use std::collections::BTreeMap;
+
+use super::Cluster;
+use crate::capture::Capture;
+use crate::{Grant, LabError, Mac, Result};
+
+/// What precedes the fields in a daemon's line about a grant that it has applied.
+const MARK: &str = "leasehold::grants: granted ";
+
+/// A grant as a daemon logs it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoggedGrant {
+    pub applied_ns: u64,
+    /// A grant of a sync group is logged for each of its instances.
+    pub instance: String,
+    pub epoch: u64,
+    /// Empty for a release.
+    pub holder: String,
+}
+
+impl LoggedGrant {
+    /// `None` for any other line, and for one that is cut short.
+    pub fn parse(line: &str) -> Option<LoggedGrant> {
+        let (_, fields) = line.split_once(MARK)?;
+        let field = |name: &str| {
+            fields.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
+        };
+        let text = |name| Some(field(name)?.strip_prefix('"')?.strip_suffix('"')?.to_owned());
+        Some(LoggedGrant {
+            applied_ns: field("boot_ns")?.parse().ok()?,
+            instance: text("group")?,
+            epoch: field("epoch")?.parse().ok()?,
+            holder: text("holder")?,
+        })
+    }
+}
+
+impl Cluster {
+    /// Every grant of the instance's group so far, by epoch. Needs the plan's
+    /// `logs_grants`. Call it after the observation that it is to explain.
+    pub fn grants(&self, instance: &str) -> Result<Vec<Grant>> {
+        self.grants_with(instance, &[])
+    }
+
+    /// The same for a cluster with further members, by name, whose logs the lab does not have.
+    /// They may have used a grant before any other member applied it.
+    pub fn grants_with(&self, instance: &str, further: &[(&str, Mac)]) -> Result<Vec<Grant>> {
+        let unlogged = || LabError::Argument("the plan lacks `logs_grants`".to_owned());
+        let outputs = self.outputs.as_ref().ok_or_else(unlogged)?;
+        let newest = self.wait_for("a status", Cluster::newest_epoch)?;
+        let logged = self.wait_for(&format!("epoch {newest} to be logged"), |_| {
+            let lines = outputs.iter().flat_map(Capture::lines);
+            let logged: Vec<_> = lines.filter_map(|line| LoggedGrant::parse(&line)).collect();
+            (logged.iter().map(|grant| grant.epoch).max().unwrap_or(0) >= newest).then_some(logged)
+        })?;
+        let members = self.nodes.iter().map(|node| (node.name.as_str(), node.port.mac));
+        let macs: BTreeMap<&str, Mac> = members.chain(further.iter().copied()).collect();
+        let grant = |LoggedGrant { applied_ns, epoch, holder, .. }| Grant {
+            epoch,
+            holder: macs.get(holder.as_str()).copied(),
+            earliest_ns: if further.is_empty() { applied_ns } else { 0 },
+            applied_ns,
+        };
+        Ok(first_of_each(logged, instance).into_iter().map(grant).collect())
+    }
+
+    /// The newest epoch of any group that a running member knows.
+    fn newest_epoch(&self) -> Option<u64> {
+        let known_to = |index| {
+            let status = self.status(index)?;
+            let instances = status["instances"].as_array()?.iter();
+            Some(instances.filter_map(|instance| instance["epoch"].as_u64()).max().unwrap_or(0))
+        };
+        (0..self.nodes.len()).filter(|index| self.is_up(*index)).filter_map(known_to).max()
+    }
+}
+
+/// By epoch, the earliest report of each grant for `instance`.
+fn first_of_each(mut logged: Vec<LoggedGrant>, instance: &str) -> Vec<LoggedGrant> {
+    logged.retain(|grant| grant.instance == instance);
+    logged.sort_by_key(|grant| (grant.epoch, grant.applied_ns));
+    logged.dedup_by_key(|grant| grant.epoch);
+    logged
+}

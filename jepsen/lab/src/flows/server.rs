@@ -1,0 +1,112 @@
+//! The serving end of open flows: it answers by TCP and UDP, and on a director sends unprompted.
+
+use std::collections::VecDeque;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::time::Duration;
+
+use socket2::SockRef;
+
+use super::stamp;
+use super::ticker::Ticker;
+use crate::{Host, LabError, Result, now_ns};
+
+/// Beyond so many connections, or peers of a UDP socket, the oldest is forgotten.
+const CONNECTIONS_MAX: usize = 128;
+const PEERS_MAX: usize = 8;
+
+/// Datagrams read from one socket in a tick.
+const DATAGRAMS_MAX: usize = 256;
+
+/// When a server sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sends {
+    AnswersOnly,
+    /// At every tick, on every connection and to its latest UDP peers.
+    Unprompted,
+}
+
+struct Server {
+    sends: Sends,
+    listener: TcpListener,
+    connections: VecDeque<TcpStream>,
+    datagrams: Vec<Datagrams>,
+}
+
+/// A UDP socket that is bound as soon as the host has its address, and stays open afterwards.
+struct Datagrams {
+    address: SocketAddr,
+    socket: Option<UdpSocket>,
+    peers: VecDeque<SocketAddr>,
+}
+
+/// Serves `port`: TCP at every address of `host`, and UDP at `addresses`.
+pub(super) fn start(host: &Host, addresses: &[IpAddr], port: u16, sends: Sends) -> Result<Ticker> {
+    let listener = host
+        .enter(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)))?
+        .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
+        .map_err(LabError::system(format!("port {port}")))?;
+    let unbound = |address: &IpAddr| Datagrams {
+        address: SocketAddr::new(*address, port),
+        socket: None,
+        peers: VecDeque::new(),
+    };
+    let datagrams = addresses.iter().map(unbound).collect();
+    let mut server = Server { sends, listener, connections: VecDeque::new(), datagrams };
+    Ticker::start(host, move || server.tick())
+}
+
+impl Server {
+    fn tick(&mut self) {
+        for connection in self.listener.incoming().take(CONNECTIONS_MAX).map_while(|next| next.ok())
+        {
+            // Without lingering, a closed connection leaves nothing in the kernel that sends.
+            let ready = SockRef::from(&connection)
+                .set_linger(Some(Duration::ZERO))
+                .and_then(|()| connection.set_nodelay(true))
+                .and_then(|()| connection.set_nonblocking(true));
+            self.connections.extend(ready.ok().map(|()| connection));
+        }
+        self.connections.drain(..self.connections.len().saturating_sub(CONNECTIONS_MAX));
+        self.connections.retain_mut(|connection| serve(connection, self.sends));
+        self.datagrams.iter_mut().for_each(|datagrams| datagrams.serve(self.sends));
+    }
+}
+
+/// False once the connection has ended.
+fn serve(connection: &mut TcpStream, sends: Sends) -> bool {
+    let mut buffer = [0; 4096];
+    let heard = match connection.read(&mut buffer) {
+        Ok(0) => return false,
+        Ok(length) => stamp::newest(&buffer[..length]),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => None,
+        Err(_) => return false,
+    };
+    if heard.is_some() || sends == Sends::Unprompted {
+        // A full buffer is expected while the fence is closed; other errors show in the next read.
+        let _ = connection.write(&stamp::of(now_ns()));
+    }
+    true
+}
+
+impl Datagrams {
+    fn serve(&mut self, sends: Sends) {
+        if self.socket.is_none() {
+            let socket = UdpSocket::bind(self.address).ok();
+            self.socket = socket.filter(|socket| socket.set_nonblocking(true).is_ok());
+        }
+        let Some(socket) = &self.socket else { return };
+        // Sending fails behind a closed fence, and for IPv4 once the address is gone.
+        let send_to = |peer: &SocketAddr| drop(socket.send_to(&stamp::of(now_ns()), peer));
+        for _ in 0..DATAGRAMS_MAX {
+            let Ok((_, peer)) = socket.recv_from(&mut [0; 64]) else { break };
+            match sends {
+                Sends::AnswersOnly => send_to(&peer),
+                Sends::Unprompted if self.peers.contains(&peer) => {}
+                Sends::Unprompted => self.peers.push_back(peer),
+            }
+        }
+        self.peers.drain(..self.peers.len().saturating_sub(PEERS_MAX));
+        self.peers.iter().for_each(send_to);
+    }
+}

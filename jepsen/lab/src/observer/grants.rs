@@ -1,0 +1,35 @@
+//! Grants: who may use a VIP from when on. They explain what was seen on the wire, or fail to.
+
+use crate::Mac;
+
+/// One epoch of a group's lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub epoch: u64,
+    /// `None` for a release: nobody holds the group in this epoch.
+    pub holder: Option<Mac>,
+    /// The holder can't have used the grant before this instant.
+    pub earliest_ns: u64,
+    /// When a member had applied it. Every older epoch had ended by then.
+    pub applied_ns: u64,
+}
+
+/// The newest grant that was applied before `at_ns`.
+pub(super) fn in_force(grants: &[Grant], at_ns: u64) -> Option<&Grant> {
+    grants.iter().filter(|grant| grant.applied_ns < at_ns).max_by_key(|grant| grant.epoch)
+}
+
+/// The oldest epoch under which `mac` may have sent a frame between the two instants.
+/// `least_epoch` is the epoch that earlier frames have shown.
+pub(super) fn explaining_epoch(
+    grants: &[Grant],
+    mac: Mac,
+    least_epoch: u64,
+    (from_ns, until_ns): (u64, u64),
+) -> Option<u64> {
+    let least_epoch = in_force(grants, from_ns).map_or(0, |grant| grant.epoch).max(least_epoch);
+    let own = grants.iter().filter(|grant| grant.holder == Some(mac));
+    own.filter(|grant| grant.epoch >= least_epoch && grant.earliest_ns <= until_ns)
+        .map(|grant| grant.epoch)
+        .min()
+}

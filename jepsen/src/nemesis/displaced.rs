@@ -1,0 +1,70 @@
+//! Puts a program that accepts everything ahead of a holder's fence, then kills daemon and guard.
+//!
+//! The kill leaves the addresses bound. Only a fence that is first again keeps them silent.
+
+use std::time::Duration;
+
+use leasehold_lab::{AcceptingProgram, LabError};
+
+use super::{Broken, FENCE_RESTORED_WITHIN, Package, Site, Skipped, Target, World};
+use crate::history::{Effect, Outcome};
+use crate::random::Random;
+
+pub(super) fn program_ahead(random: &mut Random, site: &Site) -> Box<dyn Package> {
+    let target = Target::Holder(random.below(site.instances));
+    Box::new(ProgramAhead { target, attached: None, is_killed: false })
+}
+
+#[derive(Debug)]
+struct ProgramAhead {
+    target: Target,
+    attached: Option<(usize, AcceptingProgram)>,
+    is_killed: bool,
+}
+
+impl Package for ProgramAhead {
+    fn legend(&self) -> String {
+        format!("a tcx program ahead of the fence, then kill -9 of both, {:?}", self.target)
+            .to_lowercase()
+    }
+
+    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+        if !AcceptingProgram::is_supported() {
+            return Err(Skipped::because("a kernel without tcx"));
+        }
+        let member = world.resolve(self.target)?;
+        if world.cluster.status(member).is_none() {
+            return Err(Skipped::because("its daemon does not answer"));
+        }
+        let names = vec![world.name(member)];
+        Ok(match AcceptingProgram::attach_first(world.host(member), "eth0") {
+            Ok(program) => {
+                self.attached = Some((member, program));
+                Broken::installed(names, Effect::default()).unfenced()
+            }
+            Err(error) => Broken::in_doubt(names, &error).unfenced(),
+        })
+    }
+
+    fn every(&self) -> Option<Duration> {
+        (!self.is_killed).then_some(FENCE_RESTORED_WITHIN)
+    }
+
+    fn tick(&mut self, world: &mut World) {
+        let Some((member, _)) = self.attached else { return };
+        if let Ok(daemon) = world.cluster.daemon(member) {
+            // What survives is ended before the next start.
+            let _ = daemon.kill_tree();
+        }
+        world.hold(member);
+        self.is_killed = true;
+    }
+
+    fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
+        let member = self.attached.take().map(|(member, _program)| member);
+        if let Some(member) = member.filter(|_| self.is_killed) {
+            world.let_go(member)?;
+        }
+        Ok(Outcome::Installed)
+    }
+}
