@@ -6,17 +6,21 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, try_fault};
+use leasehold_lab::cluster::{
+    Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Fault, Plan, SOON, instance, try_fault,
+};
 use leasehold_lab::{Result, Returns, find_binary};
 use leasehold_tests::{INSTANCE, serving};
 
 /// Well above a ttl, an election and a loaded machine; far below keepalived's forever.
 const LOOSELY_MS: f64 = 5000.0;
 
+/// With flows open, whose every frame is judged.
 fn all_hold(faults: &[Fault]) -> Result<()> {
-    let (mut cluster, vip) = serving()?;
+    let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
     for fault in faults {
-        let trial = try_fault(&mut cluster, *fault, INSTANCE, vip)?;
+        let trial = try_fault(&mut cluster, *fault, FLOWS_INSTANCE, FLOWS_VIPS[0])?;
+        assert!(trial.ungranted.is_empty(), "{trial:#?}");
         assert_eq!(trial.duplicates, 0, "{trial:?}");
         assert!(trial.outage_ms() < LOOSELY_MS, "{trial:?}");
         assert_eq!(trial.before != trial.after, fault.moves(), "{trial:?}");

@@ -1,0 +1,71 @@
+//! A former holder sends nothing from a VIP, though its sockets and tracked connections remain and
+//! its client ignores announcements. Every frame on the link is judged against the grants.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Plan, SOON};
+use leasehold_lab::flows::{LOCAL_PORT, NAT_PORT};
+use leasehold_lab::{AcceptingProgram, Carried, Result, find_binary};
+
+/// The daemon checks the fence's position once a second.
+const FENCE_RESTORED_WITHIN: Duration = Duration::from_secs(2);
+
+/// Long enough for TCP to retransmit what was lost around the takeover.
+const AFTERMATH: Duration = Duration::from_secs(2);
+
+/// `depose` makes the holder lose the VIPs. What it returns is kept until the verdict.
+fn former_holder_is_silent<T>(depose: impl FnOnce(&mut Cluster, usize) -> Result<T>) -> Result<()> {
+    let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
+    let observer = cluster.observe_frames(&FLOWS_VIPS)?;
+    let holder = cluster.wait_for_holder(FLOWS_INSTANCE)?;
+    let mac = cluster.nodes()[holder].port.mac;
+    cluster.wait_for_flows(holder)?;
+
+    let _kept = depose(&mut cluster, holder)?;
+    let next = cluster.wait_for("another holder", |this| {
+        this.holder(FLOWS_INSTANCE).filter(|next| *next != holder)
+    })?;
+    observer.wait_for_other(FLOWS_VIPS[0], mac, SOON)?;
+    cluster.wait_for_flows(next)?;
+    // Sleeps while the former holder has every chance to send.
+    std::thread::sleep(AFTERMATH);
+
+    let seen = observer.stop()?;
+    let duplicates = cluster.summarize(&cluster.duplicates(FLOWS_INSTANCE, &seen)?);
+    assert!(duplicates.is_empty(), "{duplicates:#?}");
+    let flows = [LOCAL_PORT, NAT_PORT].map(|port| [Carried::Tcp(port), Carried::Udp(port)]);
+    for (vip, record) in &seen.records {
+        let own = record.frames.iter().filter(|frame| frame.mac == mac);
+        let heard: BTreeSet<Carried> = own.map(|frame| frame.carried).collect();
+        let all_heard = flows.as_flattened().iter().all(|flow| heard.contains(flow));
+        assert!(all_heard, "the tap must hear every flow of {vip} while it is held: {heard:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn after_a_move() -> Result<()> {
+    former_holder_is_silent(|cluster, holder| {
+        let next = &cluster.nodes()[(holder + 1) % cluster.nodes().len()].name;
+        cluster.cli(holder, &["move", FLOWS_INSTANCE, "--to", next])
+    })
+}
+
+#[test]
+fn after_a_clean_stop() -> Result<()> {
+    former_holder_is_silent(Cluster::stop)
+}
+
+#[test]
+fn after_a_program_ahead_of_the_fence_and_a_kill_of_daemon_and_guard() -> Result<()> {
+    former_holder_is_silent(|cluster, holder| {
+        // Without tcx, only the kill is tested.
+        let attach = || AcceptingProgram::attach_first(&cluster.nodes()[holder].host, "eth0");
+        let program = AcceptingProgram::is_supported().then(attach).transpose()?;
+        // Sleeps for the time that the daemon has to put its fence first again.
+        std::thread::sleep(FENCE_RESTORED_WITHIN);
+        cluster.daemon(holder)?.kill_tree()?;
+        Ok(program)
+    })
+}
