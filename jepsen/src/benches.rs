@@ -8,7 +8,7 @@ use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding, Seen as Ser
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, idle, migration, quorum, removal,
-    spread, steady, writes,
+    rolling, spread, steady, writes,
 };
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
@@ -102,6 +102,15 @@ pub(super) enum Bench {
         #[arg(long, value_name = "BINARY")]
         from: PathBuf,
     },
+    /// An upgrade node by node under open flows, with every frame from a VIP judged
+    RollingUpgrade {
+        /// The binary to upgrade from
+        #[arg(long, value_name = "BINARY")]
+        from: PathBuf,
+        /// How the old daemons are ended; a new cluster for each
+        #[arg(long, value_enum, value_delimiter = ',', default_value = "sigterm,drain-kill")]
+        ending: Vec<rolling::Ending>,
+    },
     /// CPU, memory and takeover time with 1, 100 and 1,000 VIPs held
     Steady,
     /// What holder, leader and third member cost while nothing happens; beside keepalived
@@ -193,6 +202,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::Narrow(asked) => cross_narrow_links(&binary, asked),
         Bench::Upgrade { from } => upgrade_under_load(&from, &binary),
+        Bench::RollingUpgrade { from, ending } => upgrade_under_flows(&from, &binary, &ending),
         Bench::Quorum { runs } => {
             let (mut silent, mut back, mut twice) = (Vec::new(), Vec::new(), 0);
             for _ in 0..runs {
@@ -268,6 +278,22 @@ fn upgrade_under_load(old: &Path, new: &Path) -> Result<bool, LabError> {
         good &= row.is_good();
         println!("{row}");
     })?;
+    Ok(good)
+}
+
+fn upgrade_under_flows(
+    old: &Path,
+    new: &Path,
+    endings: &[rolling::Ending],
+) -> Result<bool, LabError> {
+    println!("{}", rolling::Row::HEAD);
+    let mut good = true;
+    for ending in endings {
+        rolling::run(old, new, *ending, |row| {
+            good &= row.is_good();
+            println!("{row}");
+        })?;
+    }
     Ok(good)
 }
 

@@ -14,6 +14,7 @@ pub mod migration;
 pub mod quorum;
 pub mod removal;
 mod renewals;
+pub mod rolling;
 pub mod steady;
 mod usage;
 pub mod writes;

@@ -1,0 +1,119 @@
+//! A rolling upgrade under open flows, with every frame from a VIP judged against the grants.
+//!
+//! Each member holds the VIPs, and has every kind of flow open, when its old daemon is ended.
+
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Plan, SOON};
+use leasehold_lab::{LabError, Result, Signal, now_ns, until};
+
+use super::pass;
+
+/// How long a member is observed after its upgrade: several retransmissions of its old flows.
+const AFTERMATH: Duration = Duration::from_secs(2);
+
+/// How the old daemon is ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Ending {
+    /// SIGTERM, as `systemctl restart` sends it
+    Sigterm,
+    /// `drain`, then SIGKILL of the daemon alone; `undrain` once the new one runs
+    DrainKill,
+}
+
+/// What was seen of one member's upgrade.
+#[derive(Clone, Debug)]
+pub struct Row {
+    ending: Ending,
+    member: String,
+    /// From the old daemon's end until the new one answers.
+    down_ns: u64,
+    silence_ns: u64,
+    frames: usize,
+    duplicates: usize,
+    /// The duplicates, by sender and kind.
+    summary: Vec<String>,
+}
+
+impl Row {
+    pub const HEAD: &'static str = "| old daemon ended by | member | without a daemon ms | \
+        longest silence ms | frames judged | duplicates |\n| --- | --- | --- | --- | --- | --- |";
+
+    #[must_use]
+    pub fn is_good(&self) -> bool {
+        self.duplicates == 0
+    }
+}
+
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Row { ending, member, down_ns, silence_ns, frames, duplicates, summary } = self;
+        let ending = match ending {
+            Ending::Sigterm => "SIGTERM",
+            Ending::DrainKill => "drain, SIGKILL",
+        };
+        let (down, silence) = (down_ns / 1_000_000, silence_ns / 1_000_000);
+        write!(f, "| {ending} | {member} | {down} | {silence} | {frames} | {duplicates} |")?;
+        summary.iter().try_for_each(|line| write!(f, "\n    {line}"))
+    }
+}
+
+/// Starts three directors with `old`, and gives one after the other `new`.
+///
+/// # Errors
+/// If a step can't be done, or flows are not answered after it.
+pub fn run(old: &Path, new: &Path, ending: Ending, mut row: impl FnMut(&Row)) -> Result<()> {
+    let unusable = |error| LabError::Argument(format!("{}: {error}", old.display()));
+    let mut cluster =
+        Cluster::with_flows(&Plan::as_shipped(old.canonicalize().map_err(unusable)?))?;
+    for index in 0..cluster.nodes().len() {
+        row(&upgrade(&mut cluster, index, new, ending)?);
+    }
+    Ok(())
+}
+
+fn upgrade(cluster: &mut Cluster, index: usize, new: &Path, ending: Ending) -> Result<Row> {
+    let (member, mac) = (cluster.nodes()[index].name.clone(), cluster.nodes()[index].port.mac);
+    let observer = cluster.observe_frames(&FLOWS_VIPS)?;
+    cluster.wait_for(&format!("a move to {member}"), |this| {
+        this.cli(index, &["move", FLOWS_INSTANCE, "--to", &member]).ok()
+    })?;
+    observer.wait_for(FLOWS_VIPS[0], Some(mac), SOON)?;
+    cluster.wait_for_flows(index)?;
+    let begun_ns = now_ns();
+    match ending {
+        Ending::Sigterm => cluster.stop(index)?,
+        Ending::DrainKill => {
+            cluster.cli(index, &["drain", &member])?;
+            observer.wait_for_other(FLOWS_VIPS[0], mac, SOON)?;
+            let daemon = cluster.daemon(index)?;
+            daemon.kill(Signal::SIGKILL)?;
+            until("the guard to finish", SOON, || daemon.tree().is_empty().then_some(()))?;
+            cluster.mark_down(index);
+        }
+    }
+    let ended_ns = now_ns();
+    cluster.replace_binary(index, new);
+    cluster.run(index)?;
+    let down_ns = now_ns() - ended_ns;
+    cluster.wait_for_voters()?;
+    // Before `undrain`, which may bring the VIPs back: the old flows must stay silent meanwhile.
+    pass(AFTERMATH)?;
+    if ending == Ending::DrainKill {
+        cluster.cli(index, &["undrain", &member])?;
+    }
+    cluster.wait_for_flows(cluster.wait_for_holder(FLOWS_INSTANCE)?)?;
+    let seen = observer.stop()?;
+    let duplicates = cluster.duplicates(FLOWS_INSTANCE, &seen)?;
+    Ok(Row {
+        ending,
+        member,
+        down_ns,
+        silence_ns: seen.worst_outage(begun_ns).map_or(0, |outage| outage.length_ns),
+        frames: seen.records.values().map(|record| record.frames.len()).sum(),
+        duplicates: duplicates.len(),
+        summary: cluster.summarize(&duplicates),
+    })
+}
