@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bed::{Bed, Client, GROUP, LIFETIME, VIP, VIP6, ahead, binding};
 use leasehold_dataplane::Kernel;
-use leasehold_dataplane::fence::{Gate, boot_now};
+use leasehold_dataplane::fence::{Fence, Gate, boot_now};
 use leasehold_dataplane::frame::Arp;
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::{BootNanos, Zoned};
@@ -117,10 +117,12 @@ fn takeover(count: usize) {
         let vips: BTreeSet<Zoned> = bindings.iter().map(Binding::vip).collect();
 
         let mut clock = Clock(Instant::now());
-        let mut kernel = Kernel::open(Some(&pin_dir)).unwrap();
+        let mut fence = Fence::open(&pin_dir).unwrap();
+        fence.attach_all().unwrap();
+        let mut kernel = Kernel::open(Some(fence)).unwrap();
         clock.lap("load the fence and hang it");
-        let fence = kernel.fence.as_mut().unwrap();
-        fence.set_vips(&vips.iter().map(|vip| (*vip, GROUP)).collect()).unwrap();
+        let mut gate = Gate::adopt(&pin_dir).unwrap();
+        gate.set_vips(&vips.iter().map(|vip| (*vip, GROUP)).collect()).unwrap();
         clock.lap("put the VIPs behind it");
         kernel.reconcile(&bindings, &BTreeSet::new(), LIFETIME).await.unwrap();
         clock.lap("take: bind and read back");

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use leasehold_fence as raw;
-pub use leasehold_fence::{Drops, DropsOf, FenceError, Hook};
+pub use leasehold_fence::{Attached, Displaced, Drops, DropsOf, FenceError, Home, Hook};
 use leasehold_model::{BootNanos, GroupId, Zoned, zone_of};
 
 /// Now, on the clock of every deadline.
@@ -62,6 +63,14 @@ impl Gate {
         Ok(self.0.deadline(group.0)?.map(BootNanos))
     }
 
+    /// Makes the VIPs behind the fence exactly `wanted`.
+    ///
+    /// # Errors
+    /// Where there are too many, or the kernel refuses a write.
+    pub fn set_vips(&mut self, wanted: &BTreeMap<Zoned, GroupId>) -> Result<(), FenceError> {
+        self.0.set_vips(&wanted.iter().map(|(vip, group)| (raw_vip(*vip), group.0)).collect())
+    }
+
     /// The VIPs behind the fence, and the group of each.
     ///
     /// # Errors
@@ -76,7 +85,7 @@ impl Gate {
     /// # Errors
     /// Where the kernel refuses the read.
     pub fn group_of(&self, vip: Zoned) -> Result<Option<GroupId>, FenceError> {
-        Ok(self.0.slot_of((vip.address, vip.zone))?.map(GroupId))
+        Ok(self.0.slot_of(raw_vip(vip))?.map(GroupId))
     }
 
     /// Packets dropped since the fence was loaded.
@@ -106,12 +115,21 @@ impl Fence {
         self.0.gate().map(Gate)
     }
 
-    /// Attaches the fence to every interface but the loopback; returns those that lacked it.
+    /// Makes the fence the first program on every interface but the loopback.
     ///
     /// # Errors
     /// Where the kernel refuses; the others have been tried all the same.
-    pub fn attach_all(&mut self) -> Result<Vec<String>, FenceError> {
+    pub fn attach_all(&mut self) -> Result<Attached, FenceError> {
         self.0.attach_all()
+    }
+
+    /// See [`raw::Fence::attach_within`].
+    pub(crate) fn attach_within(
+        &mut self,
+        budget: Duration,
+        covers_all: bool,
+    ) -> Result<Attached, FenceError> {
+        self.0.attach_within(budget, covers_all)
     }
 
     /// Interfaces that the fence does not guard on both sides, as the kernel has it now.
@@ -122,18 +140,54 @@ impl Fence {
         self.0.unguarded()
     }
 
-    /// Makes the VIPs behind the fence exactly `wanted`.
+    /// See [`raw::Transit::set`].
+    pub(crate) fn set_transit(
+        &mut self,
+        vips: impl Iterator<Item = (Zoned, Home)>,
+    ) -> Result<(), FenceError> {
+        self.0.transit.set(vips.map(|(vip, home)| (raw_vip(vip), home)))
+    }
+
+    /// See [`raw::Transit::end`].
+    pub(crate) fn end_transit(
+        &mut self,
+        vips: impl Iterator<Item = Zoned>,
+    ) -> Result<(), FenceError> {
+        self.0.transit.end(vips.map(raw_vip))
+    }
+
+    /// Leaves the closed fence of a stopped daemon in place. A VIP whose traffic may pass through
+    /// leaves it when another program on this machine has bound it and tells the neighbours so.
     ///
     /// # Errors
-    /// Where there are too many, or the kernel refuses a write.
-    pub fn set_vips(&mut self, wanted: &BTreeMap<Zoned, GroupId>) -> Result<(), FenceError> {
-        let wanted = wanted.iter().map(|(vip, group)| ((vip.address, vip.zone), group.0));
-        let wanted = wanted.collect();
-        self.0.set_vips(&wanted)
+    /// If there is no fence, or the kernel refuses the write.
+    pub fn mark_stopped(pin_dir: &Path) -> Result<(), FenceError> {
+        raw::Transit::adopt(pin_dir)?.set_stopped(true)
+    }
+
+    /// Takes the VIPs of the fence in `pin_dir` out of the fences that stopped nodes left in this
+    /// network namespace, and removes those that have no others.
+    ///
+    /// # Errors
+    /// Where the kernel refuses.
+    pub fn replace_stopped(pin_dir: &Path) -> Result<(), FenceError> {
+        for other in raw::Fence::stopped_beside(pin_dir)? {
+            let (own, mut gate) = (raw::Gate::adopt(pin_dir)?.vips()?, raw::Gate::adopt(&other)?);
+            let mut left = gate.vips()?;
+            let before = left.len();
+            left.retain(|vip, _| !own.contains_key(vip));
+            if left.is_empty() {
+                raw::Fence::remove(&other)?;
+            } else if left.len() < before {
+                gate.set_vips(&left)?;
+            }
+        }
+        Ok(())
     }
 
     /// Other nodes' fences that are attached in this network namespace and guard some of `ours`.
-    /// They matter because a packet must pass every fence.
+    /// They matter because a packet must pass every fence. Leaves out those of stopped nodes: see
+    /// [`replace_stopped`](Self::replace_stopped).
     ///
     /// # Errors
     /// Where the kernel does not say.
@@ -170,4 +224,8 @@ impl Fence {
     pub fn remove(pin_dir: &Path) -> Result<(), FenceError> {
         raw::Fence::remove(pin_dir)
     }
+}
+
+fn raw_vip(vip: Zoned) -> raw::Vip {
+    (vip.address, vip.zone)
 }

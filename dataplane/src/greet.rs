@@ -1,10 +1,10 @@
-//! Sends greetings to other directors on a link, probes gateways, and receives from both.
+//! Sends greetings to other directors on a link, probes gateways and VIPs, and receives the answers.
 //!
-//! One socket carries the greetings of all interfaces, and one per address family receives gateway
+//! One socket carries the greetings of all interfaces, and one per address family receives the
 //! replies. Reads never block: the kernel buffers frames between polls, and socket filters keep
 //! other traffic out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
@@ -26,10 +26,28 @@ const FRAME: usize = 128;
 /// The most frames read from a socket in one poll.
 const READING: usize = 1024;
 
+/// A greeting that was received.
+#[derive(Clone, Copy, Debug)]
+pub struct Greeted {
+    /// The receiving interface's index.
+    pub interface: u32,
+    pub from: Mac,
+    pub greeting: Greeting,
+}
+
+/// An ARP reply or a neighbour advertisement for `address`.
+#[derive(Clone, Copy, Debug)]
+pub struct Answer {
+    /// The receiving interface's index.
+    pub interface: u32,
+    pub from: Mac,
+    pub address: IpAddr,
+}
+
 #[derive(Debug)]
 pub struct Greeter {
     socket: Socket,
-    /// Sockets for gateway replies, IPv4 and IPv6, each opened at its first probe.
+    /// Sockets for replies, IPv4 and IPv6, each opened at its first probe.
     answers: [Option<Socket>; 2],
     /// Link-layer addresses by interface name; reread when an index or MAC address changes.
     ways: BTreeMap<String, LinkAddr>,
@@ -58,7 +76,7 @@ impl Greeter {
         self.send(interface, link, |mac| greeting.frame(mac))
     }
 
-    /// Probes `gateway` on `interface`, described by `link`: by ARP, or by a neighbour solicitation
+    /// Probes `target` on `interface`, described by `link`: by ARP, or by a neighbour solicitation
     /// from `source`, the interface's link-local address. `answered` returns the replies.
     ///
     /// # Errors
@@ -68,33 +86,33 @@ impl Greeter {
         interface: &str,
         link: &Link,
         source: Ipv6Addr,
-        gateway: IpAddr,
+        target: IpAddr,
     ) -> Result<(), DataplaneError> {
-        let (answers, protocol, filter) = match gateway {
+        let (answers, protocol, filter) = match target {
             IpAddr::V4(_) => (&mut self.answers[0], libc::ETH_P_ARP, REPLIES),
             IpAddr::V6(_) => (&mut self.answers[1], libc::ETH_P_IPV6, ADVERTISEMENTS),
         };
         if answers.is_none() {
             *answers = Some(open(protocol, filter).map_err(DataplaneError::Netlink)?);
         }
-        self.send(interface, link, |mac| match gateway {
+        self.send(interface, link, |mac| match target {
             IpAddr::V4(target) => Arp::request(Ipv4Addr::UNSPECIFIED, mac, target).frame(),
             IpAddr::V6(target) => Solicitation { source, source_mac: mac, target }.frame(),
         })
     }
 
-    /// The addresses that replied since the last call, each with the receiving interface's index.
-    pub fn answered(&self) -> BTreeSet<(u32, IpAddr)> {
-        let mut all = BTreeSet::new();
+    /// The answers received since the last call.
+    pub fn answered(&self) -> Vec<Answer> {
+        let mut all = Vec::new();
         for socket in self.answers.iter().flatten() {
-            read(socket, |index, frame| {
+            read(socket, |interface, from, frame| {
                 let replied = Arp::parse(frame).filter(|arp| arp.operation == ArpOperation::Reply);
-                let who =
+                let address =
                     replied.map(|arp| arp.sender.into()).or_else(|| match Nd::parse(frame)? {
-                        Nd::Advertisement(one) => Some(one.target.into()),
+                        Nd::Advertisement(advertisement) => Some(advertisement.target.into()),
                         Nd::Solicitation(_) => None,
                     });
-                all.extend(who.map(|who| (index, who)));
+                all.extend(address.map(|address| Answer { interface, from, address }));
             });
         }
         all
@@ -121,23 +139,28 @@ impl Greeter {
         }
     }
 
-    /// The greetings received since the last call, each with the receiving interface's index.
-    pub fn hear(&self) -> Vec<(u32, Greeting)> {
+    /// The greetings received since the last call.
+    pub fn hear(&self) -> Vec<Greeted> {
         let mut all = Vec::new();
-        read(&self.socket, |index, frame| {
-            all.extend(Greeting::parse(frame).map(|one| (index, one)));
+        read(&self.socket, |interface, from, frame| {
+            all.extend(Greeting::parse(frame).map(|greeting| Greeted {
+                interface,
+                from,
+                greeting,
+            }));
         });
         all
     }
 }
 
-fn read(socket: &Socket, mut each: impl FnMut(u32, &[u8])) {
+/// Passes each frame to `each`, with the receiving interface's index and the sender's address.
+fn read(socket: &Socket, mut each: impl FnMut(u32, Mac, &[u8])) {
     let mut frame = [0; FRAME];
     for _ in 0..READING {
         match recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame) {
             Ok((length, Some(from))) => {
-                if let Ok(index) = u32::try_from(from.ifindex()) {
-                    each(index, &frame[..length]);
+                if let (Ok(index), Some(mac)) = (u32::try_from(from.ifindex()), from.addr()) {
+                    each(index, Mac(mac), &frame[..length]);
                 }
             }
             Ok((_, None)) | Err(Errno::EINTR | Errno::ENETDOWN) => {}

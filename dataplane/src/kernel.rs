@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::{
@@ -15,7 +14,7 @@ use leasehold_model::Zoned;
 
 use crate::address::Addresses;
 use crate::announce::Announcer;
-use crate::fence::{Fence, Gate};
+use crate::fence::{Attached, Fence, Gate, Home};
 use crate::macvlan::Macvlans;
 use crate::route::Routes;
 use crate::sysctl;
@@ -33,6 +32,8 @@ pub struct Kernel {
     own: BTreeSet<IpAddr>,
     /// The interfaces that carry the addresses in `own`.
     addressed: BTreeSet<String>,
+    /// Every address at the last read.
+    present: BTreeSet<Zoned>,
     /// VIPs that are served by an address of the machine's own.
     lent: BTreeSet<Zoned>,
     /// VIPs still listed before the machine's own address even after being rebound.
@@ -46,27 +47,25 @@ pub struct Report {
     pub unbound: Vec<Zoned>,
     /// VIPs rebound so that they are listed after the machine's own address.
     pub reordered: Vec<Zoned>,
-    /// Interfaces that the fence was not on.
-    pub fenced: Vec<String>,
+    pub fence: Attached,
 }
 
 /// Rounds after which a remaining difference is an error. Unbinding an address may remove others of
 /// its subnet, which takes a second round to see and a third to confirm.
 const ROUNDS: usize = 3;
 
+/// How long a reconcile attaches the fence, so that hundreds of interfaces let no address expire.
+const ATTACHING_AT_MOST: Duration = Duration::from_millis(50);
+
 impl Kernel {
-    /// Opens the fence pinned in `pin_dir` and attaches it everywhere. No `pin_dir`, no fence.
+    /// `fence` is absent if only the addresses' lifetimes end a lease.
     ///
     /// # Errors
-    /// Where the kernel gives no fence or no netlink socket.
+    /// Where the kernel gives no netlink socket.
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn open(pin_dir: Option<&Path>) -> Result<Self, DataplaneError> {
-        let mut fence = pin_dir.map(Fence::open).transpose()?;
-        if let Some(fence) = &mut fence {
-            fence.attach_all()?;
-        }
+    pub fn open(fence: Option<Fence>) -> Result<Self, DataplaneError> {
         let addresses = Addresses::open()?;
         Ok(Self {
             fence,
@@ -75,23 +74,38 @@ impl Kernel {
             sources: Sources::default(),
             own: BTreeSet::new(),
             addressed: BTreeSet::new(),
+            present: BTreeSet::new(),
             lent: BTreeSet::new(),
             stubborn: BTreeSet::new(),
         })
     }
 
-    /// Attaches the fence to every interface and checks that it covers `bindings`. Returns the
-    /// interfaces that lacked it.
-    fn guard(&mut self, bindings: &[Binding]) -> Result<Vec<String>, DataplaneError> {
-        let Some(fence) = &mut self.fence else { return Ok(Vec::new()) };
-        let seen_to = fence.attach_all()?;
+    /// Attaches the fence, to every interface if an address is new, and prepares it for `bindings`.
+    fn guard(&mut self, bindings: &[Binding]) -> Result<Attached, DataplaneError> {
+        let Some(fence) = &mut self.fence else { return Ok(Attached::default()) };
+        let binds = bindings.iter().any(|binding| !self.present.contains(&binding.vip()));
+        let attached = fence.attach_within(ATTACHING_AT_MOST, binds)?;
+        fence.end_transit(bindings.iter().map(Binding::vip))?;
         let gate = fence.gate()?;
         for one in bindings {
             if gate.group_of(one.vip())? != Some(one.group) {
                 return Err(DataplaneError::Unfenced { address: one.address, group: one.group });
             }
         }
-        Ok(seen_to)
+        Ok(attached)
+    }
+
+    /// Lets this machine forward packets to these VIPs while their fence is closed, and to no
+    /// others. Leaves out those that were bound, by anybody, at the last reconcile.
+    ///
+    /// # Errors
+    /// Where the kernel refuses a write.
+    pub fn set_transit(
+        &mut self,
+        vips: impl Iterator<Item = (Zoned, Home)>,
+    ) -> Result<(), DataplaneError> {
+        let Some(fence) = &mut self.fence else { return Ok(()) };
+        Ok(fence.set_transit(vips.filter(|(vip, _)| !self.present.contains(vip)))?)
     }
 
     /// Announces the VIPs. Call it once the fence is open, and whenever neighbours may be stale.
@@ -129,9 +143,9 @@ impl Kernel {
         owned: &BTreeSet<Zoned>,
         valid_for: Duration,
     ) -> Result<Report, DataplaneError> {
-        let fenced = self.guard(desired)?;
+        let fence = self.guard(desired)?;
         let report = self.converge(desired, owned, valid_for).await?;
-        Ok(Report { fenced, ..report })
+        Ok(Report { fence, ..report })
     }
 
     /// Every address there is.
@@ -143,6 +157,7 @@ impl Kernel {
     /// Where the kernel does not say.
     pub async fn read(&mut self) -> Result<Vec<Bound>, DataplaneError> {
         let mut all = self.addresses.read().await?;
+        self.present = all.iter().map(Bound::vip).collect();
         let own = all.iter().filter(|one| one.own && is_reachable(&one.address));
         self.own = own.clone().map(|one| one.address).collect();
         self.addressed = own.map(|one| one.interface.clone()).collect();

@@ -30,6 +30,14 @@ pub struct Link {
     pub is_veth: bool,
 }
 
+impl Link {
+    /// Whether directors on the link can hear each other's greetings through it, when it is up.
+    #[must_use]
+    pub fn carries_greetings(&self) -> bool {
+        self.has_neighbours && self.mac.is_some() && !self.ours
+    }
+}
+
 /// Every interface of this network namespace, by name.
 ///
 /// # Errors

@@ -55,7 +55,7 @@ fn a_bound_vip_is_silent_until_it_is_opened_and_after_its_deadline() {
 fn hold_until_killed(pin_dir: &str) -> ! {
     let mut fence = Fence::open(pin_dir.as_ref()).unwrap();
     fence.attach_all().unwrap();
-    fence.set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
+    fence.gate().unwrap().set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
     fence.gate().unwrap().open_until(GROUP, ahead(Duration::from_secs(1))).unwrap();
     loop {
         std::thread::park();
@@ -98,17 +98,17 @@ fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
     assert!(client.asks(VIP.into(), PATIENCE), "the fence closed with its process");
 
     let pin_dir = bed.pin_dir.clone();
-    let (mut next, seen_to, unguarded) = bed.on_director(move || {
+    let (next, seen_to, unguarded) = bed.on_director(move || {
         let mut fence = Fence::open(&pin_dir).unwrap();
         let unguarded = fence.unguarded().unwrap();
-        (fence.attach_all().map(|seen_to| (fence, seen_to, unguarded))).unwrap()
+        (fence.attach_all().map(|attached| (fence, attached.lacking, unguarded))).unwrap()
     });
     assert_eq!((seen_to, unguarded), (vec![], vec![]), "what was attached is adopted");
     assert_eq!(next.gate().unwrap().deadline(GROUP).unwrap(), Some(deadline));
     assert_eq!(next.gate().unwrap().vips().unwrap(), [(vip(VIP), GROUP)].into());
     silent_after(&client, VIP.into(), deadline);
 
-    next.set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
+    next.gate().unwrap().set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
     next.gate().unwrap().open_until(GROUP, ahead(LONG)).unwrap();
     assert!(client.reaches(VIP.into()));
 }
@@ -257,9 +257,9 @@ fn each_link_has_its_own_router_address() {
     let bed = Bed::new();
     bed.wire("eth1");
     let (router, other) = (Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1), GroupId(8));
-    let mut fence = bed.fence();
+    let fence = bed.fence();
     let vips = [(vip(router), GROUP), (Zoned::new(router.into(), "eth1"), other)].into();
-    fence.set_vips(&vips).unwrap();
+    fence.gate().unwrap().set_vips(&vips).unwrap();
     let mut gate = fence.gate().unwrap();
     assert_eq!(gate.vips().unwrap(), vips);
     bed.bind(router.into());
@@ -286,7 +286,7 @@ fn each_link_has_its_own_router_address() {
 #[test]
 fn vips_are_set_by_difference_and_follow_their_group() {
     let bed = Bed::new();
-    let mut fence = bed.fence();
+    let fence = bed.fence();
     let mut gate = fence.gate().unwrap();
     let other: IpAddr = "10.77.0.101".parse().unwrap();
     bed.bind(VIP.into());
@@ -295,7 +295,7 @@ fn vips_are_set_by_difference_and_follow_their_group() {
     assert!(client.reaches(other), "a VIP that the fence does not know is not fenced");
 
     let moved = GroupId(8);
-    fence.set_vips(&[(vip(VIP), moved), (vip(other), GROUP)].into()).unwrap();
+    fence.gate().unwrap().set_vips(&[(vip(VIP), moved), (vip(other), GROUP)].into()).unwrap();
     assert_eq!(gate.vips().unwrap(), [(vip(VIP), moved), (vip(other), GROUP)].into());
     gate.open_until(GROUP, ahead(LONG)).unwrap();
     assert!(client.reaches(other));
@@ -311,7 +311,7 @@ fn vips_are_set_by_difference_and_follow_their_group() {
     let vips: std::collections::BTreeMap<Zoned, GroupId> = (0..20_000u32)
         .map(|number| (vip((0x0b00_0000 + number).to_be_bytes()), GroupId(number)))
         .collect();
-    fence.set_vips(&vips).unwrap();
+    fence.gate().unwrap().set_vips(&vips).unwrap();
     assert_eq!(gate.vips().unwrap(), vips);
     for number in 0..20_000 {
         gate.open_until(GroupId(number), BootNanos(1)).unwrap();

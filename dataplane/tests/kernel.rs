@@ -209,7 +209,7 @@ fn strip_closes_and_unbinds_what_a_dead_daemon_left() {
         let stripped = strip(Some(&mut gate), &BTreeSet::new()).await.unwrap();
         assert_eq!(stripped, vips());
         assert!(!client.asks(VIP.into(), PATIENCE));
-        let kernel = Kernel::open(Some(&pin_dir)).unwrap();
+        let kernel = Kernel::open(None).unwrap();
         assert_eq!(ours(&kernel).await, BTreeSet::new());
         assert_eq!(gate.deadline(GROUP).unwrap(), None);
     });

@@ -10,10 +10,16 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate, boot_now};
+use leasehold_dataplane::plan::Bound;
 use leasehold_model::{BootNanos, GroupId, Instance, NodeId, Zoned};
+use leasehold_node_core::member::Fenced;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::state::State;
 use leasehold_raft::store;
+
+/// What the operator must know of a clean stop.
+pub(crate) const FENCE_STAYS: &str = "the VIPs stay fenced on this machine until another program \
+    binds and announces them, as keepalived does; `leasehold close --all` frees them at once";
 
 /// Unbinds what an earlier start bound, as far as this node's log tells.
 pub(crate) async fn unbind(directory: &Directory) -> anyhow::Result<()> {
@@ -73,25 +79,44 @@ fn last_deadline(pin_dir: &Path) -> Result<Option<BootNanos>, FenceError> {
     groups.into_iter().try_fold(None, |last, group| Ok(last.max(gate.deadline(group)?)))
 }
 
-/// Removes the fence after a clean stop: from then on it would only keep other programs from
-/// serving the VIPs here.
-///
-/// Refuses while a VIP is bound: another director may hold it, and two machines would answer.
-pub(crate) async fn free(pin_dir: &Path) -> anyhow::Result<()> {
+/// Ends a clean stop. The fence stays, because NAT entries and IPv6 sockets outlive the addresses,
+/// and would go on sending from the VIPs. It lets another program have a VIP that it binds.
+pub(crate) async fn leave_fence_closed(pin_dir: &Path) -> anyhow::Result<()> {
     if !pin_dir.exists() {
         return Ok(());
     }
-    let vips = Gate::adopt(pin_dir)?.vips()?;
-    let bound = Addresses::open()?.read().await?;
-    if let Some(one) = bound.iter().find(|one| vips.contains_key(&one.vip())) {
-        bail!(
-            "{} is bound to {}, and another director may serve it: its traffic stays blocked here; \
-             where no director does, `leasehold close --all` frees it",
-            one.address,
-            one.interface
-        );
+    let mut gate = Gate::adopt(pin_dir)?;
+    gate.close_all()?;
+    let vips = gate.vips()?;
+    if vips.is_empty() {
+        return Fence::remove(pin_dir).context("taking the fence down");
     }
+    Fence::mark_stopped(pin_dir)?;
+    tracing::info!("{FENCE_STAYS}");
+    refuse_if_bound(&vips).await
+}
+
+/// Removes the fence, unless a VIP is bound.
+pub(crate) async fn remove_fence(pin_dir: &Path) -> anyhow::Result<()> {
+    if !pin_dir.exists() {
+        return Ok(());
+    }
+    refuse_if_bound(&Gate::adopt(pin_dir)?.vips()?).await?;
     Fence::remove(pin_dir).context("taking the fence down")
+}
+
+/// Another director may hold a VIP that is bound here, and two machines would answer.
+async fn refuse_if_bound(vips: &Fenced) -> anyhow::Result<()> {
+    let bound = Addresses::open()?.read().await?;
+    let Some(Bound { address, interface, .. }) =
+        bound.iter().find(|it| vips.contains_key(&it.vip()))
+    else {
+        return Ok(());
+    };
+    bail!(
+        "{address} is bound to {interface}, and another director may serve it: its traffic stays \
+         blocked here; where no director does, `leasehold close --all` frees it"
+    )
 }
 
 /// Frees the VIPs for other programs, however the daemon ended. Only for when no director serves

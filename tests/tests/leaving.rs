@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::keepalived::Keepalived;
-use leasehold_lab::{Result, find_binary};
+use leasehold_lab::{Result, Signal, find_binary};
 
 const VIP: &str = "192.168.1.100";
 
@@ -46,8 +46,11 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
     let pins = cluster.pin_dir(0)?;
     assert!(pins.exists());
     // Nobody else can take it: the lease ends without a successor.
-    cluster.stop(0)?;
-    assert!(!pins.exists(), "the fence is left");
+    let daemon = cluster.daemon(0)?;
+    daemon.kill(Signal::SIGTERM)?;
+    daemon.wait_for_line("`leasehold close --all` frees them", SOON)?;
+    assert!(daemon.wait(SOON)?.success());
+    cluster.mark_down(0);
     let successor = keepalived(&cluster, 0)?;
     assert!(reaches(&cluster), "a clean stop does not free the address");
     drop(successor);
@@ -74,7 +77,7 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
 }
 
 #[test]
-fn a_director_that_leaves_hands_over_and_has_nothing_left() -> Result<()> {
+fn a_director_that_leaves_hands_over_and_keeps_only_its_closed_fence() -> Result<()> {
     let mut cluster = serving(3)?;
     let leaving = cluster.wait_for_holder("VI_1")?;
     let (name, pins) = (cluster.nodes()[leaving].name.clone(), cluster.pin_dir(leaving)?);
@@ -85,6 +88,8 @@ fn a_director_that_leaves_hands_over_and_has_nothing_left() -> Result<()> {
     observer.wait_for_other(vip(), cluster.nodes()[leaving].port.mac, SOON)?;
     assert!(cluster.daemon(leaving)?.wait(SOON)?.success());
     cluster.mark_down(leaving);
+    assert!(pins.exists(), "old connections may answer beside the new holder");
+    cluster.cli(leaving, &["close", "--all"])?;
     assert!(!pins.exists(), "the fence is left");
     let data = fs::read_dir(&cluster.nodes()[leaving].data_dir).expect("the directory stays");
     assert_eq!(data.count(), 0, "keys of the cluster are left");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 //
-// The gate in the kernel: a packet of a fenced VIP passes only before the VIP's deadline.
+// The gate in the kernel: this machine uses a VIP only before the VIP's deadline.
 //
 // What belongs to a VIP, and so is dropped while it is closed:
 //
@@ -11,236 +11,117 @@
 //   IPv6      to it; neighbour solicitations       from it; neighbour advertisements of it
 //             of it
 //
-// What the next holder says stays untouched: its announcements and advertisements in, and packets
-// to it out. A director that does not hold a VIP is a client of it like any other.
+// What the holder sends may come in, and packets to it may go out: a director that does not hold a
+// VIP is a client of it like any other. Traffic between the holder and other machines may pass
+// through, as long as the VIP in it is not translated (rules.h).
 //
-// Nothing is included: the object then depends on the compiler alone, not on header versions.
-// Frames are read through helpers, so neither paged data nor a tag in the frame needs a case of
-// its own.
+// This file finds the addresses in a frame. Plain IP on Ethernet is read in place; all else is read
+// through helpers. A frame that ends inside a header that the fence needs is dropped.
 
-typedef unsigned char u8;
-typedef unsigned short u16;
-typedef unsigned int u32;
-typedef unsigned long long u64;
+#include "kernel.h"
+#include "maps.h"
+#include "rules.h"
 
-#define SEC(name) __attribute__((section(name), used))
-#define ALWAYS_INLINE inline __attribute__((always_inline))
-
-// The head of `struct __sk_buff` (linux/bpf.h); it only ever grows at its end.
-struct __sk_buff {
-	u32 len;
-	u32 pkt_type;
-	u32 mark;
-	u32 queue_mapping;
-	u32 protocol;
-	u32 vlan_present;
-	u32 vlan_tci;
-	u32 vlan_proto;
-	u32 priority;
-	u32 ingress_ifindex;
-	u32 ifindex;
-};
-
-// Helper numbers are kernel ABI (linux/bpf.h, __BPF_FUNC_MAPPER).
-static void *(*const map_lookup)(void *map, const void *key) = (void *)1;
-static long (*const skb_load)(const void *skb, u32 offset, void *to, u32 len) = (void *)26;
-static long (*const skb_load_relative)(const void *skb, u32 offset, void *to, u32 len,
-				       u32 start) = (void *)68;
-static u64 (*const boot_ns)(void) = (void *)125;
-
-enum { MAP_HASH = 1, MAP_PERCPU_ARRAY = 6 };
-enum { ACT_NEXT = -1, ACT_DROP = 2 };
-enum { START_NET = 1 };
-
-#define FIELD(name, value) int(*name)[value]
-
-struct address {
-	union {
-		u8 byte[16];
-		u32 word[4];
-	};
-};
-
-// src/layout.rs has the same numbers, and checks them against this object when it is loaded.
-struct {
-	FIELD(type, MAP_HASH);
-	FIELD(max_entries, 32768);
-	struct address *key;
-	u32 *value;
-} vips SEC(".maps");
-
-// By the interface's index. Each link may have its own fe80::1, and the zone tells which is meant:
-// such a VIP has it in bytes 4 to 7 of its key, which are 0 in the address.
-struct {
-	FIELD(type, MAP_HASH);
-	FIELD(max_entries, 32768);
-	u32 *key;
-	u32 *value;
-} zones SEC(".maps");
-
-struct {
-	FIELD(type, MAP_HASH);
-	FIELD(max_entries, 32768);
-	u32 *key;
-	u64 *value;
-} deadlines SEC(".maps");
-
-struct {
-	FIELD(type, MAP_PERCPU_ARRAY);
-	FIELD(max_entries, 8);
-	u32 *key;
-	u64 *value;
-} drops SEC(".maps");
-
-enum direction { IN = 0, OUT = 4 };
-enum family { ARP = 0, IPV4 = 1, IPV6 = 2, ND = 3 };
 // Whether frames begin with an Ethernet header, or (tunnels, PPP, InfiniBand) with what only the
 // device knows; the network header is then found by the kernel's own mark.
 enum link { ETHER, RAW };
 
-#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
-#define BE16(value) ((u16)(((value) & 0xff) << 8 | (value) >> 8))
-#define BE32(value) __builtin_bswap32(value)
-#else
-#define BE16(value) ((u16)(value))
-#define BE32(value) ((u32)(value))
-#endif
+enum { MAX_TAGS = 4, MAX_EXTENSIONS = 8, MAX_LINK_HEADER = 128 };
+enum { ICMPV6 = 58, SOLICITATION = 135, ADVERTISEMENT = 136, OVERRIDE_FLAG = 0x20 };
 
-enum { MAX_TAGS = 4, MAX_EXTENSIONS = 8 };
+// A frame, and what is the same for all its headers.
+struct frame {
+	struct __sk_buff *skb;
+	const struct prefilter *filter;
+	enum link link;
+	enum direction direction;
+};
 
-static ALWAYS_INLINE int load(const struct __sk_buff *skb, enum link link, u32 at, void *to,
-			      u32 len)
+static ALWAYS_INLINE int load(struct frame frame, u32 at, void *to, u32 len)
 {
-	if (link == ETHER)
-		return skb_load(skb, at, to, len) == 0;
-	return skb_load_relative(skb, at, to, len, START_NET) == 0;
+	if (frame.link == ETHER)
+		return skb_load(frame.skb, at, to, len) == 0;
+	if (skb_load_relative(frame.skb, at, to, len, START_NET) == 0)
+		return 1;
+	// That helper reads only the linear part.
+	u32 wanted = MAX_LINK_HEADER + at + len, whole = frame.skb->len;
+	skb_pull(frame.skb, wanted < whole ? wanted : whole);
+	return skb_load_relative(frame.skb, at, to, len, START_NET) == 0;
 }
 
-static ALWAYS_INLINE int closed(const struct address *address)
+static ALWAYS_INLINE struct address mapped(u32 ipv4)
 {
-	u32 *slot = map_lookup(&vips, address);
-	if (!slot)
-		return 0;
-	u32 key = *slot;
-	u64 *deadline = map_lookup(&deadlines, &key);
-	// No deadline: never opened, or closed by hand.
-	return !deadline || boot_ns() >= *deadline;
-}
-
-static ALWAYS_INLINE void map_v4(struct address *address)
-{
-	__builtin_memset(address, 0, 10);
-	address->byte[10] = 0xff;
-	address->byte[11] = 0xff;
-}
-
-static ALWAYS_INLINE int closed_v4_at(const struct __sk_buff *skb, enum link link, u32 at)
-{
-	struct address address;
-	map_v4(&address);
-	return load(skb, link, at, &address.byte[12], 4) && closed(&address);
-}
-
-// A frame with the tag of a VLAN is not for this link: the VLAN's own interface has its turn with
-// it. Tag 0 only gives a priority.
-static ALWAYS_INLINE int is_tagged(const struct __sk_buff *skb)
-{
-	return skb->vlan_present && (skb->vlan_tci & 0xfff);
-}
-
-static ALWAYS_INLINE int closed_v6_at(const struct __sk_buff *skb, enum link link, u32 at)
-{
-	struct address address;
-	if (!load(skb, link, at, &address, 16))
-		return 0;
-	// fe80::/64
-	if (address.word[0] == BE32(0xfe800000) && !address.word[1]) {
-		u32 index = skb->ifindex;
-		u32 *zone = map_lookup(&zones, &index);
-		if (!zone || is_tagged(skb))
-			return 0;
-		address.word[1] = *zone;
-	}
-	return closed(&address);
-}
-
-static ALWAYS_INLINE int verdict(int drop, enum direction direction, enum family family)
-{
-	if (!drop)
-		return ACT_NEXT;
-	u32 key = direction + family;
-	u64 *count = map_lookup(&drops, &key);
-	if (count)
-		*count += 1;
-	return ACT_DROP;
+	return (struct address){ { 0, 0, BE32(0xffff), ipv4 } };
 }
 
 // RFC 826. Addresses of hardware may have any length; those of the protocol are IPv4's.
-static ALWAYS_INLINE int arp(const struct __sk_buff *skb, enum link link, enum direction direction,
-			     u32 at)
+static ALWAYS_INLINE int arp(struct frame frame, u32 at)
 {
 	struct {
 		u16 hardware, protocol;
 		u8 hardware_len, protocol_len;
 		u16 operation;
-	} head;
-	if (!load(skb, link, at, &head, sizeof(head)))
-		return ACT_NEXT;
+	} head = {};
+	if (!load(frame, at, &head, sizeof(head)))
+		return drop(frame.direction, ARP);
 	if (head.protocol != BE16(0x0800) || head.protocol_len != 4)
 		return ACT_NEXT;
-	u32 sender_at = at + 8 + head.hardware_len;
-	if (direction == OUT)
-		return verdict(closed_v4_at(skb, link, sender_at), direction, ARP);
+	u32 sender_at = at + 8 + head.hardware_len, target_at = sender_at + 4 + head.hardware_len;
+	struct address sender = mapped(0), target = mapped(0);
+	if (!load(frame, sender_at, &sender.word[3], 4) || !load(frame, target_at, &target.word[3], 4))
+		return drop(frame.direction, ARP);
+	int is_gratuitous = sender.word[3] == target.word[3];
 
-	u32 target_at = sender_at + 4 + head.hardware_len;
-	u32 sender, target;
-	if (!load(skb, link, sender_at, &sender, 4) || !load(skb, link, target_at, &target, 4))
+	if (frame.direction == OUT) {
+		enum claim claim = head.operation == BE16(2) && !is_gratuitous ? ARP_REPLY : ANNOUNCEMENT;
+		return may_send_as(frame.skb, frame.filter, &sender, claim) ? ACT_NEXT : drop(OUT, ARP);
+	}
+	note_sender(frame.skb, frame.filter, &sender);
+	// An announcement is the holder's, and asks nothing.
+	if (is_gratuitous || may_ask_for(frame.skb, frame.filter, &target))
 		return ACT_NEXT;
-	// An announcement names itself twice. It is the holder's, and asks nothing.
-	if (sender == target)
-		return ACT_NEXT;
-	return verdict(closed_v4_at(skb, link, target_at), direction, ARP);
+	return drop(IN, ARP);
 }
 
-static ALWAYS_INLINE int ipv4(const struct __sk_buff *skb, enum link link, enum direction direction,
-			      u32 at)
+// Every fragment carries both addresses.
+static ALWAYS_INLINE int ipv4(struct frame frame, u32 at)
 {
-	// Every fragment carries both addresses.
-	return verdict(closed_v4_at(skb, link, at + (direction == IN ? 16 : 12)), direction, IPV4);
+	u32 both[2] = {};
+	if (!load(frame, at + 12, both, sizeof(both)))
+		return drop(frame.direction, IPV4);
+	struct address source = mapped(both[0]), destination = mapped(both[1]);
+	return judge_packet(frame.skb, frame.filter, frame.direction, IPV4, &source, &destination);
 }
 
-// RFC 4861, 4.3 and 4.4: the target follows eight bytes of ICMPv6.
-static ALWAYS_INLINE int discovery(const struct __sk_buff *skb, enum link link,
-				   enum direction direction, u32 at)
+struct ipv6_header {
+	u32 version_class_flow;
+	u16 payload_len;
+	u8 next, hop_limit;
+	struct address source, destination;
+};
+
+static ALWAYS_INLINE int is_extension(u8 next)
 {
-	u8 type;
-	if (!load(skb, link, at, &type, 1) || type != (direction == IN ? 135 : 136))
-		return ACT_NEXT;
-	return verdict(closed_v6_at(skb, link, at + 8), direction, ND);
+	return next == 0 || next == 43 || next == 44 || next == 51 || next == 60;
 }
 
-static ALWAYS_INLINE int ipv6(const struct __sk_buff *skb, enum link link, enum direction direction,
-			      u32 at)
-{
-	if (closed_v6_at(skb, link, at + (direction == IN ? 24 : 8)))
-		return verdict(1, direction, IPV6);
+enum { NOT_FOUND = 0, CUT_SHORT = -1 };
 
-	u8 next;
-	if (!load(skb, link, at + 6, &next, 1))
-		return ACT_NEXT;
-	at += 40;
+// Where the ICMPv6 header is, given the first header after IPv6's own.
+static ALWAYS_INLINE int find_icmpv6(struct frame frame, u8 next, u32 at)
+{
 	for (int i = 0; i < MAX_EXTENSIONS; i++) {
-		u8 head[4];
-		if (next == 58)
-			return discovery(skb, link, direction, at);
-		if (next != 0 && next != 43 && next != 44 && next != 51 && next != 60)
-			return ACT_NEXT;
-		if (!load(skb, link, at, head, sizeof(head)))
-			return ACT_NEXT;
+		u8 head[4] = {};
+		if (next == ICMPV6)
+			return at;
+		if (!is_extension(next))
+			return NOT_FOUND;
+		if (!load(frame, at, head, sizeof(head)))
+			return CUT_SHORT;
 		if (next == 44) {
 			// Only the first fragment has what follows.
 			if (head[2] || head[3] & 0xf8)
-				return ACT_NEXT;
+				return NOT_FOUND;
 			at += 8;
 		} else if (next == 51) {
 			at += ((u32)head[1] + 2) * 4;
@@ -249,34 +130,106 @@ static ALWAYS_INLINE int ipv6(const struct __sk_buff *skb, enum link link, enum 
 		}
 		next = head[0];
 	}
-	return ACT_NEXT;
+	return NOT_FOUND;
 }
 
-static ALWAYS_INLINE int gate(const struct __sk_buff *skb, enum link link, enum direction direction)
+// RFC 4861, 4.3 and 4.4. Whether the ICMPv6 message at `at` may pass, as far as its target goes.
+static ALWAYS_INLINE int may_discover(struct frame frame, const struct address *source, u32 at)
 {
-	u16 type = (u16)skb->protocol;
+	struct {
+		u8 type, code, checksum[2], flags, reserved[3];
+		struct address target;
+	} message = {};
+	if (!load(frame, at, &message.type, 1))
+		return 0;
+	if (message.type != ADVERTISEMENT && (message.type != SOLICITATION || frame.direction == OUT))
+		return 1;
+	if (!load(frame, at, &message, sizeof(message)))
+		return 0;
+	if (frame.direction == OUT) {
+		// A proxy neither overrides nor sends from the target.
+		int is_owner = message.flags & OVERRIDE_FLAG || is_equal(source, &message.target);
+		enum claim claim = is_owner ? ANNOUNCEMENT : NO_CLAIM;
+		return may_send_as(frame.skb, frame.filter, &message.target, claim);
+	}
+	if (message.type == SOLICITATION)
+		return may_ask_for(frame.skb, frame.filter, &message.target);
+	note_sender(frame.skb, frame.filter, &message.target);
+	return 1;
+}
+
+static ALWAYS_INLINE int ipv6(struct frame frame, u32 at)
+{
+	struct ipv6_header ip = {};
+	if (!load(frame, at, &ip, sizeof(ip)))
+		return drop(frame.direction, IPV6);
+	int icmp_at = find_icmpv6(frame, ip.next, at + sizeof(ip));
+	if (icmp_at == CUT_SHORT)
+		return drop(frame.direction, IPV6);
+	// First, because an advertisement may free the VIP that it is sent from.
+	if (icmp_at != NOT_FOUND && !may_discover(frame, &ip.source, icmp_at))
+		return drop(frame.direction, ND);
+	return judge_packet(frame.skb, frame.filter, frame.direction, IPV6, &ip.source, &ip.destination);
+}
+
+static ALWAYS_INLINE int is_vlan(u16 type)
+{
+	return type == BE16(0x8100) || type == BE16(0x88a8);
+}
+
+static ALWAYS_INLINE int any_frame(struct frame frame)
+{
+	u16 type = (u16)frame.skb->protocol;
 	u32 at = 0;
-	if (link == ETHER) {
-		if (!load(skb, link, 12, &type, 2))
-			return ACT_NEXT;
+	if (frame.link == ETHER) {
+		if (!load(frame, 12, &type, 2))
+			return ACT_DROP;
 		at = 14;
 		// The outer tag is in the skb where the device or the kernel took it off; others, and
 		// those that a raw socket wrote, are in the frame.
-		for (int i = 0; i < MAX_TAGS; i++) {
-			if (type != BE16(0x8100) && type != BE16(0x88a8))
-				break;
-			if (!load(skb, link, at + 2, &type, 2))
-				return ACT_NEXT;
-			at += 4;
-		}
+		for (int i = 0; is_vlan(type); i++, at += 4)
+			if (i == MAX_TAGS || !load(frame, at + 2, &type, 2))
+				return ACT_DROP;
 	}
 	if (type == BE16(0x0800))
-		return ipv4(skb, link, direction, at);
+		return ipv4(frame, at);
 	if (type == BE16(0x86dd))
-		return ipv6(skb, link, direction, at);
+		return ipv6(frame, at);
 	if (type == BE16(0x0806))
-		return arp(skb, link, direction, at);
+		return arp(frame, at);
 	return ACT_NEXT;
+}
+
+// Nearly all traffic: untagged IP, with its header in the linear part, that is no neighbour
+// discovery.
+static ALWAYS_INLINE int ethernet_frame(struct frame frame)
+{
+	const u8 *data = (void *)(long)frame.skb->data, *end = (void *)(long)frame.skb->data_end;
+	if (data + 14 + 20 > end)
+		return any_frame(frame);
+	u16 type = *(const u16 *)(data + 12);
+	struct address source, destination;
+	if (type == BE16(0x0800)) {
+		source = mapped(*(const u32 *)(data + 14 + 12));
+		destination = mapped(*(const u32 *)(data + 14 + 16));
+		return judge_packet(frame.skb, frame.filter, frame.direction, IPV4, &source, &destination);
+	}
+	const struct ipv6_header *ip = (const void *)(data + 14);
+	if (type != BE16(0x86dd) || (const u8 *)(ip + 1) > end || ip->next == ICMPV6 ||
+	    is_extension(ip->next))
+		return any_frame(frame);
+	source = ip->source;
+	destination = ip->destination;
+	return judge_packet(frame.skb, frame.filter, frame.direction, IPV6, &source, &destination);
+}
+
+static ALWAYS_INLINE int gate(struct __sk_buff *skb, enum link link, enum direction direction)
+{
+	struct frame frame = { skb, only_entry(&prefilter), link, direction };
+	// An array always has its entries, but the verifier asks.
+	if (!frame.filter)
+		return ACT_DROP;
+	return link == ETHER ? ethernet_frame(frame) : any_frame(frame);
 }
 
 SEC("classifier") int fence_in_ether(struct __sk_buff *skb) { return gate(skb, ETHER, IN); }
@@ -284,5 +237,4 @@ SEC("classifier") int fence_out_ether(struct __sk_buff *skb) { return gate(skb, 
 SEC("classifier") int fence_in_raw(struct __sk_buff *skb) { return gate(skb, RAW, IN); }
 SEC("classifier") int fence_out_raw(struct __sk_buff *skb) { return gate(skb, RAW, OUT); }
 
-// None of the helpers above asks for a GPL program.
 char terms[] SEC("license") = "Apache-2.0";

@@ -9,7 +9,8 @@ use aya::programs::ProgramError;
 use aya::programs::links::LinkError;
 
 /// The advice that ends every message about a kernel that rejects the fence.
-const WITHOUT_BPF: &str = "run as root with CAP_BPF and CAP_NET_ADMIN on Linux 5.10 or later";
+const WITHOUT_BPF: &str =
+    "run as root on Linux 5.10 or later, with CAP_NET_ADMIN and CAP_SYS_ADMIN";
 
 /// Why the fence could not do what was asked of it.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +21,13 @@ pub enum FenceError {
          `ip netns exec` hides it, `nsenter --net` does not)", path.display()
     )]
     NotMounted { path: PathBuf },
+
+    #[error(
+        "/sys/fs/bpf was mounted in this container or mount namespace, so the fence would end with \
+         it, and two directors would answer after a kill; mount the host's instead: \
+         `-v /sys/fs/bpf:/sys/fs/bpf`, or a hostPath volume"
+    )]
+    PrivateMount,
 
     #[error(
         "this process is in a time namespace of its own, whose CLOCK_BOOTTIME is not the kernel's: \

@@ -1,15 +1,37 @@
 //! The life cycle of a fence: load or adopt it, attach it to the interfaces, keep it attached.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use aya::EbpfLoader;
 
 use crate::attach::{Hook, Programs};
-use crate::gate::{self, Gate, Slot};
-use crate::layout::{self, SHAPES, Vip};
+use crate::gate::{self, Gate};
+use crate::interfaces::Interface;
+use crate::layout::{self, SHAPES};
+use crate::position::{Position, Side};
+use crate::transit::Transit;
 use crate::zones::{ZoneOf, Zones};
-use crate::{FenceError, attach, clock, interfaces, pins};
+use crate::{FenceError, attach, clock, interfaces, maps, pins, transit};
+
+/// What [`Fence::attach_all`] had to put right.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attached {
+    /// The interfaces that lacked the fence.
+    pub lacking: Vec<String>,
+    pub displaced: Vec<Displaced>,
+    /// The time was up before all was put right.
+    pub is_unfinished: bool,
+}
+
+/// Another program ran before the fence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Displaced {
+    pub interface: String,
+    pub side: Side,
+    /// Its name and ID.
+    pub program: String,
+}
 
 /// A fence that this process looks after.
 ///
@@ -18,6 +40,7 @@ use crate::{FenceError, attach, clock, interfaces, pins};
 pub struct Fence {
     /// The maps: VIPs, deadlines, drop counters.
     pub gate: Gate,
+    pub transit: Transit,
     pin_dir: PathBuf,
     programs: Programs,
     zones: Zones,
@@ -29,10 +52,11 @@ impl Fence {
     /// Adopts the fence pinned in `pin_dir`, or loads one and pins it there.
     ///
     /// Deadlines that an earlier process wrote are kept. Another version's fence with different
-    /// maps is closed now, and removed by the first [`set_vips`](Self::set_vips).
+    /// maps is closed now, and removed by [`attach_all`](Self::attach_all) once this one has VIPs.
+    /// No other handle may change the VIPs during this call.
     ///
     /// A link-local address such as `fe80::1` may exist on several links. `zone_of` maps an
-    /// interface name to the zone number of such a [`Vip`] on that interface.
+    /// interface name to the zone number of such a [`Vip`](crate::Vip) on that interface.
     ///
     /// # Errors
     /// If BPF is unavailable, or the pins are not those of a fence.
@@ -52,20 +76,24 @@ impl Fence {
             gate::close_other_layout(other)?;
         }
         let directory = pin_dir.join(layout::DIRECTORY);
-        match gate::adopt_maps(&directory) {
-            // Maps may be missing if a process was killed while pinning them.
-            Ok(_) | Err((true, _)) => {}
-            Err((false, error)) => return Err(error),
+        for shape in &SHAPES {
+            let path = directory.join(shape.name);
+            if let Some(map) = maps::optional(maps::from_pin(&path))? {
+                shape.check(&map, &path)?;
+            }
         }
         let mut loader = EbpfLoader::new();
         for shape in &SHAPES {
             loader.map_pin_path(shape.name, directory.join(shape.name));
         }
         let object = loader.load(layout::OBJECT).map_err(FenceError::load)?;
-        let gate = Gate::adopt(pin_dir)?;
+        let (mut gate, mut transit) = (Gate::adopt(pin_dir)?, Transit::adopt(pin_dir)?);
+        // In this order: until the first call, the programs may take VIPs out of the fence.
+        transit.set_stopped(false)?;
+        gate.rebuild_index()?;
         let programs = Programs::load(object, hook, &directory)?;
         let zones = Zones::open(&directory, zone_of)?;
-        Ok(Self { gate, pin_dir: pin_dir.to_path_buf(), programs, zones, predecessors })
+        Ok(Self { gate, transit, pin_dir: pin_dir.to_path_buf(), programs, zones, predecessors })
     }
 
     /// Another handle on this fence's maps.
@@ -76,57 +104,81 @@ impl Fence {
         Gate::adopt(&self.pin_dir)
     }
 
-    /// Attaches the fence to every interface that lacks it, except the loopback.
+    /// Makes the fence the first program on every interface except the loopback, and frees the
+    /// links of interfaces that are gone.
     ///
-    /// Returns the names of those interfaces. Call it again when an interface appears.
+    /// Call it when an interface appears, and regularly: no event tells of changes to tcx.
     ///
     /// # Errors
     /// Where the kernel refuses; the other interfaces have been tried all the same.
-    pub fn attach_all(&mut self) -> Result<Vec<String>, FenceError> {
-        let mut seen_to = Vec::new();
-        let mut outcome = Ok(());
-        let all = interfaces::list()?;
-        // Set the zones first: a link-local VIP is looked up by its zone.
-        self.zones.set(&all)?;
-        for interface in all {
-            match self.programs.attach(&interface) {
-                Ok(true) => seen_to.push(interface.name),
-                Ok(false) => {}
-                // An interface that went away meanwhile needs no fence.
-                Err(_) if !interfaces::list()?.contains(&interface) => {}
-                Err(error) => outcome = Err(error),
-            }
-        }
-        outcome.map(|()| seen_to)
+    pub fn attach_all(&mut self) -> Result<Attached, FenceError> {
+        self.attach_within(Duration::MAX, true)
     }
 
-    /// The interfaces, other than the loopback, that the fence does not guard on both sides.
+    /// As [`attach_all`](Self::attach_all), but leaves the rest to the next call once it has spent
+    /// `budget` on attaching: the kernel may wait tens of milliseconds for each link. With
+    /// `covers_all`, interfaces that lack the fence get it in any case.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn attach_within(
+        &mut self,
+        budget: Duration,
+        covers_all: bool,
+    ) -> Result<Attached, FenceError> {
+        let (all, mut spent) = (interfaces::list()?, Duration::ZERO);
+        // Set the zones first: a link-local VIP is looked up by its zone.
+        self.zones.set(&all)?;
+        let (mut attached, mut inspection) = (Attached::default(), self.programs.inspection());
+        each_side(&all, |interface, side| {
+            let position = self.programs.position(&mut inspection, interface, side)?;
+            if position == Position::First {
+                return Ok(());
+            }
+            if spent > budget && !(covers_all && position == Position::Absent) {
+                attached.is_unfinished = true;
+                return Ok(());
+            }
+            let begun = Instant::now();
+            self.programs.attach_first(&mut inspection, interface, side)?;
+            spent += begun.elapsed();
+            let interface = interface.name.clone();
+            if let Position::Behind(program) = position {
+                attached.displaced.push(Displaced { interface, side, program });
+            } else {
+                attached.lacking.push(interface);
+            }
+            Ok(())
+        })?;
+        attached.lacking.dedup();
+        self.programs.unpin_gone(&all)?;
+        if !attached.is_unfinished {
+            self.remove_predecessors()?;
+        }
+        Ok(attached)
+    }
+
+    /// The interfaces, other than the loopback, on which the fence is not the first program.
     ///
     /// Queries the kernel each time: someone may have run `tc qdisc del`.
     ///
     /// # Errors
     /// Where the kernel does not say.
     pub fn unguarded(&self) -> Result<Vec<String>, FenceError> {
-        let mut unguarded = Vec::new();
-        for interface in interfaces::list()? {
-            match self.programs.guards(&interface) {
-                Ok(true) => {}
-                Ok(false) => unguarded.push(interface.name),
-                Err(_) if !interfaces::list()?.contains(&interface) => {}
-                Err(error) => return Err(error),
+        let (mut unguarded, mut inspection) = (Vec::new(), self.programs.inspection());
+        each_side(&interfaces::list()?, |interface, side| {
+            if self.programs.position(&mut inspection, interface, side)? != Position::First {
+                unguarded.push(interface.name.clone());
             }
-        }
+            Ok(())
+        })?;
+        unguarded.dedup();
         Ok(unguarded)
     }
 
-    /// Makes the fence's VIPs exactly `wanted`; see [`Gate::set_vips`].
-    ///
-    /// # Errors
-    /// As there, or where the fence of another version can't be removed.
-    pub fn set_vips(&mut self, wanted: &BTreeMap<Vip, Slot>) -> Result<(), FenceError> {
-        self.gate.set_vips(wanted)?;
-        // Now that this fence has the VIPs, an older one guards nothing that it doesn't.
-        while let Some(other) = self.predecessors.last() {
+    /// Once this fence has the VIPs, an older one guards nothing that it doesn't.
+    fn remove_predecessors(&mut self) -> Result<(), FenceError> {
+        while let Some(other) = self.predecessors.last().filter(|_| self.gate.has_vips()) {
             attach::detach_layout(other)?;
             pins::remove(other)?;
             self.predecessors.pop();
@@ -134,15 +186,21 @@ impl Fence {
         Ok(())
     }
 
-    /// The other fences attached in this network namespace: those of other nodes, running or not.
-    /// They are looked for in the sibling directories of `pin_dir`.
+    /// The other fences attached in this network namespace, whose owners run or were killed. They
+    /// are looked for in the sibling directories of `pin_dir`.
     ///
     /// # Errors
     /// Where the kernel does not say.
     pub fn others_beside(pin_dir: &Path) -> Result<Vec<PathBuf>, FenceError> {
-        let mut others = pins::entries(pin_dir.parent().unwrap_or(pin_dir))?;
-        others.retain(|other| other != pin_dir);
-        hung(others)
+        attached_here(siblings(pin_dir, false)?)
+    }
+
+    /// As [`others_beside`](Self::others_beside), for fences whose owners have stopped cleanly.
+    ///
+    /// # Errors
+    /// Where the kernel does not say.
+    pub fn stopped_beside(pin_dir: &Path) -> Result<Vec<PathBuf>, FenceError> {
+        attached_here(siblings(pin_dir, true)?)
     }
 
     /// The fences pinned in directories below `parent` that are attached in this network namespace.
@@ -150,7 +208,7 @@ impl Fence {
     /// # Errors
     /// Where the kernel does not say.
     pub fn all_below(parent: &Path) -> Result<Vec<PathBuf>, FenceError> {
-        hung(pins::entries(parent)?)
+        attached_here(pins::entries(parent)?)
     }
 
     /// Takes the fence pinned in `pin_dir` down, in this network namespace: detached and unpinned.
@@ -165,13 +223,38 @@ impl Fence {
     }
 }
 
+/// Calls `visit` for both sides of all interfaces, even after a failure. Ignores failures at
+/// interfaces that were deleted or renamed meanwhile: their link event will follow.
+fn each_side(
+    all: &[Interface],
+    mut visit: impl FnMut(&Interface, Side) -> Result<(), FenceError>,
+) -> Result<(), FenceError> {
+    let mut failures = Vec::new();
+    for interface in all {
+        let visited = Side::BOTH.into_iter().try_for_each(|side| visit(interface, side));
+        failures.extend(visited.err().map(|error| (interface, error)));
+    }
+    if failures.is_empty() {
+        return Ok(());
+    }
+    let remaining = interfaces::list()?;
+    let lasting = failures.into_iter().find(|(interface, _)| remaining.contains(interface));
+    lasting.map_or(Ok(()), |(_, error)| Err(error))
+}
+
+fn siblings(pin_dir: &Path, stopped: bool) -> Result<Vec<PathBuf>, FenceError> {
+    let mut others = pins::entries(pin_dir.parent().unwrap_or(pin_dir))?;
+    others.retain(|other| other != pin_dir && transit::is_stopped(other) == stopped);
+    Ok(others)
+}
+
 /// The fences in `pinned` that are attached in this network namespace.
-fn hung(pinned: Vec<PathBuf>) -> Result<Vec<PathBuf>, FenceError> {
+fn attached_here(pinned: Vec<PathBuf>) -> Result<Vec<PathBuf>, FenceError> {
     let mut here = Vec::new();
-    for one in pinned {
-        for layout in pins::entries(&one)? {
-            if attach::is_hung(&layout)? {
-                here.push(one);
+    for pin_dir in pinned {
+        for layout in pins::entries(&pin_dir)? {
+            if attach::is_attached(&layout)? {
+                here.push(pin_dir);
                 break;
             }
         }

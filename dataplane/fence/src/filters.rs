@@ -4,6 +4,7 @@
 //! module sends `RTM_GETTFILTER` itself, for one parent, and reads each filter's program ID,
 //! priority and handle.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::AsRawFd;
 
@@ -37,11 +38,12 @@ const NLM_F_REQUEST: u16 = 1;
 const NLM_F_DUMP: u16 = 0x300;
 const TCA_KIND: u16 = 1;
 const TCA_OPTIONS: u16 = 2;
+const TCA_CHAIN: u16 = 11;
 const TCA_BPF_ID: u16 = 11;
 /// Limits the datagrams of a dump, in case it never ends. No interface has this many filters.
 const MAX_PARTS: usize = 1024;
 
-/// The filters on one side of the interface; none where it has no clsact qdisc.
+/// The filters on one side of the interface, in the order in which they run; none where it has no clsact qdisc.
 pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     let mut filters = Vec::new();
     dump(RTM_GETTFILTER, ifindex, parent, |kind, body| {
@@ -53,19 +55,18 @@ pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     Ok(filters)
 }
 
-/// Whether the interface has a clsact qdisc. An `ingress` qdisc has the same parent handle.
-pub(crate) fn has_clsact(ifindex: u32) -> io::Result<bool> {
-    let mut found = false;
-    dump(RTM_GETQDISC, ifindex, 0, |kind, body| {
+/// The indices of the interfaces with a clsact qdisc. An `ingress` qdisc has the same parent handle.
+pub(crate) fn with_clsact() -> io::Result<BTreeSet<u32>> {
+    let mut indices = BTreeSet::new();
+    dump(RTM_GETQDISC, 0, 0, |kind, body| {
         let (index, parent) = (u32_at(body, 4)?, u32_at(body, 12)?);
-        // The kernel dumps the qdiscs of all interfaces, whatever the request names.
-        if kind == RTM_NEWQDISC && index == ifindex && parent == TC_H_CLSACT {
-            let attributes = body.get(TCMSG..).unwrap_or_default();
-            found |= attribute(attributes, TCA_KIND) == Some(b"clsact\0");
+        let name = attribute(body.get(TCMSG..).unwrap_or_default(), TCA_KIND);
+        if kind == RTM_NEWQDISC && parent == TC_H_CLSACT && name == Some(b"clsact\0") {
+            indices.insert(index);
         }
         Ok(())
     })?;
-    Ok(found)
+    Ok(indices)
 }
 
 /// Asks for a dump, and hands over the kind and body of each message.
@@ -146,6 +147,10 @@ fn filter(body: &[u8]) -> io::Result<Option<Filter>> {
     }
     let options = attribute(attributes, TCA_OPTIONS).unwrap_or_default();
     let Some(program) = attribute(options, TCA_BPF_ID) else { return Ok(None) };
+    // A filter of another chain runs only if a filter of the first sends the packet there.
+    if attribute(attributes, TCA_CHAIN).is_some_and(|chain| chain != [0; 4]) {
+        return Ok(None);
+    }
     Ok(Some(Filter { priority, handle, program: u32_at(program, 0)? }))
 }
 

@@ -11,7 +11,9 @@ use std::path::Path;
 use aya::maps::{HashMap, Map, MapData, MapError, PerCpuArray};
 
 use crate::FenceError;
-use crate::layout::{self, DEADLINES, DROPS, Key, SHAPES, VIPS, Vip};
+use crate::index::Index;
+use crate::layout::{self, DEADLINES, DROPS, Key, VIPS, Vip};
+use crate::maps::{self, reading, writing};
 
 /// A lease's number in the fence. A slot is never reused for another lease.
 pub type Slot = u32;
@@ -21,6 +23,8 @@ pub struct Gate {
     vips: HashMap<MapData, Key, u32>,
     deadlines: HashMap<MapData, u32, u64>,
     drops: PerCpuArray<MapData, u64>,
+    /// Absent in the fence of an earlier release.
+    index: Option<Index>,
 }
 
 /// How many packets the fence has dropped since it was loaded, by direction and protocol.
@@ -51,14 +55,12 @@ impl Gate {
     /// # Errors
     /// If there is no fence, or the pins are not those of a fence.
     pub fn adopt(pin_dir: &Path) -> Result<Self, FenceError> {
-        let [vips, deadlines, drops] =
-            adopt_maps(&pin_dir.join(layout::DIRECTORY)).map_err(|(_, error)| error)?;
-        let typed = |map, source| FenceError::Map { action: "read", map, source };
+        let directory = pin_dir.join(layout::DIRECTORY);
         Ok(Self {
-            vips: hash(vips).map_err(|error| typed(VIPS, error))?,
-            deadlines: hash(deadlines).map_err(|error| typed(DEADLINES, error))?,
-            drops: PerCpuArray::try_from(Map::PerCpuArray(drops))
-                .map_err(|error| typed(DROPS, error))?,
+            vips: maps::adopt(&directory, VIPS)?,
+            deadlines: maps::adopt(&directory, DEADLINES)?,
+            drops: maps::adopt(&directory, DROPS)?,
+            index: maps::optional(Index::adopt(&directory))?,
         })
     }
 
@@ -75,7 +77,7 @@ impl Gate {
     /// # Errors
     /// Where the kernel refuses the write.
     pub fn close(&mut self, slot: Slot) -> Result<(), FenceError> {
-        close_slot(&mut self.deadlines, slot)
+        maps::remove(&mut self.deadlines, DEADLINES, &slot)
     }
 
     /// Stops the traffic of every VIP in the fence now.
@@ -133,20 +135,20 @@ impl Gate {
             return Err(FenceError::TooManyVips { wanted: wanted.len() });
         }
         let actual = self.vips()?;
-        // Remove before adding: the map may be full.
-        for vip in actual.keys().filter(|vip| !wanted.contains_key(*vip)) {
-            match self.vips.remove(&layout::key(*vip)) {
-                Ok(()) => {}
-                Err(source) if is_absent(&source) => {}
-                Err(source) => return Err(writing(VIPS)(source)),
-            }
-        }
-        for (vip, slot) in wanted {
-            if actual.get(vip) != Some(slot) {
-                self.vips.insert(layout::key(*vip), slot, 0).map_err(writing(VIPS))?;
-            }
-        }
-        Ok(())
+        let keyed = |vips: &BTreeMap<Vip, Slot>| {
+            vips.iter().map(|(vip, slot)| (layout::key(*vip), *slot)).collect()
+        };
+        maps::reconcile(&mut self.vips, VIPS, &keyed(&actual), &keyed(wanted))?;
+        self.index.iter_mut().try_for_each(|index| index.update(&actual, wanted))
+    }
+
+    pub(crate) fn has_vips(&self) -> bool {
+        self.vips.keys().next().is_some_and(|key| key.is_ok())
+    }
+
+    pub(crate) fn rebuild_index(&mut self) -> Result<(), FenceError> {
+        let vips = self.vips()?;
+        self.index.iter_mut().try_for_each(|index| index.rebuild(&vips))
     }
 
     /// What the fence has dropped so far.
@@ -170,57 +172,13 @@ impl Gate {
     }
 }
 
-/// The number of the map pinned at `path`.
-pub(crate) fn map_id(path: &Path) -> Result<u32, FenceError> {
-    let absent = |source| FenceError::Absent { path: path.to_path_buf(), source };
-    let map = MapData::from_pin(path).map_err(absent)?;
-    Ok(map.info().map_err(absent)?.id())
-}
-
-/// Closes the fence of another layout. The `deadlines` map has the same shape in all layouts.
+/// Closes the fence of another layout. The `deadlines` map is of the same type in all layouts.
 pub(crate) fn close_other_layout(directory: &Path) -> Result<(), FenceError> {
     let path = directory.join(DEADLINES);
-    let map = MapData::from_pin(&path)
-        .map_err(|source| FenceError::Absent { path: path.clone(), source })?;
-    let mut deadlines = hash::<u32, u64>(map)
+    let mut deadlines = Map::from_map_data(maps::from_pin(&path)?)
+        .and_then(HashMap::try_from)
         .map_err(|error| FenceError::Foreign { path, reason: error.to_string() })?;
     close_every_slot(&mut deadlines)
-}
-
-/// Opens the maps pinned in `directory`, in the order of [`SHAPES`]. The flag in an error is true
-/// if the map is merely missing.
-pub(crate) fn adopt_maps(directory: &Path) -> Result<[MapData; 3], (bool, FenceError)> {
-    let adopt = |shape: &layout::Shape| {
-        let path = directory.join(shape.name);
-        let map = MapData::from_pin(&path).map_err(|source| {
-            let absent = crate::error::os_error(&source) == Some(libc::ENOENT);
-            (absent, FenceError::Absent { path: path.clone(), source })
-        })?;
-        shape.check(&map, &path).map_err(|error| (false, error))?;
-        Ok(map)
-    };
-    let [vips, deadlines, drops, _] = &SHAPES;
-    Ok([adopt(vips)?, adopt(deadlines)?, adopt(drops)?])
-}
-
-pub(crate) fn hash<K: aya::Pod, V: aya::Pod>(
-    map: MapData,
-) -> Result<HashMap<MapData, K, V>, MapError> {
-    // Uses the map type that the kernel reports, so another type is refused, not misread.
-    HashMap::try_from(Map::from_map_data(map)?)
-}
-
-/// Whether the key was missing. aya reports that in two ways, depending on the call.
-pub(crate) fn is_absent(error: &MapError) -> bool {
-    matches!(error, MapError::KeyNotFound) || crate::error::os_error(error) == Some(libc::ENOENT)
-}
-
-fn close_slot(deadlines: &mut HashMap<MapData, u32, u64>, slot: Slot) -> Result<(), FenceError> {
-    match deadlines.remove(&slot) {
-        Ok(()) => Ok(()),
-        Err(source) if is_absent(&source) => Ok(()),
-        Err(source) => Err(writing(DEADLINES)(source)),
-    }
 }
 
 fn close_every_slot(deadlines: &mut HashMap<MapData, u32, u64>) -> Result<(), FenceError> {
@@ -228,17 +186,7 @@ fn close_every_slot(deadlines: &mut HashMap<MapData, u32, u64>) -> Result<(), Fe
     let slots: Vec<u32> = deadlines.keys().collect::<Result<_, _>>().map_err(reading(DEADLINES))?;
     let mut outcome = Ok(());
     for slot in slots {
-        if let Err(error) = close_slot(deadlines, slot) {
-            outcome = Err(error);
-        }
+        outcome = maps::remove(deadlines, DEADLINES, &slot).and(outcome);
     }
     outcome
-}
-
-pub(crate) fn reading(map: &'static str) -> impl Fn(MapError) -> FenceError {
-    move |source| FenceError::Map { action: "read", map, source }
-}
-
-pub(crate) fn writing(map: &'static str) -> impl Fn(MapError) -> FenceError {
-    move |source| FenceError::Map { action: "write", map, source }
 }

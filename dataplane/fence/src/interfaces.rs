@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
-use nix::net::if_::{InterfaceFlags, if_nameindex};
+use nix::net::if_::{InterfaceFlags, if_indextoname, if_nameindex};
 
 use crate::FenceError;
 
@@ -34,4 +35,12 @@ pub(crate) fn list() -> Result<Vec<Interface>, FenceError> {
         (!loopback).then(|| Interface { name, index: interface.index(), ethernet })
     });
     Ok(interfaces.collect())
+}
+
+/// Whether no interface has this index. A [`list`] may lack an interface if others come and go.
+pub(crate) fn is_gone(index: u32) -> bool {
+    match if_indextoname(index) {
+        Ok(name) => name.is_empty(),
+        Err(error) => matches!(error, Errno::ENXIO | Errno::ENODEV),
+    }
 }

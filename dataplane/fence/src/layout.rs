@@ -11,7 +11,7 @@ use aya::maps::{MapData, MapType};
 
 use crate::FenceError;
 
-/// The number of this layout: raise it with any change of a map.
+/// The number of this layout: raise it when a map changes its shape. Maps may be added.
 pub(crate) const DIRECTORY: &str = "layout1";
 /// Where the pinned links are, within a layout's directory.
 pub(crate) const LINKS: &str = "links";
@@ -21,6 +21,11 @@ pub(crate) const VIPS: &str = "vips";
 pub(crate) const ZONES: &str = "zones";
 pub(crate) const DEADLINES: &str = "deadlines";
 pub(crate) const DROPS: &str = "drops";
+/// Earlier releases lack these four.
+pub(crate) const SHORT_KEYS: &str = "short_keys";
+pub(crate) const PREFILTER: &str = "prefilter";
+pub(crate) const TRANSIT: &str = "transit";
+pub(crate) const SETTINGS: &str = "settings";
 
 /// How many VIPs the fence has room for.
 pub const MAX_VIPS: usize = 32768;
@@ -39,6 +44,14 @@ pub type Vip = (IpAddr, u32);
 
 /// A VIP as the map has it: IPv4 as `::ffff:a.b.c.d`, and a zone in bytes 4 to 7.
 pub(crate) type Key = [u8; 16];
+
+/// A [`Key`] as four words, and its slot.
+pub(crate) type ShortKeyValue = [u32; 5];
+pub(crate) type Prefilter = [u8; 8192];
+/// The index of the VIP's interface, and whether packets that come in there are dropped.
+pub(crate) type TransitValue = [u32; 2];
+/// The fence's tag, and whether its owner has stopped.
+pub(crate) type Settings = [u32; 2];
 
 pub(crate) fn key((address, zone): Vip) -> Key {
     let mut key = match address {
@@ -73,38 +86,22 @@ pub(crate) struct Shape {
     max_entries: usize,
 }
 
-pub(crate) const SHAPES: [Shape; 4] = [
-    Shape {
-        name: VIPS,
-        kind: MapType::Hash,
-        key_size: size_of::<Key>(),
-        value_size: size_of::<u32>(),
-        max_entries: MAX_VIPS,
-    },
-    Shape {
-        name: DEADLINES,
-        kind: MapType::Hash,
-        key_size: size_of::<u32>(),
-        value_size: size_of::<u64>(),
-        max_entries: MAX_SLOTS,
-    },
-    Shape {
-        name: DROPS,
-        kind: MapType::PerCpuArray,
-        key_size: size_of::<u32>(),
-        value_size: size_of::<u64>(),
-        max_entries: DROP_COUNTERS,
-    },
-    Shape {
-        name: ZONES,
-        kind: MapType::Hash,
-        key_size: size_of::<u32>(),
-        value_size: size_of::<u32>(),
-        max_entries: MAX_INTERFACES,
-    },
+pub(crate) const SHAPES: [Shape; 8] = [
+    Shape::of::<Key, u32>(VIPS, MapType::Hash, MAX_VIPS),
+    Shape::of::<u32, u64>(DEADLINES, MapType::Hash, MAX_SLOTS),
+    Shape::of::<u32, u64>(DROPS, MapType::PerCpuArray, DROP_COUNTERS),
+    Shape::of::<u32, u32>(ZONES, MapType::Hash, MAX_INTERFACES),
+    Shape::of::<u32, ShortKeyValue>(SHORT_KEYS, MapType::Hash, MAX_VIPS),
+    Shape::of::<u32, Prefilter>(PREFILTER, MapType::Array, 1),
+    Shape::of::<Key, TransitValue>(TRANSIT, MapType::Hash, MAX_VIPS),
+    Shape::of::<u32, Settings>(SETTINGS, MapType::Array, 1),
 ];
 
 impl Shape {
+    const fn of<K, V>(name: &'static str, kind: MapType, max_entries: usize) -> Self {
+        Self { name, kind, key_size: size_of::<K>(), value_size: size_of::<V>(), max_entries }
+    }
+
     /// Refuses a map that the programs and this crate would read differently.
     pub(crate) fn check(&self, map: &MapData, path: &Path) -> Result<(), FenceError> {
         let foreign = |reason: String| FenceError::Foreign { path: path.to_path_buf(), reason };

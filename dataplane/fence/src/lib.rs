@@ -6,9 +6,10 @@
 //! one adopts them. Deadlines are absolute instants of `CLOCK_BOOTTIME`, so one that is written
 //! late opens nothing.
 //!
-//! [`Fence`] loads, attaches and keeps attached; a [`Gate`] is a handle on the maps alone. Nothing
-//! here knows what a lease is: there are VIPs, slots and deadlines. All calls are short system
-//! calls and block on nothing. Those about interfaces mean the calling thread's network namespace.
+//! [`Fence`] loads, attaches and keeps attached; a [`Gate`] is a handle on the VIPs and deadlines
+//! alone, and [`Transit`] on the VIPs whose traffic may pass through this machine. Nothing here
+//! knows what a lease is. All calls are short system calls and block on nothing. Those about
+//! interfaces mean the calling thread's network namespace.
 
 mod attach;
 mod clock;
@@ -16,15 +17,22 @@ mod error;
 mod fence;
 mod filters;
 mod gate;
+mod index;
 mod interfaces;
 mod layout;
+mod maps;
+mod mount;
 mod pins;
+mod position;
+mod transit;
 mod zones;
 
 pub use attach::Hook;
 pub use clock::boot_now_ns;
 pub use error::FenceError;
-pub use fence::Fence;
+pub use fence::{Attached, Displaced, Fence};
 pub use gate::{Drops, DropsOf, Gate, Slot};
 pub use layout::{MAX_SLOTS, MAX_VIPS, Vip};
+pub use position::Side;
+pub use transit::{Home, Transit};
 pub use zones::ZoneOf;

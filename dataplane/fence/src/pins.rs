@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
-use crate::FenceError;
 use crate::layout::{DIRECTORY, LINKS};
+use crate::{FenceError, mount};
 
 const BPFFS: &str = "/sys/fs/bpf";
 
@@ -24,8 +24,12 @@ pub(crate) fn prepare(pin_dir: &Path) -> Result<(), FenceError> {
         return Err(FenceError::NotMounted { path: root.to_path_buf() });
     }
     let existing = pin_dir.ancestors().find(|path| path.exists());
-    if !existing.is_some_and(is_bpffs) {
+    let Some(existing) = existing.filter(|path| is_bpffs(path)) else {
         return Err(FenceError::NotBpffs { path: pin_dir.to_path_buf() });
+    };
+    // If `pin_dir` exists, an earlier start has checked.
+    if existing != pin_dir && !mount::outlives_this_process(existing) {
+        return Err(FenceError::PrivateMount);
     }
     let links = pin_dir.join(DIRECTORY).join(LINKS);
     fs::create_dir_all(&links).map_err(|source| FenceError::Pin {
@@ -73,7 +77,7 @@ pub(crate) fn entries(directory: &Path) -> Result<Vec<PathBuf>, FenceError> {
     for entry in listed {
         paths.push(entry.map_err(failed)?.path());
     }
-    paths.sort_by_key(|path| !path.is_dir());
+    paths.sort_by_cached_key(|path| !path.is_dir());
     Ok(paths)
 }
 

@@ -93,7 +93,11 @@ impl Bed {
         self.on_director(move || {
             let mut fence = Fence::open(&pin_dir).unwrap();
             fence.attach_all().unwrap();
-            fence.set_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into()).unwrap();
+            fence
+                .gate()
+                .unwrap()
+                .set_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into())
+                .unwrap();
             fence
         })
     }
@@ -123,6 +127,15 @@ pub(crate) fn run(program: &str, words: &str) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "{program} {words}: {stderr}");
     String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// The object file of BPF programs in C.
+pub(crate) fn compile_bpf(text: &str) -> Vec<u8> {
+    let directory = tempfile::tempdir().unwrap();
+    let [source, object] = ["program.c", "program.o"].map(|name| directory.path().join(name));
+    std::fs::write(&source, text).unwrap();
+    run("clang", &format!("-target bpf -O2 -c {} -o {}", source.display(), object.display()));
+    std::fs::read(object).unwrap()
 }
 
 /// Runs `body` on a thread of its own in the network namespace `ns`.
@@ -321,8 +334,8 @@ fn link_addr(interface: &str) -> LinkAddr {
 
 /// The data plane, with both VIPs behind the closed fence.
 pub(crate) fn fenced_kernel(pin_dir: &Path) -> Kernel {
-    let mut kernel = Kernel::open(Some(pin_dir)).unwrap();
-    let vips = [(vip(VIP), GROUP), (vip(VIP6), GROUP)].into();
-    kernel.fence.as_mut().unwrap().set_vips(&vips).unwrap();
-    kernel
+    let mut fence = Fence::open(pin_dir).unwrap();
+    fence.attach_all().unwrap();
+    fence.gate().unwrap().set_vips(&[(vip(VIP), GROUP), (vip(VIP6), GROUP)].into()).unwrap();
+    Kernel::open(Some(fence)).unwrap()
 }

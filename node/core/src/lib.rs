@@ -3,6 +3,7 @@
 //! Nothing here opens a file, reads a clock or knows how anything travels: states, reports and
 //! lengths of time are arguments, and every answer is a value.
 
+pub mod displacements;
 pub mod events;
 pub mod gateways;
 pub mod greetings;
@@ -10,6 +11,7 @@ pub mod leader;
 pub mod member;
 pub mod membership;
 pub mod notify;
+pub mod other_clusters;
 pub mod place;
 pub mod placement;
 pub mod plan;

@@ -70,10 +70,13 @@ impl ControlService {
             return self.put_in(turn, wanted).await;
         }
         let Wanted { config, if_revision, author, message } = wanted;
-        let _shared = self.writers.read().await;
+        let shared = self.writers.read().await;
         let answer = self.prepare(&config)?;
+        let changes_instances = config.instances != self.state().config.instances;
         let command = Command::whole(config, if_revision, Note { author, message, bytes: 0 });
-        complete(answer, &heard(self.group.propose(command).await)?.outcome)
+        let attempt = complete(answer, &heard(self.group.propose(command).await)?.outcome);
+        drop(shared);
+        self.warn_of_other_clusters(attempt, changes_instances).await
     }
 
     pub(super) async fn put_in(&self, Turn { base, alone }: Turn, wanted: Wanted) -> Attempt {
@@ -82,6 +85,7 @@ impl ControlService {
             return Err(conflict(expected, base.revision, base.in_force().origin));
         }
         let answer = self.prepare(&config)?;
+        let changes_instances = config.instances != base.config.instances;
         let (group, (tell, told)) = (self.group.clone(), oneshot::channel());
         // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
@@ -92,7 +96,10 @@ impl ControlService {
         });
         match told.await.map_err(|_| Status::unknown("this node stopped during the call"))? {
             Ok(one) if matches!(one.outcome, Outcome::Stale | Outcome::Conflict { .. }) => Ok(None),
-            proposed => complete(answer, &heard(proposed)?.outcome),
+            proposed => {
+                let attempt = complete(answer, &heard(proposed)?.outcome);
+                self.warn_of_other_clusters(attempt, changes_instances).await
+            }
         }
     }
 

@@ -70,10 +70,7 @@ impl Control for ControlService {
         if request.get_ref().members_only {
             return Ok(Response::new(StatusResponse { json: self.view.members() }));
         }
-        // The leader is asked only if it has something to explain.
-        let presence = self.view.presence();
-        let is_whole = presence.instances().iter().all(|(.., lease)| presence.is_served(lease));
-        let outlook = if is_whole { None } else { self.fetch_outlook().await };
+        let outlook = self.fetch_outlook().await;
         let json = self.view.status(outlook.as_ref());
         let json = json.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(StatusResponse { json }))

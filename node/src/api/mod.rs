@@ -16,6 +16,7 @@ mod forwarded;
 mod interfaces;
 mod kernel_table;
 mod member_address;
+mod other_clusters;
 mod outlook;
 mod overrides;
 pub(crate) mod peers;

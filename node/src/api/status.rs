@@ -127,6 +127,7 @@ impl View {
                 "term": leadership.term, "revision": state.revision, "applied": state.applied,
                 "no_quorum": no_quorum, "timing": self.timing(state),
                 "silence": state.silence_at(unix_ms()),
+                "warnings": outlook.map(|outlook| &outlook.warnings),
             },
             "node": {
                 "id": self.node, "name": self.name, "removed": *self.group.removed().borrow(),

@@ -18,7 +18,8 @@ use serde_json::Value;
 use super::client::Target;
 use super::close;
 use super::recover::is_mount_point;
-use crate::out;
+use crate::paths::pin_dir;
+use crate::{out, remainders};
 
 /// Enough for a daemon to hand over, run its notify scripts, send mail and exit.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
@@ -31,7 +32,7 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
         );
     }
     if !nix::unistd::geteuid().is_root() {
-        bail!("leave needs root: it stops the daemon and takes the fence down");
+        bail!("leave needs root: it stops the daemon and unbinds the VIPs");
     }
     let data_dir = target.data_dir();
     let (Settings { name, cluster, .. }, _) = Identity::read(data_dir)?;
@@ -48,11 +49,17 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     let directory = stop(data_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(close::finish(&directory))?;
+    let pins = pin_dir(&directory.identity());
     if standing != Standing::Last {
         directory.wipe()?;
-        return out::data(&format!(
-            "{name} has left cluster {cluster}, and nothing of it is left here"
-        ));
+        if pins.exists() {
+            out::note(remainders::FENCE_STAYS);
+        }
+        return out::data(&format!("{name} has left cluster {cluster}, and its data is wiped"));
+    }
+    // No director is left that could answer beside this machine.
+    if let Err(error) = runtime.block_on(remainders::remove_fence(&pins)) {
+        out::note(&format!("{error:#}"));
     }
     let kept = set_aside(data_dir, &cluster)?;
     out::data(&format!(

@@ -64,7 +64,8 @@ fn notices(sheet: &mut Sheet, status: &Value) {
             format!("Alerts are silenced until {} by {author}: {message}", utc(until))
         }),
     ];
-    for notice in notices.into_iter().flatten() {
+    let warnings = each(&status["cluster"]["warnings"]).map(|line| word(line).to_owned());
+    for notice in notices.into_iter().flatten().chain(warnings) {
         sheet.say(Tone::Warning, &notice);
         sheet.gap();
     }

@@ -99,9 +99,10 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     };
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
     let (address, listeners) = address::spawn(directory, group.clone(), dialer, parts.listener)?;
-    let lease = daemon.start_lease(parts.fencing, parts.fence, pipe, orders_reader)?;
+    let (fence, gate) = parts.fence.unzip();
+    let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader)?;
     let threads = match daemon.settings.role {
-        Role::Director => daemon.start_director()?,
+        Role::Director => daemon.start_director(fence)?,
         Role::Witness => Vec::new(),
     };
     let (control, ending) = daemon.control(daemon.view(address.clone()), parts.unfit);
@@ -148,7 +149,7 @@ impl Daemon {
     fn start_lease(
         &self,
         fencing: Fencing,
-        fence: Option<(Fence, Gate)>,
+        gate: Option<Gate>,
         guard: GuardPipe,
         orders: mpsc::Receiver<Order>,
     ) -> anyhow::Result<Thread> {
@@ -156,7 +157,7 @@ impl Daemon {
         let Settings { node, name, incarnation, .. } = self.settings.clone();
         let machine = lease::Machine {
             settings: member::Settings { node, name, incarnation, timing: *timing, fencing },
-            fence,
+            gate,
             guard,
             farewells: channels.farewells.reader(),
             desired: channels.desired.writer(),
@@ -180,7 +181,7 @@ impl Daemon {
 
     /// Starts the threads that a witness lacks. Returns those that a stop waits for, in the order in
     /// which they end.
-    fn start_director(&self) -> anyhow::Result<Vec<(&'static str, Thread)>> {
+    fn start_director(&self, fence: Option<Fence>) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
         let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
         let server_changes = notify::server_changes();
@@ -189,6 +190,7 @@ impl Daemon {
         let services = self.start_services()?;
         let inputs = kernel::Inputs {
             name: settings.name.clone(),
+            fence,
             pin_dir: self.pin_dir.clone(),
             timing: self.timing,
             sources: self.dialer.sources.clone(),
@@ -196,6 +198,7 @@ impl Daemon {
             desired: channels.desired.reader(),
             open: self.pin_dir.is_none().then(|| channels.open.reader()),
             services_ready: channels.services_ready.reader(),
+            clearance: channels.clearance.reader(),
             reannounce: reannounce.1,
             programmed: channels.programmed.writer(),
             eligibility: channels.eligibility.writer(),
@@ -255,6 +258,8 @@ impl Daemon {
             incarnation: settings.incarnation,
             state: self.state.clone(),
             eligibility: channels.eligibility.writer(),
+            clearance: channels.clearance.writer(),
+            orders: self.orders.clone(),
         };
         thread::spawn("reach", move || reach::run(inputs)).map(drop)
     }

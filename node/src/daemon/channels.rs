@@ -8,6 +8,7 @@ use leasehold_dataplane::service::Health;
 use leasehold_model::{Down, Eligibility, GroupId};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::member::{Desired, Handover, OpenLeases};
+use leasehold_node_core::other_clusters::Clearance;
 use tokio::sync::watch;
 
 use crate::adverts::Farewell;
@@ -29,6 +30,8 @@ pub(super) struct Channels {
     pub(super) eligibility: Latest<Eligibility>,
     /// services → kernel: the last serial of `desired` whose services are in the kernel.
     pub(super) services_ready: Latest<u64>,
+    /// reach → kernel: the VIPs that no other cluster serves.
+    pub(super) clearance: Latest<Clearance>,
     /// kernel → lease, services: the last serial of `desired` whose addresses are bound.
     pub(super) programmed: Latest<u64>,
     /// lease → handover: the groups whose connections are to be sent.

@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Sources, links};
-use leasehold_model::{Eligibility, Role, Ways};
+use leasehold_model::{Eligibility, OtherClusters, Role, Ways};
 use leasehold_node_core::member::Fencing;
 use leasehold_node_lease::Group;
 use leasehold_raft::group::GroupSettings;
@@ -127,6 +127,7 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
             without_neighbours: links::without_neighbours(),
             ways: Some(Ways { looking: true, ..Ways::default() }),
+            other_clusters: Some(OtherClusters::default()),
             ..Eligibility::default()
         },
         Role::Witness => Eligibility::default(),
@@ -148,7 +149,7 @@ async fn clear_remainders(
     match fence {
         FenceKind::Bpf => Ok(()),
         // A leftover BPF fence would never be opened again, and drop all traffic of its VIPs.
-        FenceKind::AddressLifetime => remainders::free(&pins).await,
+        FenceKind::AddressLifetime => remainders::remove_fence(&pins).await,
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use leasehold_model::{Eligibility, NodeId};
+use leasehold_node_core::member::ANNOUNCED_WITHIN;
 use leasehold_node_lease::Group;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, State};
@@ -22,12 +23,6 @@ use crate::thread::{Thread, die};
 
 /// How long a stop waits for its releases to commit. After that, the leases expire by their ttl.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
-
-/// With connection sync, how long a director stays after its releases, which a `drain` may have made
-/// just before. Its packets still come here until the next holder announces the VIPs. Without fence
-/// and services this machine would route them, and ICMP errors or the untranslated replies of NAT
-/// would end connections that the sync has saved.
-const ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long clients of the control socket get to read their last answer.
 const FAREWELL_WITHIN: Duration = Duration::from_millis(500);
@@ -115,6 +110,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     if tokio::time::timeout(HANDOVER_WITHIN, free).await.is_err() {
         tracing::warn!("no leader took the leases back: they end by their ttl");
     } else if keeps_connections {
+        // Even if it held nothing: a `drain` may have made the releases just before.
         tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
     if group.leadership().borrow().is_leader
@@ -129,8 +125,8 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     for (name, thread) in threads {
         join(thread, name).await?;
     }
-    // No thread opens the fence or binds addresses any more, so the fence can be removed.
-    if let Err(error) = remainders::free(&pin_dir(&address.identity())).await {
+    // No thread opens the fence or binds addresses any more.
+    if let Err(error) = remainders::leave_fence_closed(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
     recorder.farewell().await;

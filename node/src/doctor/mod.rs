@@ -123,6 +123,8 @@ pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<
     found.extend(machine::other_fences(&pin_dir(identity), &vips));
     found.extend(neighbours::answerers(settings, &config, &told.status));
     found.extend(ways(&told.status));
+    let warnings = told.status["cluster"]["warnings"].as_array().into_iter().flatten();
+    found.extend(warnings.filter_map(Value::as_str).map(|line| Finding::failure("vips", line)));
     found.extend(forwarding::examine(settings, &config, &told.status).await);
     found
 }

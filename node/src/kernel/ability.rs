@@ -150,7 +150,7 @@ impl KernelThread {
         for (name, _) in served.filter(|_| self.carried_out.is_some()) {
             self.unable.handle_served(name);
         }
-        let untried = self.unable.untried();
+        let untried = &self.unable.untried() | &self.uncleared(config);
         for (name, why) in self.unable.list() {
             unable.entry(name.clone()).or_insert_with(|| why.clone());
         }

@@ -71,7 +71,10 @@ impl Aftercare {
         let vips = self.desired.borrow().owned.clone();
         let ours = move |vip: &Zoned| vips.contains(vip);
         // Slow: the scan lists every BPF program in the kernel.
-        tokio::task::spawn_blocking(move || match Fence::obstructing(&pin_dir, ours) {
+        let scan = move || {
+            Fence::replace_stopped(&pin_dir).and_then(|()| Fence::obstructing(&pin_dir, ours))
+        };
+        tokio::task::spawn_blocking(move || match scan() {
             Ok(others) => {
                 let mut fenced = Fenced::new();
                 for (path, addresses) in others {

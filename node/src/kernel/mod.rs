@@ -6,6 +6,8 @@
 mod ability;
 mod aftercare;
 mod claims;
+mod clearance;
+mod fence_repairs;
 mod hold;
 pub(crate) mod lifetime;
 mod lookout;
@@ -15,6 +17,7 @@ mod refresh;
 mod routed;
 mod routing;
 mod shared;
+mod transit;
 mod unable;
 mod way_home;
 
@@ -24,12 +27,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::fence::{Fence, boot_now};
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Announcements, Binding};
 use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
+use leasehold_node_core::displacements::Displacements;
 use leasehold_node_core::member::{Desired, OpenLeases, places};
+use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{State, What};
@@ -44,6 +49,7 @@ use hold::Hold;
 use lookout::Lookout;
 use neighbours::{announced, taken};
 use routing::Router;
+use transit::JustUnbound;
 use unable::Unable;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
@@ -60,12 +66,14 @@ pub(crate) struct Inputs {
     pub(crate) programmed: watch::Sender<u64>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
     pub(crate) orders: mpsc::Sender<Order>,
-    /// Where this node's fence is pinned, if it has one.
+    pub(crate) fence: Option<Fence>,
+    /// Where that is pinned.
     pub(crate) pin_dir: Option<PathBuf>,
     /// The leases' deadlines. Present only with `--fence address-lifetime`.
     pub(crate) open: Option<watch::Receiver<OpenLeases>>,
     /// The last serial of `desired` whose services are in the kernel, or have failed.
     pub(crate) services_ready: watch::Receiver<u64>,
+    pub(crate) clearance: watch::Receiver<Clearance>,
     /// Instances to announce again, because neighbours may have learned another router's MAC.
     pub(crate) reannounce: mpsc::Receiver<String>,
     /// The groups that may have addresses on an interface here.
@@ -81,9 +89,12 @@ pub(crate) struct Inputs {
 /// Runs until the lease thread ends.
 pub(crate) async fn run(inputs: Inputs) {
     let thread = KernelThread::open(inputs);
-    let thread = thread.unwrap_or_else(|error| die(&format!("no netlink: {error}")));
+    let mut thread = thread.unwrap_or_else(|error| die(&format!("no netlink: {error}")));
     if let Err(error) = thread.run().await {
         die(&format!("the kernel can't be driven: {error:#}"));
+    }
+    if let Err(error) = thread.leave_in_transit().await {
+        tracing::warn!(%error, "the VIPs stay blocked here until `leasehold close --all`");
     }
 }
 
@@ -101,11 +112,13 @@ struct KernelThread {
     orders: mpsc::Sender<Order>,
     open: Option<watch::Receiver<OpenLeases>>,
     services_ready: watch::Receiver<u64>,
+    clearance: watch::Receiver<Clearance>,
     reannounce: mpsc::Receiver<String>,
     bound_groups: watch::Sender<BTreeSet<GroupId>>,
     claims: Claims,
     /// What the last pass left bound.
     bound: BTreeSet<Zoned>,
+    just_unbound: JustUnbound,
     /// The leases that were open in the last pass.
     taken: BTreeMap<GroupId, Epoch>,
     /// The desired state of the last pass, if that carried out all of it.
@@ -125,6 +138,9 @@ struct KernelThread {
     answers_arp_on: Option<String>,
     /// The indices of the interfaces that had the fence after the last pass.
     guarded: BTreeSet<u32>,
+    /// The last pass left interfaces for the next to attach the fence to.
+    is_attaching: bool,
+    displacements: Displacements,
     /// VIPs that other nodes' fences drop, each with a message for the operator.
     fenced: BTreeMap<Zoned, String>,
     /// VIPs that are this machine's own addresses as well.
@@ -138,7 +154,7 @@ impl KernelThread {
     fn open(inputs: Inputs) -> Result<Self, DataplaneError> {
         let Inputs { desired, programmed, eligibility, orders, .. } = inputs;
         let Inputs { name, pin_dir, open, services_ready, reannounce, bound, claims, .. } = inputs;
-        let mut kernel = Kernel::open(pin_dir.as_deref())?;
+        let mut kernel = Kernel::open(inputs.fence)?;
         kernel.sources = inputs.sources;
         let router = Router::open(&kernel.addresses)?;
         Ok(Self {
@@ -155,10 +171,12 @@ impl KernelThread {
             orders,
             open,
             services_ready,
+            clearance: inputs.clearance,
             reannounce,
             bound_groups: bound,
             claims: Claims::new(claims),
             bound: BTreeSet::new(),
+            just_unbound: JustUnbound::default(),
             taken: BTreeMap::new(),
             carried_out: None,
             hold: None,
@@ -169,13 +187,15 @@ impl KernelThread {
             links: BTreeMap::new(),
             answers_arp_on: None,
             guarded: BTreeSet::new(),
+            is_attaching: false,
+            displacements: Displacements::default(),
             fenced: BTreeMap::new(),
             own_vips: BTreeSet::new(),
             reporter: inputs.reporter,
         })
     }
 
-    async fn run(mut self) -> anyhow::Result<()> {
+    async fn run(&mut self) -> anyhow::Result<()> {
         let mut changes = Watch::open()?;
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -220,6 +240,8 @@ impl KernelThread {
                     self.pass().await?;
                 }
                 () = wake::at(held) => self.pass().await?,
+                Ok(()) = self.clearance.changed() => self.look(false).await?,
+                () = wake::at(self.just_unbound.poll_timeout()) => self.pass().await?,
                 changed = renewed(&mut self.open) => {
                     if changed.is_err() { return Ok(()) }
                     self.refresh(&self.bound).await;
@@ -229,7 +251,7 @@ impl KernelThread {
                     let owned = |address: &IpAddr| is_among(&self.desired.borrow().owned, address);
                     lookout.hear(event, &self.bound, owned);
                 }
-                () = tokio::task::yield_now(), if lookout.look => {
+                () = tokio::task::yield_now(), if lookout.look || self.is_attaching => {
                     let links = std::mem::take(&mut lookout).links;
                     self.look(links).await?;
                 }
@@ -312,6 +334,7 @@ impl KernelThread {
             told.len() != before
         });
         self.refuse_shared_on_wire(&mut desired);
+        self.withhold_uncleared(&mut desired);
         self.hold_back(&mut desired);
         self.claims.leave(&mut desired, &self.kernel).await;
         self.router.withdraw(&whole.routing).await;
@@ -326,7 +349,9 @@ impl KernelThread {
         let shortest = lifetimes.values().min().copied().unwrap_or(self.valid_lifetime());
         let bound = desired.bindings.iter().map(Binding::vip).collect();
         let before = std::mem::replace(&mut self.bound, bound);
+        self.just_unbound.handle_pass(before.difference(&self.bound));
         let whole_done = desired.bindings.len() == whole.bindings.len();
+        let was_attaching = std::mem::take(&mut self.is_attaching);
         let made = self.kernel.reconcile(&desired.bindings, &desired.owned, shortest).await;
         let whole_done = whole_done && made.is_ok();
         let added: Vec<Binding> = match made {
@@ -343,7 +368,8 @@ impl KernelThread {
                     told.len() != before
                 });
                 told(&report, &before, &self.reporter);
-                self.tell_of_fence(&report);
+                self.report_fence_repairs(&report.fence, was_attaching);
+                self.reconcile_transit(&whole);
                 let bound: BTreeSet<Zoned> = report.bound.into_iter().collect();
                 taken(&desired, &bound, &self.taken)
             }
@@ -355,25 +381,28 @@ impl KernelThread {
             Err(error) => {
                 self.handle_failure(&error, &whole, &mut desired.bindings).await?;
                 // Announce all that remain: some of them were bound just now.
-                desired.bindings
+                std::mem::take(&mut desired.bindings)
             }
         };
         self.taken.clone_from(&whole.open);
         self.brief = routed::brief(&whole.bindings, |one| self.is_routed(one));
-        if !added.is_empty() {
-            // A lease may have expired during binding, and only a BPF fence would drop its frames.
-            let lasting = self.lifetimes(&added, &desired.open);
-            let added: Vec<_> =
-                added.into_iter().filter(|one| lasting.contains_key(&one.group)).collect();
-            self.announce(&added).await;
-            let taken: Vec<_> = added.iter().collect();
-            self.announcements
-                .handle_taken(&announced(&desired.state, &self.name, &taken), boot_now());
-            self.aftercare.begin(&added, &self.links);
-        }
+        self.announce_taken(added, &desired).await;
         self.router.lay(&whole.routing, &whole.bindings, &self.bound).await;
         self.carried_out = whole_done.then_some(whole);
         Ok(())
+    }
+
+    async fn announce_taken(&mut self, mut added: Vec<Binding>, desired: &Desired) {
+        if added.is_empty() {
+            return;
+        }
+        // A lease may have expired during binding, and only a BPF fence would drop its frames.
+        let lasting = self.lifetimes(&added, &desired.open);
+        added.retain(|binding| lasting.contains_key(&binding.group));
+        self.announce(&added).await;
+        let taken: Vec<_> = added.iter().collect();
+        self.announcements.handle_taken(&announced(&desired.state, &self.name, &taken), boot_now());
+        self.aftercare.begin(&added, &self.links);
     }
 
     /// After a failed reconcile: gives up the bindings that are missing, and keeps the rest.
@@ -401,20 +430,6 @@ impl KernelThread {
             // Announcements are repeated anyway.
             tracing::warn!(%error, "announcement failed");
         }
-    }
-
-    /// Tells of interfaces that had lost the fence. A new interface gets it as a matter of course.
-    fn tell_of_fence(&mut self, report: &Report) {
-        for name in &report.fenced {
-            let index = self.links.get(name).map(|link| link.index);
-            if index.is_some_and(|index| self.guarded.contains(&index)) {
-                let repair = format!("the fence was taken off {name}: it is attached again");
-                tracing::warn!("{repair}");
-                self.reporter.report(|node| What::Repaired { node, repair });
-            }
-        }
-        self.guarded =
-            self.links.values().filter(|link| !link.ours).map(|link| link.index).collect();
     }
 
     fn order(&self, order: Order) {

@@ -11,7 +11,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane::fence::{Fence, FenceError, Gate, boot_now};
+use leasehold_dataplane::fence::{FenceError, Gate, boot_now};
 use leasehold_model::BootNanos;
 use leasehold_node_core::member::{
     Desired, Fencing, Handover, KernelCommand, Member, OpenLeases, Settings,
@@ -33,7 +33,7 @@ const UNBIND_WITHIN: Duration = Duration::from_secs(2);
 pub(crate) struct Machine {
     pub(crate) settings: Settings,
     /// Absent on a witness, and where the addresses' lifetime is the fence.
-    pub(crate) fence: Option<(Fence, Gate)>,
+    pub(crate) gate: Option<Gate>,
     pub(crate) guard: GuardPipe,
     /// The adverts of priority 0 that the guard sends if the daemon dies.
     pub(crate) farewells: watch::Receiver<Arc<Vec<Farewell>>>,
@@ -49,7 +49,7 @@ pub(crate) struct Machine {
 pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
     priority::make_real_time(priority::Rank::Lease);
     let adopted =
-        machine.fence.as_ref().map(|(_, gate)| gate.vips().unwrap_or_else(|error| fatal(&error)));
+        machine.gate.as_ref().map(|gate| gate.vips().unwrap_or_else(|error| fatal(&error)));
     let member = Member::new(machine.settings.clone(), adopted.unwrap_or_default(), boot_now());
     let mut programmed = inputs.programmed.clone();
     let Some(serial) = holding::run(member, &mut machine, inputs).await else { return };
@@ -69,11 +69,11 @@ pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
 impl Host for Machine {
     fn carry_out(&mut self, command: KernelCommand) {
         match command {
-            KernelCommand::Fence(vips) => self.write(|fence, _| fence.set_vips(&vips)),
+            KernelCommand::Fence(vips) => self.write(|gate| gate.set_vips(&vips)),
             KernelCommand::Open { group, lease } => {
-                self.write(|_, gate| gate.open_until(group, lease.until))
+                self.write(|gate| gate.open_until(group, lease.until))
             }
-            KernelCommand::Close { group, .. } => self.write(|_, gate| gate.close(group)),
+            KernelCommand::Close { group, .. } => self.write(|gate| gate.close(group)),
             KernelCommand::Show(open) => drop(self.open.send_replace(open)),
             KernelCommand::Bind(desired) => drop(self.desired.send_replace(desired)),
             KernelCommand::HandOver(handover) => drop(self.handover.send_replace(handover)),
@@ -110,9 +110,9 @@ impl Machine {
         }
     }
 
-    fn write(&mut self, write: impl FnOnce(&mut Fence, &mut Gate) -> Result<(), FenceError>) {
-        if let Some((fence, gate)) = &mut self.fence {
-            write(fence, gate).unwrap_or_else(|error| fatal(&error));
+    fn write(&mut self, write: impl FnOnce(&mut Gate) -> Result<(), FenceError>) {
+        if let Some(gate) = &mut self.gate {
+            write(gate).unwrap_or_else(|error| fatal(&error));
         }
     }
 }

@@ -4,7 +4,9 @@
 //!
 //! A link can be up and carry nothing, like a switch port that lost its VLAN. So every director
 //! sends a greeting frame every 0.4 s on each of these networks, and reports whose it receives.
+//! The same frames show other clusters on these networks.
 
+mod other_clusters;
 mod way_out;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,15 +17,17 @@ use std::time::Duration;
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::frame::{Greeting, mark_of};
-use leasehold_dataplane::greet::Greeter;
+use leasehold_dataplane::greet::{Answer, Greeted, Greeter};
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{Config, Eligibility, Family, Instance, Lack, NodeId, Revision, Role, Ways};
 use leasehold_node_core::gateways::Gateways;
 use leasehold_node_core::greetings::{Ear, ROUNDS};
+use leasehold_node_core::other_clusters::{Census, Clearance};
 use leasehold_node_core::placement::{complaints, interfaces};
+use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::State;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::paced::Paced;
@@ -44,6 +48,8 @@ pub(crate) struct Inputs {
     pub(crate) incarnation: u64,
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) clearance: watch::Sender<Clearance>,
+    pub(crate) orders: mpsc::Sender<Order>,
 }
 
 /// Runs until the daemon stops. If the sockets can't be opened, this director reports nothing and
@@ -53,7 +59,8 @@ pub(crate) async fn run(inputs: Inputs) {
     let (greeter, addresses) = match opened {
         Ok(opened) => opened,
         Err(error) => {
-            inputs.eligibility.send_modify(|one| one.ways = None);
+            inputs.eligibility.send_modify(|own| (own.ways, own.other_clusters) = (None, None));
+            inputs.clearance.send_replace(Clearance::unlimited());
             return tracing::warn!(%error, "this director can't see whether clients reach it");
         }
     };
@@ -74,8 +81,10 @@ pub(crate) async fn run(inputs: Inputs) {
         needs: Needs::new(),
         lacks: Vec::new(),
         interfaces: BTreeSet::new(),
+        untracked: BTreeSet::new(),
         ears: BTreeMap::new(),
         gateways: Gateways::default(),
+        census: Census::default(),
         sources: BTreeMap::new(),
         ways: Ways { looking: true, ..Ways::default() },
         said: BTreeSet::new(),
@@ -97,6 +106,7 @@ pub(crate) async fn run(inputs: Inputs) {
             }
         };
         reach.report(outcome.err());
+        reach.report_other_clusters();
     }
 }
 
@@ -115,9 +125,12 @@ struct Reach {
     lacks: Vec<Lack>,
     /// The interfaces that instances need here.
     interfaces: BTreeSet<String>,
-    /// Which directors are heard on each of them that has neighbours.
+    /// Interfaces of VIPs that need not be up. Greetings there are only for other clusters.
+    untracked: BTreeSet<String>,
+    /// Which directors are heard on each needed interface that has neighbours.
     ears: BTreeMap<String, Ear>,
     gateways: Gateways,
+    census: Census,
     /// By interface: the source address for probing IPv6 gateways, and the link it was read from.
     sources: BTreeMap<String, (Link, Ipv6Addr)>,
     /// The report for the leader, which each round updates.
@@ -134,7 +147,9 @@ impl Reach {
         // Once a round, or a burst of writes would be a burst of reports.
         self.ways.revision = self.revision;
         self.place_ears(&links);
-        self.hear(&links);
+        let (greetings, answers) = (self.greeter.hear(), self.greeter.answered());
+        self.hear(&links, &greetings);
+        let followed = self.probe_for_other_clusters(&links, &greetings, &answers).and(followed);
         let state = self.inputs.state.borrow().clone();
         let is_director =
             |node| state.members.get(&node).is_some_and(|one| one.role == Role::Director);
@@ -152,7 +167,7 @@ impl Reach {
         // directors and gateways on every link, or has waited long enough to report their silence.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
         self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
-        let answered = self.ask(&links)?;
+        let answered = self.ask(&links, &answers)?;
         self.ways.looking &=
             !(waited.is_some() && answered && self.ears.values().all(Ear::has_heard));
         self.greet(&links)?;
@@ -172,9 +187,12 @@ impl Reach {
         let name = self.inputs.name.as_str();
         self.needs = way_out::needs(&self.config, name);
         self.gateways.follow(&self.config, name);
+        self.census.handle_config(&self.config, self.revision, name);
         self.sources.clear();
         let all = self.config.instances.values().flat_map(|one| interfaces(one, name));
         self.interfaces = all.map(str::to_owned).collect();
+        let untracked = self.config.instances.values().filter(|it| it.dont_track_primary);
+        self.untracked = untracked.map(|it| it.interface_at(name).to_owned()).collect();
         let links = links::list(self.addresses.handle()).await?;
         self.place_ears(&links);
         // Greet at once: after a restart, the others count this director as lost until it does.
@@ -213,20 +231,26 @@ impl Reach {
         Ok(())
     }
 
-    fn hear(&mut self, links: &BTreeMap<String, Link>) {
-        for (index, one) in self.greeter.hear() {
-            let is_it = |name: &str| links.get(name).is_some_and(|link| link.index == index);
+    fn hear(&mut self, links: &BTreeMap<String, Link>, greetings: &[Greeted]) {
+        for Greeted { interface, greeting, .. } in greetings {
+            let is_it = |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
             // A bridge or a bond may hand back what this machine sent.
-            let other = one.cluster == self.greeting.cluster && one.director != self.inputs.node;
+            let other =
+                greeting.cluster == self.greeting.cluster && greeting.director != self.inputs.node;
             if let Some((_, ear)) = self.ears.iter_mut().find(|(name, _)| other && is_it(name)) {
-                ear.handle_greeting(one.director, one.start);
+                ear.handle_greeting(greeting.director, greeting.start);
             }
         }
     }
 
-    /// Collects the gateways' replies and probes them again. True if all of them had answered.
-    fn ask(&mut self, links: &BTreeMap<String, Link>) -> Result<bool, DataplaneError> {
-        let answered = self.greeter.answered();
+    /// Notes the gateways' replies and probes them again. True if all of them had answered.
+    fn ask(
+        &mut self,
+        links: &BTreeMap<String, Link>,
+        answers: &[Answer],
+    ) -> Result<bool, DataplaneError> {
+        let answered: BTreeSet<_> =
+            answers.iter().map(|answer| (answer.interface, answer.address)).collect();
         let up =
             |interface: &str| links.get(interface).filter(|link| link.up && link.has_neighbours);
         self.gateways.handle_round(|interface, address| {
@@ -236,21 +260,33 @@ impl Reach {
             up(interface).is_some_and(|link| answered.contains(&(link.index, address)))
         };
         let mut outcome = Ok(self.gateways.all().all(has_answered));
-        for (interface, address) in self.gateways.all() {
-            let Some(link) = up(interface) else { continue };
-            let source = match address {
-                IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED,
-                IpAddr::V6(_) => source(&mut self.sources, &self.config, interface, link),
-            };
-            outcome = self.greeter.ask(interface, link, source, address).and(outcome);
+        let gateways =
+            self.gateways.all().map(|(interface, address)| (interface.to_owned(), address));
+        for (interface, address) in gateways.collect::<Vec<_>>() {
+            let Some(link) = up(&interface) else { continue };
+            outcome = self.probe(&interface, link, address).and(outcome);
         }
         outcome
     }
 
+    /// Asks who has `address`, by ARP or a neighbour solicitation.
+    fn probe(
+        &mut self,
+        interface: &str,
+        link: &Link,
+        address: IpAddr,
+    ) -> Result<(), DataplaneError> {
+        let source = match address {
+            IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED,
+            IpAddr::V6(_) => source(&mut self.sources, &self.config, interface, link),
+        };
+        self.greeter.ask(interface, link, source, address)
+    }
+
     fn greet(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
         let mut outcome = Ok(());
-        for name in self.ears.keys() {
-            if let Some(link) = links.get(name).filter(|link| link.up) {
+        for name in self.interfaces.union(&self.untracked) {
+            if let Some(link) = links.get(name).filter(|link| link.up && link.has_neighbours) {
                 outcome = self.greeter.greet(name, link, &self.greeting).and(outcome);
             }
         }

@@ -60,6 +60,25 @@ impl Down {
     pub const REASON_MAX: usize = 80;
 }
 
+/// Which of the cluster's VIPs a director finds to be served by another cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherClusters {
+    /// The latest revision whose VIPs it has all checked.
+    pub checked: Revision,
+    /// The instances whose VIPs are all in use, each with a message for the operator.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub blocked: BTreeMap<String, String>,
+    /// The same for instances that have other VIPs too, which are served.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub partly_blocked: BTreeMap<String, String>,
+}
+
+impl OtherClusters {
+    pub fn messages(&self) -> impl Iterator<Item = &String> {
+        self.blocked.values().chain(self.partly_blocked.values())
+    }
+}
+
 /// A director's report on itself. The leader places instances by it and keeps it in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Eligibility {
@@ -88,8 +107,8 @@ pub struct Eligibility {
     /// does not grant them to it again while they are listed.
     #[serde(default)]
     pub unable: BTreeMap<String, String>,
-    /// The instances that the director has not yet test-bound in their current form. It must not
-    /// take these from a healthy holder.
+    /// The instances that the director has not yet test-bound, or checked for other clusters. It
+    /// must not take these from a healthy holder.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub untried: BTreeSet<String>,
     /// The instances whose VIPs the director can bind but whose virtual servers it can't all
@@ -113,6 +132,12 @@ pub struct Eligibility {
     /// Whether the director can reach clients. `None` from witnesses and older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ways: Option<Ways>,
+    /// `None` if no other cluster is heard on any link, and from witnesses and older versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_clusters: Option<OtherClusters>,
+    /// Advice for the operator if another BPF program keeps getting ahead of the fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence_displaced: Option<String>,
     /// Advice for the operator if the disk has no room for another configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full: Option<String>,
@@ -125,4 +150,12 @@ pub struct Eligibility {
     /// True from the moment the daemon was told to stop.
     #[serde(default)]
     pub stopping: bool,
+}
+
+impl Eligibility {
+    /// Whether the director has yet to find out if another cluster serves a VIP of `revision`.
+    #[must_use]
+    pub fn probes_other_clusters(&self, revision: Revision) -> bool {
+        self.other_clusters.as_ref().is_some_and(|others| others.checked < revision)
+    }
 }

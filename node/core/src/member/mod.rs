@@ -33,6 +33,11 @@ pub const CLOSED: GroupId = GroupId(0);
 /// In a burst of writes, threads that follow the configuration wake at most once in this time.
 pub const REST: Duration = Duration::from_millis(10);
 
+/// Packets for a VIP that was given up still come here until the next holder has announced it. For
+/// this time the fence drops them, and clients repeat them. If this machine routed them instead, ICMP
+/// errors or the untranslated replies of NAT could end their connections.
+pub const ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
+
 /// The longest wait of a release for its connections, if half a ttl is longer.
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
@@ -173,7 +178,7 @@ impl Member {
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
         self.holder.handle_timing(self.state.timing(self.settings.timing), now);
-        if !same_addresses {
+        if !same_addresses || self.is_started() != was_started {
             self.fence_addresses();
         }
         // Until the log knows of this start, leases recorded for this node are an earlier start's.
@@ -307,7 +312,10 @@ impl Member {
                 );
             }
         }
-        self.lingering.follow(self.fenced.keys(), &vips, self.desired.serial + 1, self.done);
+        // Until the log has this start, the configuration may be an old one that lacks VIPs. They
+        // stay fenced even when unbound: NAT entries and IPv6 sockets may still send from them.
+        let done = if self.is_started() { self.done } else { 0 };
+        self.lingering.follow(self.fenced.keys(), &vips, self.desired.serial + 1, done);
         vips.extend(self.lingering.vips().map(|vip| (*vip, CLOSED)));
         let differs = vips != self.fenced;
         if differs {

@@ -239,3 +239,16 @@ fn without_a_fence_a_renewal_reports_only_what_the_kernel_has_carried_out() {
     bench.programmed();
     assert_eq!(renew(&mut bench), "renew@5");
 }
+
+#[test]
+fn adopted_vips_stay_fenced_until_the_log_has_this_start() {
+    let mut bench = Bench::holding(Fencing::Program);
+    let settings = Settings { incarnation: 2, ..bench.member.settings.clone() };
+    bench.member = Member::new(settings, bench.member.fenced.clone(), bench.now);
+    // The log is applied again from a state without the VIP.
+    bench.configure("192.0.2.2");
+    bench.programmed();
+    assert_eq!(bench.member.fenced().len(), 2);
+    bench.apply(Command::Started { node: NODE, incarnation: 2, format: FORMAT });
+    assert_eq!(bench.member.fenced().len(), 1);
+}

@@ -106,8 +106,10 @@ impl Placer {
         let free = |slot: &Slot<'_>, cause| slot.holder.is_none() && slot.cause == cause;
         let yielded = |slot: &Slot<'_>| free(slot, Cause::Yielded);
         self.yielded = seen(&self.yielded, board.slots, yielded, now);
-        let fresh =
-            |slot: &Slot<'_>| free(slot, Cause::Created) && (!slot.preempt() || slot.tracks());
+        let fresh = |slot: &Slot<'_>| {
+            free(slot, Cause::Created)
+                && (!slot.preempt() || slot.tracks() || slot.is_probed_by(board.directors))
+        };
         self.fresh = seen(&self.fresh, board.slots, fresh, now);
     }
 }
@@ -302,10 +304,12 @@ impl Round<'_> {
         // After a yield, wait: the foreign master is unknown here until a director reports it.
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
         let is_awaited = |one: &Director<'_>| one.is_undecided(slot.revision) && !one.drained;
-        let undecided = || self.board.directors.iter().any(is_awaited);
+        let probes = || slot.is_probed_by(self.board.directors);
+        let undecided = || self.board.directors.iter().any(is_awaited) || probes();
         let fresh = self.placer.fresh.get(&slot.group).filter(|_| undecided());
-        let wait = if slot.preempt() { FIRST_RESULTS_PREEMPTING } else { FIRST_RESULTS };
-        yielded.or_else(|| fresh.map(|since| since.after(wait))).filter(|at| self.now < *at)
+        let wait =
+            || if slot.preempt() && !probes() { FIRST_RESULTS_PREEMPTING } else { FIRST_RESULTS };
+        yielded.or_else(|| fresh.map(|since| since.after(wait()))).filter(|at| self.now < *at)
     }
 
     fn grant(&mut self, index: usize, slot: &Slot<'_>) {

@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 
 pub use decide::{BALANCE_AFTER, Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
-pub use outlook::{Outlook, Prospect};
+pub use outlook::{Outlook, Prospect, vips_in_use};
 pub use reach::{Reach, complaints, networks};
 pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing, wire_of};
 
@@ -121,6 +121,12 @@ impl Slot<'_> {
     pub(super) fn is_hit_by(&self, lack: &Lack, director: &str) -> bool {
         let mut all = self.members.iter().flat_map(|(_, instance)| networks(instance, director));
         all.any(|(interface, network, _)| (interface, network) == (&lack.interface, lack.network))
+    }
+
+    /// Whether some director has yet to find out if another cluster serves the group's VIPs.
+    pub(super) fn is_probed_by(&self, directors: &[Director<'_>]) -> bool {
+        let mut reports = directors.iter().filter_map(|director| director.report);
+        reports.any(|report| report.probes_other_clusters(self.revision))
     }
 
     pub(super) fn tracks(&self) -> bool {

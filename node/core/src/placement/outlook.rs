@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{GroupId, NodeId, Role};
+use leasehold_model::{Eligibility, GroupId, NodeId, OtherClusters, Role};
 use serde::{Deserialize, Serialize};
 
 use super::decide::Board;
@@ -17,6 +17,9 @@ pub struct Outlook {
     pub prospects: Vec<(Prospect, Vec<GroupId>)>,
     /// By the member's name.
     pub troubles: BTreeMap<String, BTreeSet<String>>,
+    /// What endangers the one answerer: other clusters, and fences that can't stay first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What would become of a group without its holder.
@@ -52,7 +55,11 @@ impl Outlook {
             prospects.entry(prospect).or_default().push(slot.group);
         }
         let troubles = directors.iter().map(|one| (one.name.to_owned(), troubles(one, name)));
-        Self { prospects: prospects.into_iter().collect(), troubles: troubles.collect() }
+        let mut warnings = vips_in_use(directors.iter().filter_map(|director| director.report));
+        warnings.extend(directors.iter().filter_map(|director| {
+            Some(format!("{}: {}", director.name, director.report?.fence_displaced.as_ref()?))
+        }));
+        Self { prospects: prospects.into_iter().collect(), troubles: troubles.collect(), warnings }
     }
 
     #[must_use]
@@ -60,6 +67,15 @@ impl Outlook {
         let all = self.prospects.iter();
         all.flat_map(|(prospect, groups)| groups.iter().map(move |one| (*one, prospect))).collect()
     }
+}
+
+/// A line for each of the first few instances with a VIP that another cluster serves.
+pub fn vips_in_use<'a>(reports: impl Iterator<Item = &'a Eligibility>) -> Vec<String> {
+    let others = reports.filter_map(|report| report.other_clusters.as_ref());
+    let by_instance: BTreeMap<_, _> =
+        others.flat_map(|others| others.blocked.iter().chain(&others.partly_blocked)).collect();
+    let lines = by_instance.into_iter().map(|(instance, message)| format!("{instance}: {message}"));
+    lines.take(TROUBLES_MAX).collect()
 }
 
 fn troubles(director: &Director<'_>, name: impl Fn(NodeId) -> String) -> BTreeSet<String> {
@@ -70,6 +86,8 @@ fn troubles(director: &Director<'_>, name: impl Fn(NodeId) -> String) -> BTreeSe
     let of_instances = [&report.faults, &report.unable, &report.impaired, &report.remarks];
     let of_instances: BTreeSet<&String> =
         of_instances.iter().flat_map(|one| one.values()).collect();
-    let all = lag.into_iter().chain(full).chain(lacks).chain(of_instances.into_iter().cloned());
+    let in_use = report.other_clusters.iter().flat_map(OtherClusters::messages);
+    let reported = report.fence_displaced.iter().chain(in_use).chain(of_instances).cloned();
+    let all = lag.into_iter().chain(full).chain(lacks).chain(reported);
     all.take(TROUBLES_MAX).collect()
 }

@@ -142,10 +142,10 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
             let shared = slot.members.iter().find(|(_, one)| one.shared);
             let wire = shared.and_then(|(_, one)| wire_of(one, director.name, report));
             bars.extend(wire.map(|name| Bar::Neighbours(name.to_owned())));
-            let of = |map: &BTreeMap<String, String>| {
+            let of = |map: &BTreeMap<String, String>| -> Vec<String> {
                 slot.members.iter().filter_map(|(name, _)| map.get(*name).cloned()).collect()
             };
-            let (faults, unable): (Vec<_>, Vec<_>) = (of(&report.faults), of(&report.unable));
+            let (faults, unable) = (of(&report.faults), of(&report.unable));
             bars.extend(faults.into_iter().map(Bar::Fault));
             // A director with no entry does not know the instance yet, and counts as listening.
             let listens = |(name, one): &&(&str, &Instance)| {
@@ -155,13 +155,17 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
             let listening = slot.members.iter().find(listens);
             bars.extend(listening.map(|_| Bar::Yields("it still listens for one".to_owned())));
             bars.extend(unable.into_iter().map(Bar::Unable));
+            let in_use = report.other_clusters.iter().flat_map(|others| of(&others.blocked));
+            bars.extend(in_use.map(Bar::Unable));
             let untried = slot.holder != Some(director.node)
                 && slot.members.iter().any(|(name, _)| report.untried.contains(*name));
             impaired = of(&report.impaired)
                 .into_iter()
                 .next()
+                .or_else(|| report.fence_displaced.clone())
                 .or_else(|| untried.then(|| "it has not tried its addresses yet".to_owned()));
-            remark = of(&report.remarks).into_iter().next();
+            let in_use = report.other_clusters.iter().flat_map(|others| of(&others.partly_blocked));
+            remark = in_use.chain(of(&report.remarks)).next();
             foreign = slot.members.iter().find_map(|(name, _)| {
                 let (address, priority) = report.foreigners.get(*name)?.master?;
                 Some(format!("{address} speaks for it with priority {priority}"))

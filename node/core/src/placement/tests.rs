@@ -1,6 +1,7 @@
 //! The rules of placement, one sentence each.
 
 mod contest;
+mod one_answerer;
 mod reach;
 mod settle;
 mod world;

@@ -2,7 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test may fail it too")]
 
+#[path = "../bed/mod.rs"]
 mod bed;
+mod programs;
+mod transit;
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +17,11 @@ use leasehold_model::zone_of;
 
 const PATIENCE: Duration = Duration::from_millis(100);
 const SLOT: u32 = 7;
-const HOOKS: [Hook; 2] = [Hook::Tcx, Hook::Clsact];
+
+/// The hooks that this kernel has, the best first.
+fn hooks() -> impl Iterator<Item = Hook> {
+    [Hook::Tcx, Hook::Clsact].into_iter().skip_while(|hook| *hook != Hook::of_kernel())
+}
 
 fn later() -> u64 {
     boot_now_ns() + 5_000_000_000
@@ -30,14 +37,14 @@ fn fence_at(bed: &Bed, pin_dir: &Path, hook: Hook) -> Fence {
     bed.on_director(move || {
         let mut fence = Fence::open_with(&pin_dir, zone_of, hook).unwrap();
         fence.attach_all().unwrap();
-        fence.set_vips(&[((VIP.into(), 0), SLOT)].into()).unwrap();
+        fence.gate.set_vips(&[((VIP.into(), 0), SLOT)].into()).unwrap();
         fence
     })
 }
 
 fn attach_all(bed: &Bed, mut fence: Fence) -> (Fence, Vec<String>) {
     bed.on_director(move || {
-        let seen_to = fence.attach_all().unwrap();
+        let seen_to = fence.attach_all().unwrap().lacking;
         (fence, seen_to)
     })
 }
@@ -51,7 +58,7 @@ fn unguarded(bed: &Bed, fence: Fence) -> (Fence, Vec<String>) {
 
 #[test]
 fn either_hook_closes_opens_and_outlives_its_owner() {
-    for hook in HOOKS {
+    for hook in hooks() {
         let bed = Bed::new();
         bed.bind(VIP.into());
         let client = bed.client();
@@ -68,6 +75,17 @@ fn either_hook_closes_opens_and_outlives_its_owner() {
         assert!(!bed.pin_dir.exists());
         assert!(client.reaches(VIP.into()), "{hook:?}: removed, and still closed");
     }
+}
+
+#[test]
+fn all_of_this_holds_on_linux_6_1() {
+    let program = std::env::current_exe().unwrap().display().to_string();
+    // That kernel has no pinned links, and no NAT in nftables.
+    let skipped = "--skip linux_6_1 --skip a_link_whose_pin --skip what_the_director_translates";
+    let script = format!("modprobe tun && exec \"$0\" {skipped}");
+    let job = leasehold_lab::vm::Job::new(["sh", "-c", &script, &program]);
+    let ended = job.run().unwrap();
+    assert_eq!(ended.status, 0, "{}", ended.said);
 }
 
 #[test]
@@ -127,7 +145,7 @@ fn a_link_whose_pin_is_gone_is_hung_again() {
 
 #[test]
 fn a_new_interface_is_unguarded_until_it_is_seen_to() {
-    for hook in HOOKS {
+    for hook in hooks() {
         let bed = Bed::new();
         let fence = fence(&bed, hook);
         bed.wire("eth1");
@@ -145,6 +163,19 @@ fn a_new_interface_is_unguarded_until_it_is_seen_to() {
 }
 
 #[test]
+fn attaching_stops_when_its_time_is_up_unless_all_must_be_covered() {
+    let bed = Bed::new();
+    let mut fence = fence(&bed, Hook::of_kernel());
+    ["eth1", "eth2"].iter().for_each(|name| bed.wire(name));
+    bed.on_director(move || {
+        let first = fence.attach_within(Duration::ZERO, false).unwrap();
+        assert_eq!((first.lacking, first.is_unfinished), (vec!["eth1".to_owned()], true));
+        assert!(!fence.attach_within(Duration::ZERO, true).unwrap().is_unfinished);
+        assert_eq!(fence.unguarded().unwrap(), [""; 0]);
+    });
+}
+
+#[test]
 fn a_vip_is_fenced_on_a_macvlan_a_bridge_and_a_device_without_ethernet() {
     let bed = Bed::new();
     let director = &bed.director;
@@ -156,7 +187,7 @@ fn a_vip_is_fenced_on_a_macvlan_a_bridge_and_a_device_without_ethernet() {
     for device in ["mv0", "tun0", "br0"] {
         bed::ip(&format!("-n {director} link set {device} up"));
     }
-    drop(fence(&bed, Hook::Tcx));
+    drop(fence(&bed, Hook::of_kernel()));
     let mut gate = Gate::adopt(&bed.pin_dir).unwrap();
 
     bed::ip(&format!("-n {director} addr add {VIP}/24 dev mv0"));
@@ -199,7 +230,7 @@ fn pinned(path: &Path, value: u64) -> HashMap<MapData, u32, u64> {
 #[test]
 fn a_map_of_another_shape_is_refused_and_left_alone() {
     let bed = Bed::new();
-    drop(fence(&bed, Hook::Tcx));
+    drop(fence(&bed, Hook::of_kernel()));
     let path = bed.pin_dir.join("layout1/deadlines");
     std::fs::remove_file(&path).unwrap();
     let map = pinned(&path, 5);
@@ -213,7 +244,7 @@ fn a_map_of_another_shape_is_refused_and_left_alone() {
 #[test]
 fn a_fence_of_another_layout_is_closed_and_goes_once_this_one_has_its_vips() {
     let bed = Bed::new();
-    drop(fence(&bed, Hook::Tcx));
+    drop(fence(&bed, Hook::of_kernel()));
     // The state an older version would leave: programs attached, lease open.
     let older = bed.pin_dir.join("layout0");
     std::fs::rename(bed.pin_dir.join("layout1"), &older).unwrap();
@@ -234,7 +265,8 @@ fn a_fence_of_another_layout_is_closed_and_goes_once_this_one_has_its_vips() {
     });
     assert!(!client.asks(VIP.into(), PATIENCE), "the older fence is closed, and still there");
     let (gate, older_is_there) = bed.on_director(move || {
-        next.set_vips(&[((VIP.into(), 0), SLOT)].into()).unwrap();
+        next.gate.set_vips(&[((VIP.into(), 0), SLOT)].into()).unwrap();
+        next.attach_all().unwrap();
         (next.gate().unwrap(), older.exists())
     });
     assert!(!older_is_there);

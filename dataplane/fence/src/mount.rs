@@ -1,0 +1,94 @@
+//! Whether the BPF file system outlives this process.
+//!
+//! A file system ends with its last mount, and its pins end with it. So one that was mounted inside
+//! a container would take the fence down when the daemon is killed, while the VIPs stay bound on the
+//! host's network. A container can't see the host's mounts, so the file system's age tells.
+
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use nix::sys::stat::{major, minor};
+
+use crate::clock::boot_now_ns;
+
+/// `PROC_PID_INIT_INO`: the inode of the machine's own process namespace.
+const INITIAL_PID_NAMESPACE: u64 = 0xefff_fffc;
+
+/// The unit of a process's start time, `USER_HZ`. File times are no coarser.
+const TICK: Duration = Duration::from_millis(10);
+
+/// Bounds the walk to the first process.
+const MAX_ANCESTORS: usize = 64;
+
+/// `directory` is on a BPF file system. True if `/proc` does not tell.
+pub(crate) fn outlives_this_process(directory: &Path) -> bool {
+    let Ok(device) = fs::metadata(directory).map(|entry| entry.dev()) else { return true };
+    let signs = [is_the_machines(device), is_older_than_init(directory, device)];
+    signs.into_iter().any(|sign| sign.unwrap_or(true)) || is_an_outer_ancestors(device)
+}
+
+/// The first process has the file system, and is the init of a machine or of a system container.
+fn is_the_machines(device: u64) -> Option<bool> {
+    let is_machine = namespace("self", "pid")? == INITIAL_PID_NAMESPACE
+        || fs::read_to_string("/proc/1/comm").ok()? == "systemd\n";
+    Some(is_machine && has_mounted("1", device)?)
+}
+
+/// The file system was there before the first process, so it was passed into this container.
+fn is_older_than_init(directory: &Path, device: u64) -> Option<bool> {
+    // Some kernels put that file into a new file system, and nothing touches it.
+    let paths = directory.ancestors().flat_map(|path| [path.to_owned(), path.join("progs.debug")]);
+    let entries = paths.filter_map(|path| fs::metadata(path).ok());
+    let times = entries.filter(|entry| entry.dev() == device).map(|entry| oldest_time(&entry));
+    Some(times.min()? + TICK < start_of_init()?)
+}
+
+/// A process that started this one in another network namespace has the file system, as the demo
+/// does.
+fn is_an_outer_ancestors(device: u64) -> bool {
+    let network = namespace("self", "net");
+    let is_outside = |pid: &String| namespace(pid, "net").is_some_and(|id| Some(id) != network);
+    let ancestors = std::iter::successors(parent("self"), |pid| parent(pid)).take(MAX_ANCESTORS);
+    let mut outside = ancestors.chain(["1".to_owned()]).filter(is_outside);
+    outside.any(|pid| has_mounted(&pid, device) == Some(true))
+}
+
+fn namespace(pid: &str, kind: &str) -> Option<u64> {
+    fs::metadata(format!("/proc/{pid}/ns/{kind}")).ok().map(|link| link.ino())
+}
+
+fn has_mounted(pid: &str, device: u64) -> Option<bool> {
+    let mounts = fs::read(format!("/proc/{pid}/mountinfo")).ok()?;
+    let device = format!("{}:{}", major(device), minor(device));
+    let is_listed = String::from_utf8_lossy(&mounts)
+        .lines()
+        .any(|line| line.split(' ').nth(2) == Some(&device));
+    // A process does not list the mounts outside its root directory.
+    let shares_mounts =
+        namespace(pid, "mnt").is_some_and(|id| namespace("self", "mnt") == Some(id));
+    Some(is_listed || shares_mounts)
+}
+
+fn parent(pid: &str) -> Option<String> {
+    stat_field(pid, 4).filter(|parent| parent != "0")
+}
+
+/// By the wall clock, as file times are.
+fn start_of_init() -> Option<SystemTime> {
+    let ticks: u64 = stat_field("1", 22)?.parse().ok()?;
+    let after_boot = Duration::from_millis(ticks * u64::from(TICK.subsec_millis()));
+    SystemTime::now().checked_sub(Duration::from_nanos(boot_now_ns()).saturating_sub(after_boot))
+}
+
+/// A field after the command's name, numbered as in proc_pid_stat(5).
+fn stat_field(pid: &str, number: usize) -> Option<String> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    stat.rsplit_once(") ")?.1.split(' ').nth(number - 3).map(str::to_owned)
+}
+
+/// The file system records no time of creation, but an entry is at least as old as any of its times.
+fn oldest_time(entry: &Metadata) -> SystemTime {
+    [entry.accessed(), entry.modified()].into_iter().flatten().min().unwrap_or(UNIX_EPOCH)
+}

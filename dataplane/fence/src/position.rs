@@ -1,0 +1,207 @@
+//! Finds out where the fence stands among the programs on one side of an interface.
+//!
+//! A program that runs first can accept a packet, and the fence never sees it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use aya::programs::{ProgramInfo, SchedClassifier, TcAttachType, loaded_programs};
+
+use crate::filters::{self, Filter};
+use crate::interfaces::Interface;
+use crate::{FenceError, Hook};
+
+/// The names of all fences' programs, of every release.
+const PROGRAM_NAMES: [&str; 4] =
+    ["fence_in_ether", "fence_in_raw", "fence_out_ether", "fence_out_raw"];
+
+/// A direction of an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    Ingress,
+    Egress,
+}
+
+impl Side {
+    pub(crate) const BOTH: [Self; 2] = [Self::Ingress, Self::Egress];
+
+    pub(crate) fn program(self, interface: &Interface) -> &'static str {
+        let [in_ether, in_raw, out_ether, out_raw] = PROGRAM_NAMES;
+        match (self, interface.ethernet) {
+            (Self::Ingress, true) => in_ether,
+            (Self::Ingress, false) => in_raw,
+            (Self::Egress, true) => out_ether,
+            (Self::Egress, false) => out_raw,
+        }
+    }
+
+    pub(crate) fn attach_type(self) -> TcAttachType {
+        match self {
+            Self::Ingress => TcAttachType::Ingress,
+            Self::Egress => TcAttachType::Egress,
+        }
+    }
+
+    fn parent(self) -> u32 {
+        match self {
+            Self::Ingress => filters::INGRESS,
+            Self::Egress => filters::EGRESS,
+        }
+    }
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ingress => "ingress",
+            Self::Egress => "egress",
+        })
+    }
+}
+
+/// A loaded program, as far as it matters here.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Program {
+    id: u32,
+    name: String,
+    /// A hash of its instructions.
+    tag: u64,
+    /// It uses the maps of the inspected fence. It may be another release's.
+    pub(crate) is_own: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    /// Only other fences, which accept nothing, run before it.
+    First,
+    /// This program runs before it.
+    Behind(String),
+    Absent,
+}
+
+/// The position of the fence's program with the instructions `tag` among `attached`.
+pub(crate) fn position(attached: &[Program], tag: u64) -> Position {
+    let Some(index) = attached.iter().position(|program| program.is_own && program.tag == tag)
+    else {
+        return Position::Absent;
+    };
+    // Programs have no names on some kernels.
+    let is_fence =
+        |program: &Program| program.tag == tag || PROGRAM_NAMES.contains(&&*program.name);
+    match attached[..index].iter().find(|program| !is_fence(program)) {
+        None => Position::First,
+        Some(Program { id, name, .. }) if name.is_empty() => Position::Behind(format!("id {id}")),
+        Some(Program { id, name, .. }) => Position::Behind(format!("{name} (id {id})")),
+    }
+}
+
+/// One look at many interfaces. It asks the kernel only once about each program and the qdiscs.
+pub(crate) struct Inspection {
+    /// The kernel's ID of the fence's deadlines map.
+    deadlines: u32,
+    programs: BTreeMap<u32, Program>,
+    with_clsact: Option<BTreeSet<u32>>,
+}
+
+impl Inspection {
+    pub(crate) fn new(deadlines: u32) -> Self {
+        Self { deadlines, programs: BTreeMap::new(), with_clsact: None }
+    }
+
+    /// The programs of this hook, in the order in which they run.
+    pub(crate) fn attached(
+        &mut self,
+        hook: Hook,
+        interface: &Interface,
+        side: Side,
+    ) -> Result<Vec<Program>, FenceError> {
+        match hook {
+            Hook::Tcx => {
+                let (_, infos) = SchedClassifier::query_tcx(&interface.name, side.attach_type())
+                    .map_err(|error| FenceError::attach(&interface.name, error))?;
+                Ok(infos.iter().map(|info| self.describe(info)).collect())
+            }
+            Hook::Clsact => {
+                let filters = self.filters(interface, side)?;
+                // An `ingress` qdisc lists its filters for both sides.
+                let is_attached = !filters.is_empty() && self.has_clsact(interface)?;
+                Ok(filters
+                    .into_iter()
+                    .filter(|_| is_attached)
+                    .map(|(_, program)| program)
+                    .collect())
+            }
+        }
+    }
+
+    /// The filters with a program, in the order in which they run.
+    pub(crate) fn filters(
+        &mut self,
+        interface: &Interface,
+        side: Side,
+    ) -> Result<Vec<(Filter, Program)>, FenceError> {
+        let filters = filters::list(interface.index, side.parent()).map_err(failed(interface))?;
+        let unknown: BTreeSet<u32> = filters
+            .iter()
+            .map(|filter| filter.program)
+            .filter(|id| !self.programs.contains_key(id))
+            .collect();
+        if !unknown.is_empty() {
+            // Skip programs unloaded during the iteration: no filter uses them.
+            for info in loaded_programs().flatten().filter(|info| unknown.contains(&info.id())) {
+                self.describe(&info);
+            }
+        }
+        let described =
+            |filter: Filter| Some((filter, self.programs.get(&filter.program)?.clone()));
+        Ok(filters.into_iter().filter_map(described).collect())
+    }
+
+    pub(crate) fn has_clsact(&mut self, interface: &Interface) -> Result<bool, FenceError> {
+        let has_it = |indices: &BTreeSet<u32>| indices.contains(&interface.index);
+        // Ask again before saying no: the qdisc may be newer than this inspection.
+        if !self.with_clsact.as_ref().is_some_and(has_it) {
+            self.with_clsact = Some(filters::with_clsact().map_err(failed(interface))?);
+        }
+        Ok(self.with_clsact.as_ref().is_some_and(has_it))
+    }
+
+    fn describe(&mut self, info: &ProgramInfo) -> Program {
+        let uses_own_map = |maps: Vec<u32>| maps.contains(&self.deadlines);
+        let program = self.programs.entry(info.id()).or_insert_with(|| Program {
+            id: info.id(),
+            name: String::from_utf8_lossy(info.name()).into_owned(),
+            tag: info.tag(),
+            is_own: info.map_ids().ok().flatten().is_some_and(uses_own_map),
+        });
+        program.clone()
+    }
+}
+
+fn failed(interface: &Interface) -> impl Fn(std::io::Error) -> FenceError {
+    |source| FenceError::Filters { interface: interface.name.clone(), source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_program_that_is_no_fence_puts_the_fence_behind() {
+        let program = |id, name: &str, tag, is_own| Program { id, name: name.into(), tag, is_own };
+        let own = program(1, "fence_in_ether", 7, true);
+        let own_of_an_earlier_release = program(2, "fence_in_ether", 6, true);
+        let of_another_node = program(3, "fence_in_ether", 7, false);
+        let foreign = program(4, "cil_from_netdev", 9, false);
+        let at = |attached: &[&Program]| {
+            position(&attached.iter().copied().cloned().collect::<Vec<_>>(), 7)
+        };
+        assert_eq!(at(&[&own, &foreign]), Position::First);
+        assert_eq!(at(&[&of_another_node, &own]), Position::First);
+        assert_eq!(
+            at(&[&of_another_node, &foreign, &own]),
+            Position::Behind("cil_from_netdev (id 4)".to_owned())
+        );
+        assert_eq!(at(&[&own_of_an_earlier_release, &of_another_node]), Position::Absent);
+    }
+}

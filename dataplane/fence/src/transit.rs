@@ -1,0 +1,109 @@
+//! What the fence does for VIPs that are not bound on this machine.
+//!
+//! The programs can't ask the kernel whether an address is local, so they are told. A packet to
+//! such a VIP can only be forwarded, and may come in. After a stop, such a VIP leaves the fence as
+//! soon as this machine claims it on a link, which only another program can have caused.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use aya::maps::{Array, HashMap, MapData};
+
+use crate::FenceError;
+use crate::layout::{self, DEADLINES, Key, SETTINGS, Settings, TRANSIT, TransitValue, Vip};
+use crate::maps::{self, reading, writing};
+
+/// How many different tags fences can have: see `bpf/rules.h`.
+const TAGS: u32 = 62;
+
+/// A cached value that differs from every real one.
+const UNKNOWN: TransitValue = [u32::MAX; 2];
+
+/// The interface that a VIP belongs on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Home {
+    /// Its index; 0 if there is none.
+    pub interface: u32,
+    /// Packets to the closed VIP that come in there are dropped, not forwarded.
+    pub drops_packets: bool,
+}
+
+/// A handle on the VIPs that are not bound here. Only one handle on a fence may write at a time.
+pub struct Transit {
+    vips: HashMap<MapData, Key, TransitValue>,
+    /// A cached copy of `vips`.
+    known: BTreeMap<Key, TransitValue>,
+    settings: Array<MapData, Settings>,
+    tag: u32,
+}
+
+impl fmt::Debug for Transit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transit").field("tag", &self.tag).finish_non_exhaustive()
+    }
+}
+
+impl Transit {
+    /// Opens the maps of the fence pinned in `pin_dir`.
+    ///
+    /// # Errors
+    /// If there is no fence, or it is an earlier release's.
+    pub fn adopt(pin_dir: &Path) -> Result<Self, FenceError> {
+        let directory = pin_dir.join(layout::DIRECTORY);
+        let vips: HashMap<_, Key, TransitValue> = maps::adopt(&directory, TRANSIT)?;
+        Ok(Self {
+            known: vips.iter().collect::<Result<_, _>>().map_err(reading(TRANSIT))?,
+            vips,
+            settings: maps::adopt(&directory, SETTINGS)?,
+            tag: maps::id(&directory.join(DEADLINES))? % TAGS + 1,
+        })
+    }
+
+    /// Lets packets to exactly these VIPs be forwarded while they are closed. None may be bound.
+    ///
+    /// # Errors
+    /// Where the kernel refuses a write.
+    pub fn set(&mut self, vips: impl IntoIterator<Item = (Vip, Home)>) -> Result<(), FenceError> {
+        let entries = vips
+            .into_iter()
+            .map(|(vip, home)| (layout::key(vip), [home.interface, home.drops_packets.into()]));
+        let wanted: BTreeMap<Key, TransitValue> = entries.collect();
+        let written = maps::reconcile(&mut self.vips, TRANSIT, &self.known, &wanted);
+        match written {
+            Ok(()) => self.known = wanted,
+            // Any of them may be in the map now, and `end` must not overlook it.
+            Err(_) => self.known.extend(wanted.into_keys().map(|key| (key, UNKNOWN))),
+        }
+        written
+    }
+
+    /// Drops packets to these VIPs again while they are closed. Call it before they are bound.
+    ///
+    /// # Errors
+    /// Where the kernel refuses a write.
+    pub fn end(&mut self, vips: impl IntoIterator<Item = Vip>) -> Result<(), FenceError> {
+        for key in vips.into_iter().map(layout::key) {
+            if self.known.contains_key(&key) {
+                maps::remove(&mut self.vips, TRANSIT, &key)?;
+                self.known.remove(&key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Says whether the owner of the fence has stopped. If so, a VIP that is [set](Self::set) leaves
+    /// the fence when this machine announces it, or answers for it on its interface.
+    ///
+    /// # Errors
+    /// Where the kernel refuses the write.
+    pub fn set_stopped(&mut self, is_stopped: bool) -> Result<(), FenceError> {
+        self.settings.set(0, [self.tag, is_stopped.into()], 0).map_err(writing(SETTINGS))
+    }
+}
+
+/// Whether the owner of the fence in `pin_dir` has stopped cleanly. False if that can't be read.
+pub(crate) fn is_stopped(pin_dir: &Path) -> bool {
+    let settings = maps::adopt::<Array<_, Settings>>(&pin_dir.join(layout::DIRECTORY), SETTINGS);
+    settings.is_ok_and(|settings| settings.get(&0, 0).is_ok_and(|[_, is_stopped]| is_stopped != 0))
+}

@@ -1,0 +1,81 @@
+//! Whether the fence can stay the first BPF program on this director's interfaces.
+//!
+//! An agent that attaches its program first when it starts is no problem: the fence is put first
+//! again. An agent that insists is, because the fence may be behind it when the daemon is killed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_model::BootNanos;
+
+/// Two displacements at one place within this time are a contest, which lasts as long again.
+const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, Default)]
+pub struct Displacements {
+    /// When each place's last displacement is forgotten.
+    recent: BTreeMap<String, BootNanos>,
+    /// The message for the operator, and when it is withdrawn.
+    contest: Option<(String, BootNanos)>,
+}
+
+impl Displacements {
+    /// Forgets what is long enough ago. Call it before the other methods.
+    pub fn handle_time(&mut self, now: BootNanos) {
+        self.recent.retain(|_, until| now < *until);
+        self.contest.take_if(|(_, until)| now >= *until);
+    }
+
+    /// `program` ran before the fence at `place`, a side of an interface.
+    pub fn handle_displaced(&mut self, place: String, program: &str, now: BootNanos) {
+        let until = now.after(REMEMBERED_FOR);
+        if self.recent.contains_key(&place) {
+            // The first message stays, or each reloaded program would cause a new report.
+            let message = self.contest.take().map(|(message, _)| message).unwrap_or_else(|| {
+                format!(
+                    "the fence can't stay first on the {place}: the BPF program {program} keeps \
+                     getting ahead of it, so two directors may answer after a kill; make that \
+                     program attach last"
+                )
+            });
+            self.contest = Some((message, until));
+        }
+        self.recent.insert(place, until);
+    }
+
+    #[must_use]
+    pub fn problem(&self) -> Option<&str> {
+        self.contest.as_ref().map(|(message, _)| message.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether there is a problem at `asked`, after displacements at these seconds and places.
+    fn is_contested(displacements: &[(u64, &str)], asked: u64) -> bool {
+        let at = |seconds| BootNanos::default().after(Duration::from_secs(seconds));
+        let mut history = Displacements::default();
+        for (seconds, place) in displacements {
+            history.handle_time(at(*seconds));
+            history.handle_displaced((*place).to_owned(), "agent", at(*seconds));
+        }
+        history.handle_time(at(asked));
+        history.problem().is_some()
+    }
+
+    #[test]
+    fn an_agent_that_starts_now_and_then_is_no_problem() {
+        assert!(!is_contested(&[(0, "ingress of eth0"), (1, "egress of eth0")], 1));
+        assert!(!is_contested(&[(0, "ingress of eth0"), (60, "ingress of eth0")], 60));
+    }
+
+    #[test]
+    fn an_agent_that_insists_is_a_problem_until_it_has_stopped_for_a_minute() {
+        let insisting = [(0, "ingress of eth0"), (30, "ingress of eth0"), (60, "ingress of eth0")];
+        assert!(is_contested(&insisting[..2], 30));
+        assert!(is_contested(&insisting, 119));
+        assert!(!is_contested(&insisting, 120));
+    }
+}

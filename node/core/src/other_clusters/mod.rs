@@ -1,0 +1,281 @@
+//! Keeps a director from taking a VIP that another Leasehold cluster serves on the same link.
+//!
+//! Leases exclude only the directors of one cluster. So a VIP must be *cleared* before this director
+//! first binds it. Every director greets on its VIPs' links once a round. On a link where no other
+//! cluster greets, every VIP is cleared at once. Elsewhere the VIP is probed, and is in use if the
+//! answer comes from a machine that greets for another cluster. Any other answer, such as an ARP
+//! proxy's or a real server's, holds nothing back.
+//!
+//! A cleared VIP that this cluster holds is not checked again, so later failovers do not wait. The
+//! exception is a VIP that was once seen in use: the other cluster may only have been out of reach,
+//! and gets the VIP back if it answers again.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use leasehold_dataplane_core::frame::Mac;
+use leasehold_dataplane_core::plan::Macvlan;
+use leasehold_model::{Config, OtherClusters, Revision};
+
+use crate::greetings::ROUNDS;
+use crate::member::yields;
+
+/// Rounds after the one in which a link was first seen up. They span two greetings of each director.
+const LISTENING_ROUNDS: u32 = 2;
+
+/// Unanswered probes that clear a VIP. They outlast a failover of a cluster with default timing.
+const FIRST_PROBES: u32 = 3;
+
+/// The same for a VIP that was in use, while its cluster still greets: it may only be failing over.
+const LATER_PROBES: u32 = 25;
+
+/// More answers at once might not fit into the socket's buffer, and a lost one counts as silence.
+const PROBES_A_ROUND: usize = 128;
+
+/// A VIP, and the name of the interface on whose link it is served.
+pub type LinkedVip = (String, IpAddr);
+
+/// What was received on a link in one round.
+#[derive(Clone, Debug, Default)]
+pub struct Heard {
+    /// The senders of greetings, and whether each is of this cluster.
+    pub greeters: BTreeMap<Mac, bool>,
+    pub answers: BTreeMap<IpAddr, BTreeSet<Mac>>,
+}
+
+/// The VIPs that this director may bind.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Clearance {
+    /// The interfaces on which no other cluster greets.
+    quiet: BTreeSet<String>,
+    cleared: Arc<BTreeSet<LinkedVip>>,
+    in_use: BTreeSet<LinkedVip>,
+    /// This director can't listen, and holds nothing back.
+    is_unlimited: bool,
+}
+
+impl Clearance {
+    #[must_use]
+    pub fn unlimited() -> Self {
+        Self { is_unlimited: true, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn allows(&self, interface: &str, address: IpAddr) -> bool {
+        self.is_unlimited
+            || self.quiet.contains(interface)
+            || self.cleared.contains(&(interface.to_owned(), address))
+    }
+
+    /// Whether the VIP must be unbound even if it is bound already.
+    #[must_use]
+    pub fn is_in_use(&self, interface: &str, address: IpAddr) -> bool {
+        !self.in_use.is_empty() && self.in_use.contains(&(interface.to_owned(), address))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Census {
+    round: u32,
+    /// The links that are up and can carry greetings, by interface.
+    links: BTreeMap<String, Link>,
+    /// The VIPs that this cluster is not known to have served.
+    unserved: BTreeMap<LinkedVip, Check>,
+    /// The served VIPs, and the unserved ones that are free.
+    cleared: Arc<BTreeSet<LinkedVip>>,
+    /// The probes of the last round.
+    probed: Vec<LinkedVip>,
+    config: Arc<Config>,
+    revision: Revision,
+    /// The latest revision of which no VIP was undecided.
+    checked: Revision,
+}
+
+#[derive(Debug, Default)]
+struct Link {
+    rounds: u32,
+    /// Whether each greeter is of this cluster, and the round of its last greeting.
+    greeters: BTreeMap<Mac, (bool, u32)>,
+}
+
+#[derive(Debug, Default)]
+struct Check {
+    instance: String,
+    virtual_mac: Option<Mac>,
+    /// The other cluster's director that last answered for it.
+    in_use_by: Option<Mac>,
+    was_ever_in_use: bool,
+    /// Probes in a row that no other cluster answered.
+    unanswered: u32,
+    is_undecided: bool,
+    probed_in: u32,
+}
+
+impl Link {
+    fn has_other_cluster(&self) -> bool {
+        self.greeters.values().any(|(is_own, _)| !is_own)
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.rounds >= LISTENING_ROUNDS && !self.has_other_cluster()
+    }
+}
+
+impl Census {
+    /// `director` is this director's name.
+    pub fn handle_config(&mut self, config: &Arc<Config>, revision: Revision, director: &str) {
+        self.revision = revision;
+        let before = std::mem::replace(&mut self.config, config.clone());
+        if before.instances == config.instances {
+            return;
+        }
+        let (mut unserved, mut cleared) = (BTreeMap::new(), BTreeSet::new());
+        for (name, instance) in &config.instances {
+            let virtual_mac = Macvlan::of(instance, director).map(|macvlan| macvlan.mac);
+            for vip in instance.vips() {
+                let vip = (instance.interface_of(vip, director).to_owned(), vip.address);
+                let check = self.unserved.remove(&vip);
+                // Adverts decide between an instance that yields and any other router.
+                if yields(instance) || (check.is_none() && self.cleared.contains(&vip)) {
+                    cleared.insert(vip);
+                    continue;
+                }
+                let check = check.unwrap_or(Check { is_undecided: true, ..Check::default() });
+                let check = Check { instance: name.clone(), virtual_mac, ..check };
+                unserved.insert(vip, check);
+            }
+        }
+        (self.unserved, self.cleared) = (unserved, Arc::new(cleared));
+    }
+
+    /// Ends a round, and returns the VIPs to probe now. `heard` has every link that is up and can
+    /// carry greetings; `is_held` says whether the log names a holder for an instance.
+    pub fn handle_round(
+        &mut self,
+        heard: &BTreeMap<String, Heard>,
+        is_held: impl Fn(&str) -> bool,
+    ) -> &[LinkedVip] {
+        self.round += 1;
+        self.note_greeters(heard);
+        for vip in std::mem::take(&mut self.probed) {
+            let answers = heard.get(&vip.0).and_then(|heard| heard.answers.get(&vip.1));
+            self.note_answers(&vip, answers.unwrap_or(&BTreeSet::new()), &is_held);
+        }
+        self.decide(&is_held);
+        if !self.unserved.values().any(|check| check.is_undecided) {
+            self.checked = self.revision;
+        }
+        let is_contested =
+            |vip: &LinkedVip| self.links.get(&vip.0).is_some_and(Link::has_other_cluster);
+        let mut due: Vec<_> =
+            self.unserved.iter_mut().filter(|(vip, _)| is_contested(vip)).collect();
+        due.sort_by_key(|(_, check)| check.probed_in);
+        for (vip, check) in due.into_iter().take(PROBES_A_ROUND) {
+            check.probed_in = self.round;
+            self.probed.push(vip.clone());
+        }
+        &self.probed
+    }
+
+    #[must_use]
+    pub fn clearance(&self) -> Clearance {
+        let quiet = self.links.iter().filter(|(_, link)| link.is_quiet());
+        let quiet = quiet.map(|(interface, _)| interface.clone()).collect();
+        let in_use = self.unserved.iter().filter(|(_, check)| check.in_use_by.is_some());
+        let in_use = in_use.map(|(vip, _)| vip.clone()).collect();
+        Clearance { quiet, in_use, cleared: self.cleared.clone(), is_unlimited: false }
+    }
+
+    /// The report for the leader. `None` if this director has listened, and no other cluster greets.
+    #[must_use]
+    pub fn report(&self) -> Option<OtherClusters> {
+        if self.round > LISTENING_ROUNDS && !self.links.values().any(Link::has_other_cluster) {
+            return None;
+        }
+        let mut in_use: BTreeMap<&str, Vec<(&LinkedVip, Mac)>> = BTreeMap::new();
+        for (vip, check) in &self.unserved {
+            if let Some(mac) = check.in_use_by {
+                in_use.entry(&check.instance).or_default().push((vip, mac));
+            }
+        }
+        let mut report = OtherClusters { checked: self.checked, ..OtherClusters::default() };
+        for (name, vips) in in_use {
+            let is_whole =
+                self.config.instances.get(name).is_some_and(|it| it.vips().count() == vips.len());
+            let list = if is_whole { &mut report.blocked } else { &mut report.partly_blocked };
+            let ((interface, address), mac) = vips[0];
+            let message = format!(
+                "another cluster serves {address} on {interface}, from {mac}: join that cluster \
+                 instead, or take the VIP out of one of the two configurations"
+            );
+            list.insert(name.to_owned(), message);
+        }
+        Some(report)
+    }
+
+    fn note_greeters(&mut self, heard: &BTreeMap<String, Heard>) {
+        let mut before = std::mem::take(&mut self.links);
+        for (interface, heard) in heard {
+            let known = before.remove(interface);
+            let known = known.map(|link| Link { rounds: link.rounds.saturating_add(1), ..link });
+            let mut link = known.unwrap_or_default();
+            link.greeters.retain(|_, (_, round)| self.round - *round < ROUNDS);
+            let greeters = heard.greeters.iter();
+            link.greeters.extend(greeters.map(|(mac, is_own)| (*mac, (*is_own, self.round))));
+            self.links.insert(interface.clone(), link);
+        }
+    }
+
+    fn note_answers(
+        &mut self,
+        vip: &LinkedVip,
+        answers: &BTreeSet<Mac>,
+        is_held: impl Fn(&str) -> bool,
+    ) {
+        let Some((check, link)) = self.unserved.get_mut(vip).zip(self.links.get(&vip.0)) else {
+            return;
+        };
+        // Nobody greets from the instance's virtual MAC address, which both clusters may have.
+        let is_own = |mac: &Mac| match link.greeters.get(mac) {
+            Some((is_own, _)) => Some(*is_own),
+            None => (check.virtual_mac == Some(*mac)).then(|| is_held(&check.instance)),
+        };
+        if !check.was_ever_in_use && answers.iter().any(|mac| is_own(mac) == Some(true)) {
+            self.unserved.remove(vip);
+            Arc::make_mut(&mut self.cleared).insert(vip.clone());
+        } else if let Some(mac) = answers.iter().find(|mac| is_own(mac) == Some(false)) {
+            (check.in_use_by, check.was_ever_in_use, check.unanswered) = (Some(*mac), true, 0);
+        } else {
+            check.unanswered = check.unanswered.saturating_add(1);
+        }
+    }
+
+    /// Clears the VIPs that are free, and stops checking those that this cluster holds.
+    fn decide(&mut self, is_held: impl Fn(&str) -> bool) {
+        self.unserved.retain(|vip, check| {
+            let link = self.links.get(&vip.0);
+            let needed = if check.in_use_by.is_some() { LATER_PROBES } else { FIRST_PROBES };
+            let is_free = link.is_some_and(|link| link.is_quiet() || check.unanswered >= needed);
+            if is_free || link.is_none() {
+                check.in_use_by = None;
+            }
+            if link.is_none() {
+                check.unanswered = 0;
+            }
+            check.is_undecided = link.is_some() && !is_free && check.in_use_by.is_none();
+            if is_free != self.cleared.contains(vip) {
+                let cleared = Arc::make_mut(&mut self.cleared);
+                if is_free {
+                    cleared.insert(vip.clone())
+                } else {
+                    cleared.remove(vip)
+                };
+            }
+            check.was_ever_in_use || !(is_free && is_held(&check.instance))
+        });
+    }
+}

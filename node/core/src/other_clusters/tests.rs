@@ -1,0 +1,176 @@
+//! One director's census of a link, round by round.
+
+use leasehold_model::{ForeignMaster, Instance, Scope, Vip, Vmac};
+
+use super::*;
+
+const OWN: Mac = Mac([2, 0, 0, 0, 0, 1]);
+const OTHER: Mac = Mac([2, 0, 0, 0, 0, 2]);
+const PROXY: Mac = Mac([2, 0, 0, 0, 0, 3]);
+const VIRTUAL: Mac = Mac([0, 0, 0x5e, 0, 1, 51]);
+
+fn address(number: u8) -> IpAddr {
+    [192, 0, 2, number].into()
+}
+
+fn instance(numbers: impl IntoIterator<Item = u8>) -> Instance {
+    let vip = |number| Vip {
+        address: address(number),
+        prefix: 24,
+        dev: None,
+        label: None,
+        broadcast: None,
+        scope: Scope::Global,
+    };
+    let virtual_ipaddress = numbers.into_iter().map(vip).collect();
+    Instance { virtual_ipaddress, ..Instance::new(51, "eth0") }
+}
+
+/// A director, and what the other machines on its link do.
+#[derive(Default)]
+struct Site {
+    census: Census,
+    greeters: BTreeMap<Mac, bool>,
+    /// Who answers for each VIP, by its last number.
+    answerers: BTreeMap<u8, Mac>,
+    is_held: bool,
+    probes: Vec<LinkedVip>,
+}
+
+impl Site {
+    fn beside_another_cluster(instance: Instance) -> Self {
+        let mut site = Self { greeters: [(OWN, true), (OTHER, false)].into(), ..Self::default() };
+        site.configure(instance);
+        site
+    }
+
+    fn configure(&mut self, instance: Instance) {
+        let config = Config { instances: [("web".into(), instance)].into(), ..Config::default() };
+        let revision = Revision(self.census.revision.0 + 1);
+        self.census.handle_config(&Arc::new(config), revision, "ds1");
+    }
+
+    fn run(&mut self, rounds: u32) {
+        for _ in 0..rounds {
+            let answers =
+                self.answerers.iter().map(|(number, mac)| (address(*number), [*mac].into()));
+            let answers = answers.filter(|(vip, _)| self.probes.contains(&("eth0".into(), *vip)));
+            let heard = Heard { greeters: self.greeters.clone(), answers: answers.collect() };
+            let heard = [("eth0".to_owned(), heard)].into();
+            self.probes = self.census.handle_round(&heard, |_| self.is_held).to_vec();
+        }
+    }
+
+    fn allows(&self, number: u8) -> bool {
+        self.census.clearance().allows("eth0", address(number))
+    }
+
+    fn report(&self) -> OtherClusters {
+        self.census.report().expect("a report")
+    }
+}
+
+#[test]
+fn without_another_cluster_nothing_is_probed_and_no_new_vip_waits() {
+    let mut site = Site { greeters: [(OWN, true)].into(), ..Site::default() };
+    site.run(LISTENING_ROUNDS);
+    assert!(!site.allows(1), "it has not listened for long enough");
+    site.run(1);
+    site.configure(instance([1]));
+    assert!(site.allows(1));
+    site.run(1);
+    assert_eq!((site.probes, site.census.report()), (vec![], None));
+}
+
+#[test]
+fn a_vip_of_another_cluster_is_held_back_through_its_failovers_and_until_it_lets_go() {
+    let mut site = Site::beside_another_cluster(instance([1]));
+    site.answerers.insert(1, OTHER);
+    site.run(1);
+    assert_eq!(site.report().checked, Revision(0));
+    site.run(1);
+    assert_eq!(site.report().checked, Revision(1));
+    assert!(site.report().blocked["web"].contains("192.0.2.1 on eth0, from 02:00:00:00:00:02"));
+    site.answerers.clear();
+    site.run(LATER_PROBES - 1);
+    assert!(!site.allows(1));
+    site.run(1);
+    assert!(site.allows(1) && site.report().blocked.is_empty());
+}
+
+#[test]
+fn a_cluster_that_is_gone_holds_nothing_back_and_gets_the_vip_if_it_returns() {
+    let mut site = Site::beside_another_cluster(instance([1]));
+    site.answerers.insert(1, OTHER);
+    site.run(5);
+    let other = (std::mem::take(&mut site.greeters), std::mem::take(&mut site.answerers));
+    site.run(ROUNDS);
+    assert!(site.allows(1));
+
+    site.is_held = true;
+    site.run(5);
+    (site.greeters, site.answerers) = other;
+    site.run(2);
+    assert!(site.census.clearance().is_in_use("eth0", address(1)) && !site.allows(1));
+}
+
+#[test]
+fn a_proxy_holds_nothing_back_even_with_a_virtual_mac_address() {
+    for proxy in [PROXY, VIRTUAL] {
+        let mut site = Site::beside_another_cluster(instance([1]));
+        site.answerers.insert(1, proxy);
+        site.run(FIRST_PROBES + 1);
+        assert!(site.allows(1));
+    }
+}
+
+#[test]
+fn a_free_vip_is_checked_until_it_is_held_and_never_after() {
+    for is_held in [false, true] {
+        let mut site = Site { is_held, ..Site::beside_another_cluster(instance([1])) };
+        site.run(FIRST_PROBES + 1);
+        site.answerers.insert(1, OTHER);
+        site.run(2);
+        assert_eq!(site.allows(1), is_held);
+    }
+}
+
+#[test]
+fn a_vip_that_is_added_to_a_served_instance_is_held_back_alone() {
+    let mut site = Site { is_held: true, ..Site::beside_another_cluster(instance([1])) };
+    site.answerers = [(1, OWN), (2, OTHER)].into();
+    site.run(2);
+    site.configure(instance([1, 2]));
+    assert_eq!((site.allows(1), site.allows(2)), (true, false));
+    site.run(FIRST_PROBES + 1);
+    assert_eq!((site.allows(1), site.allows(2)), (true, false));
+    assert!(site.report().blocked.is_empty() && site.report().partly_blocked.contains_key("web"));
+}
+
+#[test]
+fn a_virtual_mac_address_is_this_clusters_only_while_it_holds_the_instance() {
+    for is_held in [false, true] {
+        let instance = Instance { use_vmac: Some(Vmac::default()), ..instance([1]) };
+        let mut site = Site { is_held, ..Site::beside_another_cluster(instance) };
+        site.answerers.insert(1, VIRTUAL);
+        site.run(FIRST_PROBES + 1);
+        assert_eq!(site.allows(1), is_held);
+    }
+}
+
+#[test]
+fn an_instance_that_yields_is_left_to_the_adverts() {
+    let mut instance = instance([1]);
+    instance.adverts.foreign_master = ForeignMaster::Yield;
+    assert!(Site::beside_another_cluster(instance).allows(1));
+}
+
+#[test]
+fn many_vips_are_probed_in_turn() {
+    let mut site = Site::beside_another_cluster(instance(0..=255));
+    site.answerers.insert(255, OTHER);
+    site.run(1);
+    assert_eq!(site.probes.len(), PROBES_A_ROUND);
+    site.run(2 * FIRST_PROBES);
+    assert!((0..255).all(|number| site.allows(number)) && !site.allows(255));
+}

@@ -1,0 +1,41 @@
+//! New addresses wait until it is known that no other cluster serves them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_dataplane::links::Link;
+use leasehold_dataplane::plan::Binding;
+use leasehold_model::{Config, Instance};
+use leasehold_node_core::member::Desired;
+
+use super::KernelThread;
+
+impl KernelThread {
+    /// Removes from `desired` the new addresses that are not cleared, and those to be given back.
+    pub(super) fn withhold_uncleared(&mut self, desired: &mut Desired) {
+        let clearance = self.clearance.borrow_and_update().clone();
+        let Desired { bindings, macvlans, .. } = desired;
+        let parents: BTreeMap<_, _> = macvlans.iter().map(|it| (&it.name, &it.parent)).collect();
+        bindings.retain(|binding: &Binding| {
+            let interface = parents.get(&binding.interface).copied().unwrap_or(&binding.interface);
+            if self.bound.contains(&binding.vip()) {
+                return !clearance.is_in_use(interface, binding.address);
+            }
+            !self.links.get(interface).is_some_and(|link| link.up && link.carries_greetings())
+                || clearance.allows(interface, binding.address)
+        });
+    }
+
+    /// The instances with a VIP that would be withheld: a healthy holder must keep them.
+    pub(super) fn uncleared(&self, config: &Config) -> BTreeSet<String> {
+        let clearance = self.clearance.borrow().clone();
+        let is_uncleared = |instance: &Instance| {
+            instance.vips().any(|vip| {
+                let interface = instance.interface_of(vip, &self.name);
+                self.links.get(interface).is_some_and(Link::carries_greetings)
+                    && !clearance.allows(interface, vip.address)
+            })
+        };
+        let instances = config.instances.iter().filter(|(_, instance)| is_uncleared(instance));
+        instances.map(|(name, _)| name.clone()).collect()
+    }
+}

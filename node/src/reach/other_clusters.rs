@@ -1,0 +1,83 @@
+//! Drives the [`Census`](leasehold_node_core::other_clusters::Census) of other clusters with the
+//! frames that this thread receives.
+
+use std::collections::BTreeMap;
+
+use leasehold_dataplane::DataplaneError;
+use leasehold_dataplane::greet::{Answer, Greeted};
+use leasehold_dataplane::links::Link;
+use leasehold_model::{Cause, GroupId, OtherClusters};
+use leasehold_node_core::other_clusters::Heard;
+use leasehold_node_lease::holding::Order;
+
+use super::Reach;
+
+impl Reach {
+    /// Ends the census's round, and sends the probes that it asks for.
+    pub(super) fn probe_for_other_clusters(
+        &mut self,
+        links: &BTreeMap<String, Link>,
+        greetings: &[Greeted],
+        answers: &[Answer],
+    ) -> Result<(), DataplaneError> {
+        let mut heard: BTreeMap<u32, Heard> = BTreeMap::new();
+        for Greeted { interface, from, greeting } in greetings {
+            let is_own = greeting.cluster == self.greeting.cluster;
+            heard.entry(*interface).or_default().greeters.insert(*from, is_own);
+        }
+        for Answer { interface, from, address } in answers {
+            heard.entry(*interface).or_default().answers.entry(*address).or_default().insert(*from);
+        }
+        let usable = links.iter().filter(|(_, link)| link.up && link.carries_greetings());
+        let heard = usable
+            .map(|(name, link)| (name.clone(), heard.remove(&link.index).unwrap_or_default()))
+            .collect();
+        let state = self.inputs.state.borrow().clone();
+        let is_held = |instance: &str| {
+            let lease = state.groups.get(instance).and_then(|group| state.leases.get(group));
+            lease.is_some_and(|lease| lease.holder.is_some())
+        };
+        let probes = self.census.handle_round(&heard, is_held).to_vec();
+        let mut outcome = Ok(());
+        for (interface, address) in probes {
+            outcome = self.probe(&interface, &links[&interface], address).and(outcome);
+        }
+        outcome
+    }
+
+    /// Tells the kernel thread what it may bind, and the leader what is in use. Gives up a lease
+    /// that has no VIP to bind, so that no adverts and notifications claim it.
+    pub(super) fn report_other_clusters(&self) {
+        let clearance = self.census.clearance();
+        self.inputs.clearance.send_if_modified(|before| {
+            let differs = *before != clearance;
+            *before = clearance;
+            differs
+        });
+        let now = self.census.report();
+        let before = self.inputs.eligibility.borrow().other_clusters.clone();
+        if before != now {
+            self.report_change(before.as_ref(), now.clone());
+        }
+        // After the report, or the leader would grant the lease straight back.
+        let state = self.inputs.state.borrow().clone();
+        for instance in now.iter().flat_map(|now| now.blocked.keys()) {
+            let is_held_here = |group: &&GroupId| {
+                state.leases.get(group).is_some_and(|lease| lease.holder == Some(self.inputs.node))
+            };
+            if let Some(group) = state.groups.get(instance).filter(is_held_here) {
+                // If the queue is full, the next round tries again.
+                let _ = self.inputs.orders.try_send(Order::Surrender(*group, Cause::Unserviceable));
+            }
+        }
+    }
+
+    fn report_change(&self, before: Option<&OtherClusters>, now: Option<OtherClusters>) {
+        for message in now.iter().flat_map(|now| now.messages()) {
+            if !before.iter().flat_map(|before| before.messages()).any(|known| known == message) {
+                tracing::error!("{message}");
+            }
+        }
+        self.inputs.eligibility.send_modify(|report| report.other_clusters = now);
+    }
+}
