@@ -7,8 +7,8 @@ use clap::{Subcommand, ValueEnum};
 use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding, Seen as Served, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
-    adverts, checks, convergence, crowd, durability, failover, idle, migration, quorum, removal,
-    rolling, spread, steady, writes,
+    adverts, checks, convergence, crowd, durability, failover, idle, interfaces, migration, quorum,
+    removal, rolling, spread, steady, writes,
 };
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
@@ -115,6 +115,11 @@ pub(super) enum Bench {
     Steady,
     /// What holder, leader and third member cost while nothing happens; beside keepalived
     Idle,
+    /// What a holder costs while containers' interfaces come and go, and whether it keeps answering
+    Interfaces {
+        #[arg(long, default_value_t = 500)]
+        veths: u16,
+    },
     /// How evenly many instances on one director advertise, and the cost; beside keepalived
     Adverts {
         #[arg(long, default_value_t = 250)]
@@ -252,6 +257,9 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::Steady => steadiness(&binary),
         Bench::Idle => idleness(&binary),
+        Bench::Interfaces { veths } => {
+            interfaces::run(binary, veths, |line| println!("{line}")).map(|()| true)
+        }
     }
 }
 

@@ -8,6 +8,7 @@ pub mod crowd;
 pub mod durability;
 pub mod failover;
 pub mod idle;
+pub mod interfaces;
 mod jitter;
 mod lateness;
 pub mod migration;
