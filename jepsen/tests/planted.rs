@@ -19,7 +19,7 @@ fn every_planted_fault_can_still_be_planted() {
         assert!(text.contains(&format!("\"{name}\"")), "{name} must ask for its own name");
         names.push(path);
     }
-    assert_eq!(names.len(), 8, "as docs/jepsen.md has them");
+    assert_eq!(names.len(), 9, "as docs/jepsen.md has them");
     names.sort();
     // All of them, one after the other: they are built together.
     let output = Command::new("git")
