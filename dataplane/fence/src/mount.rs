@@ -2,7 +2,8 @@
 //!
 //! A file system ends with its last mount, and its pins end with it. So one that was mounted inside
 //! a container would take the fence down when the daemon is killed, while the VIPs stay bound on the
-//! host's network. A container can't see the host's mounts, so the file system's age tells.
+//! host's network. A container can't see the host's mounts, so the file system's age tells. If the
+//! container's network ends with it too, the fence is not missed.
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -25,15 +26,23 @@ const MAX_ANCESTORS: usize = 64;
 /// `directory` is on a BPF file system. True if `/proc` does not tell.
 pub(crate) fn outlives_this_process(directory: &Path) -> bool {
     let Ok(device) = fs::metadata(directory).map(|entry| entry.dev()) else { return true };
-    let signs = [is_the_machines(device), is_older_than_init(directory, device)];
+    let signs = [lasts_as_long_as_the_network(device), is_older_than_init(directory, device)];
     signs.into_iter().any(|sign| sign.unwrap_or(true)) || is_an_outer_ancestors(device)
 }
 
-/// The first process has the file system, and is the init of a machine or of a system container.
-fn is_the_machines(device: u64) -> Option<bool> {
+/// The first process has the file system, and the network ends with that process.
+fn lasts_as_long_as_the_network(device: u64) -> Option<bool> {
     let is_machine = namespace("self", "pid")? == INITIAL_PID_NAMESPACE
         || fs::read_to_string("/proc/1/comm").ok()? == "systemd\n";
-    Some(is_machine && has_mounted("1", device)?)
+    Some(has_mounted("1", device)? && (is_machine || !is_network_passed_in()?))
+}
+
+/// Whether this container was put into the host's network namespace, or another that existed before.
+fn is_network_passed_in() -> Option<bool> {
+    // Only the host's has this setting. Another's file is as old as the mount that keeps it alive.
+    let is_the_hosts = Path::new("/proc/sys/net/core/netdev_max_backlog").exists();
+    let kept_since = oldest_time(&fs::metadata("/proc/self/ns/net").ok()?);
+    Some(is_the_hosts || kept_since + TICK < start_of_init()?)
 }
 
 /// The file system was there before the first process, so it was passed into this container.

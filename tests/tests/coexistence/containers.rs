@@ -120,6 +120,11 @@ fn a_bpf_file_system_that_would_end_with_the_daemon_is_refused() -> Result<()> {
         daemon.wait_for_line("-v /sys/fs/bpf:/sys/fs/bpf", SOON)?;
         assert_eq!(daemon.wait(SOON)?.code(), Some(1), "{namespaces:?}");
     }
+    let with_its_own_network = [&CONTAINER[..], &["--net"]].concat();
+    let daemon = run_confined(&cluster, &with_its_own_network, "mount -t bpf bpf /sys/fs/bpf")?;
+    daemon.wait_for_line(" up ", SOON)?;
+    daemon.kill_tree()?;
+
     let with_the_hosts = run_confined(&cluster, &CONTAINER, "true")?;
     with_the_hosts.wait_for_line(" up ", SOON)?;
     wait_for_holder(&cluster, 0)?;
