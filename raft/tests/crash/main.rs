@@ -15,6 +15,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use leasehold_raft::store::take_damage_behind_panic;
 use promises::Promises;
 use tempfile::TempDir;
 use trace::{Dice, Event};
@@ -149,7 +150,12 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
         let until = events.len() / 2 + dice.roll(events.len() / 2);
         let disk = TempDir::new().unwrap();
         trace::power_cut(&events[..until], &root, disk.path(), &mut dice);
-        block_on(heard(&events[..until]).check(disk.path())).is_err()
+        let check = || block_on(heard(&events[..until]).check(disk.path())).is_err();
+        // The storage engine panics on some of these disks, which the daemon reports as damage.
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).unwrap_or_else(|_| {
+            take_damage_behind_panic("see above").expect("a panic outside the storage engine");
+            true
+        })
     });
     let broken = broken.count();
     println!("lies cost promises in {broken} of 20 power cuts");
