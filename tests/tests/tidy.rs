@@ -114,13 +114,18 @@ fn crates_use_lower_layers_only() {
 
 #[test]
 fn the_daemons_modules_use_lower_ranks_only() {
-    let (main, folder) = (read("node/src", "main.rs"), root().join("node/src"));
-    let mut files = Vec::new();
-    collect(&folder, &mut files);
     let mut faults = Vec::new();
-    for file in files {
-        let path = file.strip_prefix(&folder).expect("found below it").display().to_string();
-        faults.extend(module_faults(&main, &path, &read("node/src", &path)));
+    for (module, list) in [("", "main.rs"), ("api", "mod.rs"), ("director", "mod.rs")] {
+        let folder = format!("node/src/{module}");
+        let (list, absolute) = (read(&folder, list), root().join(&folder));
+        let mut files = Vec::new();
+        collect(&absolute, &mut files);
+        for file in files {
+            let path = file.strip_prefix(&absolute).expect("found below it").display().to_string();
+            // Within a folder, its own paths count as if it were the crate.
+            let text = read(&folder, &path).replace(&format!("crate::{module}::"), "crate::");
+            faults.extend(module_faults(&list, &path, &text));
+        }
     }
     report(&faults);
 }
@@ -206,7 +211,7 @@ fn layer_faults(folder: &str, manifest: &Table) -> Vec<String> {
         .collect()
 }
 
-/// `main` declares the modules in paragraphs, the highest rank first. `path` is below `node/src`.
+/// `main` declares the modules in paragraphs, the highest rank first. `path` is below its folder.
 fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
     let depth =
         |name: &str| main.split("\n\n").position(|rank| rank.contains(&format!("mod {name};")));
@@ -220,7 +225,7 @@ fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
     });
     used.map(first_word)
         .filter(|used| *used != own && depth(used).is_some() && depth(used) <= depth(own))
-        .map(|used| format!("node/src/{path}: {own} may not use {used}: see the ranks in main.rs"))
+        .map(|used| format!("{path}: {own} may not use {used}: see the ranks in node/src"))
         .collect()
 }
 
@@ -263,7 +268,8 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
             faults.push(format!("{path}:{number}: unsafe code lives in the fence, or in a sys.rs"));
         }
         if line.contains("catch_unwind") && !in_tests && !path.starts_with("jepsen/") {
-            faults.push(format!("{path}:{number}: no panic unwinds: see node/src/panics.rs"));
+            faults
+                .push(format!("{path}:{number}: no panic unwinds: see node/src/support/panics.rs"));
         }
         if in_tests && line.contains("sleep(") && !explained {
             faults.push(format!(

@@ -8,7 +8,7 @@ use anyhow::bail;
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 
-use crate::out;
+use crate::support::out;
 
 #[derive(Debug, Args)]
 pub(super) struct Bfd {

@@ -5,7 +5,7 @@ use std::path::Path;
 use leasehold_raft::identity::{Authority, Directory, Identity};
 
 use super::args::Ca;
-use crate::out;
+use crate::support::out;
 
 pub(super) fn ca(data_dir: &Path, command: &Ca) -> anyhow::Result<()> {
     let open = || Directory::open(data_dir);

@@ -12,8 +12,8 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use super::args::Arguments;
-use crate::api::serve::{LONGEST_CALL, MESSAGE_LIMIT};
-use crate::dial::cause;
+use crate::api::grpc::serve::{LONGEST_CALL, MESSAGE_LIMIT};
+use crate::member::dial::cause;
 
 #[derive(Clone)]
 pub(super) struct Target {

@@ -9,9 +9,9 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_raft::identity::Directory;
 
 use super::args::Close;
-use crate::out;
-use crate::paths::{JOURNALS, PINS, pin_dir, services_journal};
-use crate::{guard, remainders};
+use crate::director::{guard, leftovers};
+use crate::support::out;
+use crate::support::paths::{JOURNALS, PINS, pin_dir, services_journal};
 
 pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
@@ -32,14 +32,14 @@ pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
 pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     guard::wait_for_predecessor(directory.path()).await?;
     let pins = pin_dir(&directory.identity());
-    remainders::outlast_leases(&pins).await;
+    leftovers::outlast_leases(&pins).await;
     // The BPF program may list VIPs that the log no longer has, and the log some that the program
     // never had. So both sets are unbound, even if one fails.
-    let stripped = remainders::strip_program(&pins, out::note).await;
+    let stripped = leftovers::strip_program(&pins, out::note).await;
     let journal = services_journal(&directory.identity());
     let cleared = journal.map(|journal| leasehold_dataplane::clear(&journal));
     // Last, because it reads the log, and a damaged log can end the process.
-    let unbound = remainders::unbind(directory).await;
+    let unbound = leftovers::unbind(directory).await;
     stripped?;
     unbound?;
     Ok(cleared??)
@@ -52,7 +52,7 @@ async fn free_all() -> anyhow::Result<()> {
     }
     let mut outcome = Ok(());
     for pins in Fence::all_below(Path::new(PINS))? {
-        outcome = outcome.and(remainders::abandon(&pins).await);
+        outcome = outcome.and(leftovers::abandon(&pins).await);
     }
     // Absent: no director has run since the machine came up.
     for journal in std::fs::read_dir(JOURNALS).into_iter().flatten().flatten() {

@@ -15,8 +15,8 @@ use super::client::Target;
 use super::include::Disk;
 use super::progress::during;
 use super::revisions;
-use crate::api::backends::BEYOND_NFTABLES;
-use crate::out;
+use crate::api::grpc::backends::BEYOND_NFTABLES;
+use crate::support::out;
 
 pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let text = read(&args.file)?;

@@ -13,8 +13,8 @@ use super::args::{Global, Instance, Vs};
 use super::client::{Answer, Target};
 use super::config;
 use super::words::{Kind, Said, misused};
-use crate::api::edit::{edited, read, with_words};
-use crate::out;
+use crate::api::grpc::edit::{edited, read, with_words};
+use crate::support::out;
 
 /// Attempts after revision conflicts. One of several concurrent writers always succeeds.
 const TRIES: usize = 32;

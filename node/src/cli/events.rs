@@ -7,8 +7,8 @@ use tonic::Code;
 use super::args::Events;
 use super::client::{Answer, Target};
 use super::sheet::{Sheet, Tone};
-use crate::out;
-use crate::utc::utc;
+use crate::support::out;
+use crate::support::utc::utc;
 
 pub(super) fn events(target: &Target, args: &Events) -> anyhow::Result<()> {
     let request = EventsRequest {

@@ -11,8 +11,8 @@ use leasehold_raft::lease::Timing;
 use super::args::{DATA_DIR, Init, Join};
 use super::client::Target;
 use super::member_address;
-use crate::dial::cause;
-use crate::out;
+use crate::member::dial::cause;
+use crate::support::out;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 

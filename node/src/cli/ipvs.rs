@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::args::{Ipvs, Numbers};
 use super::client::Target;
-use crate::out;
+use crate::support::out;
 
 pub(super) fn ipvs(target: &Target, args: &Ipvs) -> anyhow::Result<()> {
     let request = KernelTableRequest {};

@@ -18,8 +18,9 @@ use serde_json::Value;
 use super::client::Target;
 use super::close;
 use super::recover::is_mount_point;
-use crate::paths::pin_dir;
-use crate::{out, remainders};
+use crate::director::leftovers;
+use crate::support::out;
+use crate::support::paths::pin_dir;
 
 /// Enough for a daemon to hand over, run its notify scripts, send mail and exit.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
@@ -53,12 +54,12 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     if standing != Standing::Last {
         directory.wipe()?;
         if pins.exists() {
-            out::note(remainders::FENCE_STAYS);
+            out::note(leftovers::FENCE_STAYS);
         }
         return out::data(&format!("{name} has left cluster {cluster}, and its data is wiped"));
     }
     // No director is left that could answer beside this machine.
-    if let Err(error) = runtime.block_on(remainders::remove_fence(&pins)) {
+    if let Err(error) = runtime.block_on(leftovers::remove_fence(&pins)) {
         out::note(&format!("{error:#}"));
     }
     let kept = set_aside(data_dir, &cluster)?;

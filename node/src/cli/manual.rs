@@ -12,7 +12,7 @@ use clap_mangen::roff::{Roff, bold, roman};
 
 use super::args::Arguments;
 use super::examples;
-use crate::out;
+use crate::support::out;
 
 /// Commands for the administrator.
 const SECTION: &str = "8";

@@ -13,9 +13,9 @@ use leasehold_raft::store;
 
 use super::args::Join;
 use super::client::{Answer, Target};
-use crate::dial;
-use crate::out;
-use crate::own_address;
+use crate::member::dial;
+use crate::member::own_address;
+use crate::support::out;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 

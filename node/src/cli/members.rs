@@ -15,7 +15,7 @@ use super::args::{ClientRole, Member, Output, Role, Silence, Token};
 use super::client::Target;
 use super::progress::waiting;
 use super::{member_address, show};
-use crate::out;
+use crate::support::out;
 
 pub(super) fn token(target: &Target, command: &Token) -> anyhow::Result<()> {
     let Token::Create { role, expires, output } = command;

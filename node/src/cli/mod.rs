@@ -7,6 +7,7 @@ mod ca;
 mod client;
 mod close;
 mod config;
+mod demo;
 mod doctor;
 mod edit;
 mod events;
@@ -34,7 +35,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
 
-use crate::out;
+use crate::support::out;
 use args::{Arguments, Command};
 
 pub(crate) fn main() -> ExitCode {
@@ -58,7 +59,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Ca { command } => ca::ca(&arguments.data_dir, &command),
         Command::Apply(args) => config::apply(&target, &args),
         Command::Import(args) => config::import(&args),
-        Command::Doctor(args) => doctor::doctor(&target, &args),
+        Command::Doctor(args) => doctor::command::run(&target, &args),
         Command::Bfd(args) => bfd::bfd(&args),
         Command::Close(args) => close::close(&arguments.data_dir, &args),
         Command::Leave => leave::leave(&target),
@@ -68,7 +69,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Instance { command } => edit::instance(&target, &command),
         Command::Global { command } => edit::global(&target, &command),
         Command::Recover(args) => recover::recover(&arguments.data_dir, &args),
-        Command::Demo => crate::demo::run(),
+        Command::Demo => demo::run(),
         Command::Completion { shell } => manual::completion(shell),
         Command::Manual { directory } => manual::pages(&directory),
         Command::Export(args) => config::export(&target, &args),

@@ -6,7 +6,7 @@ use leasehold_node_core::events::time_of_day;
 use serde_json::Value;
 
 use super::sheet::{Cell, Sheet, Tone, heading, plain};
-use crate::utc::utc;
+use crate::support::utc::utc;
 
 pub(super) fn status(sheet: &mut Sheet, status: &Value) {
     unserved(sheet, status);

@@ -8,7 +8,7 @@ use leasehold_proto::control::HistoryRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use tonic::transport::Channel;
 
-use crate::out::StatusLine;
+use crate::support::out::StatusLine;
 
 /// A change that is quicker than this shows nothing.
 const EVERY: Duration = Duration::from_millis(200);

@@ -8,7 +8,7 @@ use leasehold_dataplane::real::{Done, Mode, Use, things};
 use leasehold_dataplane::realserver::{RealServers, default_routes};
 
 use super::args::{RealServer, RealServerMode, RealServerOptions};
-use crate::out;
+use crate::support::out;
 
 /// Under `/run`, because it records kernel state, which a reboot resets.
 const STATE: &str = "/run/leasehold/realserver";

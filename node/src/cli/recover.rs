@@ -20,11 +20,12 @@ use leasehold_raft::identity::{Directory, Identity, Settings, check_address, fou
 use leasehold_raft::state::{Member, State};
 use leasehold_raft::store::{self, Survey};
 
-use crate::dial;
-use crate::out;
-use crate::paths::pin_dir;
-use crate::remainders;
-use crate::{guard, own_address};
+use crate::director::guard;
+use crate::director::leftovers;
+use crate::member::dial;
+use crate::member::own_address;
+use crate::support::out;
+use crate::support::paths::pin_dir;
 
 /// A member that is up answers a handshake within this.
 const HANDSHAKE: Duration = Duration::from_secs(2);
@@ -179,7 +180,7 @@ fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
 
 /// The lost cluster's fence would go on dropping the VIPs that the new one opens.
 async fn take_down(pin_dir: &Path) -> anyhow::Result<()> {
-    remainders::strip_program(pin_dir, out::note).await?;
+    leftovers::strip_program(pin_dir, out::note).await?;
     Fence::remove(pin_dir).context("removing the lost cluster's fence")
 }
 

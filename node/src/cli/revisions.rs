@@ -15,8 +15,8 @@ use similar::TextDiff;
 use super::client::Target;
 use super::progress::during;
 use super::show::align;
-use crate::out;
-use crate::utc::utc;
+use crate::support::out;
+use crate::support::utc::utc;
 
 /// After this timeout, very different documents get a coarser diff.
 const DIFF_WITHIN: Duration = Duration::from_secs(5);

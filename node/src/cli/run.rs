@@ -6,8 +6,10 @@ use std::time::Duration;
 use tracing::Level;
 
 use super::args::{Fence, Guard, LogLevel, Run, WatchdogMode};
-use crate::guard::watchdog;
-use crate::{daemon, guard, log, priority};
+use crate::daemon;
+use crate::director::guard;
+use crate::director::guard::watchdog;
+use crate::support::{log, priority};
 
 /// So that a large `apply` does not hold up a `status`.
 const OPERATOR_THREADS: usize = 2;
@@ -16,7 +18,7 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     log::start(args.log_level.map(level))?;
     priority::raise(args.real_time);
     priority::lock_code();
-    crate::sys::free_eagerly();
+    crate::support::sys::free_eagerly();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .on_thread_start(priority::raise_thread)
         .on_thread_park(priority::enlist_worker)

@@ -13,8 +13,8 @@ use super::client::Target;
 use super::overview;
 use super::progress::waiting;
 use super::sheet::{Sheet, Tone};
-use crate::out;
-use crate::utc::utc;
+use crate::support::out;
+use crate::support::utc::utc;
 
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 

@@ -10,7 +10,7 @@ use super::client::Target;
 use super::members::ask;
 use super::progress::waiting;
 use super::show::align;
-use crate::out;
+use crate::support::out;
 
 pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
     let named = args.profile.map(|profile| profile.to_string());

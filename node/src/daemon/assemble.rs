@@ -21,26 +21,27 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::channels::{Channels, Latest};
 use super::start::Http;
 use super::stop::{Running, Serving};
-use crate::api::admission::{AT_ONCE, AdmissionService};
-use crate::api::author::Authors;
-use crate::api::control::ControlService;
-use crate::api::peers::Peers;
-use crate::api::serve::{self, Services};
-use crate::api::standard;
-use crate::api::status::View;
-use crate::api::watch::{WATCHERS, Watching};
-use crate::cluster::{address, disk_space, introduction, membership};
-use crate::dial::Dialer;
-use crate::events::{self, Reporter};
-use crate::guard::pipe::GuardPipe;
-use crate::health::sight;
-use crate::paced::{Paced, paced};
-use crate::services::VirtualServers;
-use crate::thread::{self, Thread};
-use crate::{
-    guard, handover, health, http, kernel, lease, metrics, notify, paths, priority, reach,
-    services, tracking, vrrp,
+use crate::api::grpc::admission::{AT_ONCE, AdmissionService};
+use crate::api::grpc::author::Authors;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::peers::Peers;
+use crate::api::grpc::serve::{self, Services};
+use crate::api::grpc::standard;
+use crate::api::grpc::status::View;
+use crate::api::grpc::watch::{WATCHERS, Watching};
+use crate::api::{http, metrics};
+use crate::director::guard::pipe::GuardPipe;
+use crate::director::health::sight;
+use crate::director::services::VirtualServers;
+use crate::director::{
+    connectivity, guard, handover, health, kernel, lease, notify, services, tracking, vrrp,
 };
+use crate::member::dial::Dialer;
+use crate::member::events::{self, Reporter};
+use crate::member::{address, disk_space, introduction, membership};
+use crate::support::paced::{Paced, paced};
+use crate::support::thread::{self, Thread};
+use crate::support::{paths, priority};
 
 /// Orders that may wait for the lease thread: one for every group.
 const ORDERS: usize = 4096;
@@ -106,8 +107,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         Role::Witness => Vec::new(),
     };
     let (control, ending) = daemon.control(daemon.view(address.clone()), parts.unfit);
-    operators.spawn(crate::api::timing::tune(control.clone()));
-    tokio::spawn(crate::cluster::timing::keep(address.clone(), daemon.state.clone()));
+    operators.spawn(crate::api::grpc::timing::tune(control.clone()));
+    tokio::spawn(crate::member::timing::keep(address.clone(), daemon.state.clone()));
     let serving = daemon.serve(control.clone(), ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
     let http =
@@ -251,7 +252,7 @@ impl Daemon {
             orders: self.orders.clone(),
         };
         thread::spawn("tracking", move || tracking::run(inputs))?;
-        let inputs = reach::Inputs {
+        let inputs = connectivity::Inputs {
             node: settings.node,
             name: settings.name.clone(),
             cluster: self.dialer.identity.cluster().to_owned(),
@@ -261,7 +262,7 @@ impl Daemon {
             clearance: channels.clearance.writer(),
             orders: self.orders.clone(),
         };
-        thread::spawn("reach", move || reach::run(inputs)).map(drop)
+        thread::spawn("reach", move || connectivity::run(inputs)).map(drop)
     }
 
     /// Starts the threads that check real servers and report those that fail.

@@ -11,13 +11,13 @@ use leasehold_node_core::member::{Desired, Handover, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
 use tokio::sync::watch;
 
-use crate::adverts::Farewell;
-use crate::health::sight::Reasons;
-use crate::lease::Lateness;
-use crate::notify::Tallies;
-use crate::services::Loads;
-use crate::tracking::{Numbers, ScriptResults};
-use crate::vrrp::VrrpView;
+use crate::director::adverts::Farewell;
+use crate::director::health::sight::Reasons;
+use crate::director::lease::Lateness;
+use crate::director::notify::Tallies;
+use crate::director::services::Loads;
+use crate::director::tracking::{Numbers, ScriptResults};
+use crate::director::vrrp::VrrpView;
 
 /// Dropped once the threads run, so that a channel closes when the thread that writes it ends.
 #[derive(Default)]

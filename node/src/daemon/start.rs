@@ -21,12 +21,12 @@ use tokio::runtime::Handle;
 
 use super::assemble::{Parts, assemble};
 use super::stop;
-use crate::cluster::{self, listen};
-use crate::dial::Dialer;
-use crate::guard::watchdog;
-use crate::kernel::lifetime;
-use crate::paths::pin_dir;
-use crate::{guard, remainders};
+use crate::director::guard::watchdog;
+use crate::director::kernel::lifetime;
+use crate::director::{guard, leftovers};
+use crate::member::dial::Dialer;
+use crate::member::{self, listen};
+use crate::support::paths::pin_dir;
 
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
@@ -60,14 +60,14 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         );
     }
     let mut directory = Directory::open(&settings.data_dir)?;
-    crate::log::name_node(&directory.settings().name);
+    crate::support::log::name_node(&directory.settings().name);
     guard::wait_for_predecessor(&settings.data_dir).await?;
     match directory.renew(SystemTime::now()) {
         Ok(true) => tracing::info!("this node's certificate was made anew"),
         Ok(false) => {}
         Err(error) => tracing::warn!("the certificate is not made anew: {error}"),
     }
-    let timing = cluster::timing::read(&directory, settings.profile)?;
+    let timing = member::timing::read(&directory, settings.profile)?;
     let role = directory.settings().role;
     let mut watchdog = None;
     if role == Role::Director {
@@ -87,7 +87,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     };
     let fence = (fencing == Fencing::Program).then(|| fence(&directory)).transpose()?;
     // Loading it has parsed the kernel's type information, which takes tens of megabytes.
-    crate::sys::trim();
+    crate::support::sys::trim();
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
     let group = Group::start(
         GroupSettings {
@@ -144,12 +144,12 @@ async fn clear_remainders(
         lifetime::check(timing)?;
     }
     let pins = pin_dir(&directory.identity());
-    remainders::strip_program(&pins, |why| tracing::warn!("{why}")).await?;
-    remainders::unbind(directory).await?;
+    leftovers::strip_program(&pins, |why| tracing::warn!("{why}")).await?;
+    leftovers::unbind(directory).await?;
     match fence {
         FenceKind::Bpf => Ok(()),
         // A leftover BPF fence would never be opened again, and drop all traffic of its VIPs.
-        FenceKind::AddressLifetime => remainders::remove_fence(&pins).await,
+        FenceKind::AddressLifetime => leftovers::remove_fence(&pins).await,
     }
 }
 

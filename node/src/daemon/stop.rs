@@ -15,11 +15,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::cluster::address;
-use crate::events::Recorder;
-use crate::paths::pin_dir;
-use crate::remainders;
-use crate::thread::{Thread, die};
+use crate::director::leftovers;
+use crate::member::address;
+use crate::member::events::Recorder;
+use crate::support::paths::pin_dir;
+use crate::support::thread::{Thread, die};
 
 /// How long a stop waits for its releases to commit. After that, the leases expire by their ttl.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
@@ -126,7 +126,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         join(thread, name).await?;
     }
     // No thread opens the fence or binds addresses any more.
-    if let Err(error) = remainders::leave_fence_closed(&pin_dir(&address.identity())).await {
+    if let Err(error) = leftovers::leave_fence_closed(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
     recorder.farewell().await;

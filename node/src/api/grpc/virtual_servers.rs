@@ -1,0 +1,126 @@
+//! The virtual servers of the status document.
+
+use leasehold_dataplane::checker::Standing;
+use leasehold_dataplane::service::{Health, Key, Load};
+use leasehold_model::{
+    Config, Forward, Homes, Overrides, RealName, RealServer, Service, TunnelKind, VirtualServer,
+};
+use leasehold_node_core::real_servers::{Sight, Witness, sight};
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+
+use crate::director::health::sight::Reasons;
+use crate::director::services::Loads;
+
+/// The inputs for the status of virtual servers.
+pub(super) struct Facts<'a> {
+    pub(super) config: &'a Config,
+    pub(super) overrides: &'a Overrides,
+    /// What this node's checks find.
+    pub(super) health: &'a Health,
+    pub(super) reasons: &'a Reasons,
+    pub(super) loads: &'a Loads,
+    /// What the checks of each director find, as far as it is known here.
+    pub(super) witnesses: &'a [Witness<'a>],
+}
+
+/// Writes one virtual server at a time: a tree of all would take ten times the memory of its text.
+impl Serialize for Facts<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let homes = self.config.homes();
+        serializer
+            .collect_seq(self.config.virtual_servers.iter().map(|one| server(self, &homes, one)))
+    }
+}
+
+fn server(facts: &Facts<'_>, homes: &Homes<'_>, server: &VirtualServer) -> Value {
+    let entrances = homes.of_server(server);
+    let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server.protocol)).collect();
+    let instances: Vec<_> = entrances.iter().filter_map(|(_, instance)| *instance).collect();
+    let quorum = facts.health.has_quorum(server);
+    let real = |one: &RealServer| real_server(facts, server, one, load(&keys, one, facts.loads));
+    let protocol = match server.service {
+        Service::Fwmark(_) => "fwmark",
+        Service::Address(_) | Service::Group(_) => server.protocol.name(),
+    };
+    let mut described = json!({
+        "name": server.name(),
+        "address": address(&server.service),
+        "protocol": protocol,
+        "instances": dedup(instances),
+        "scheduler": server.lb_algo.name(),
+        "forward": forward(server.lb_kind),
+        "quorum": quorum,
+        "sorry_server": server.sorry_server.as_ref().map(|one| json!({
+            "address": one.address.to_string(), "serves": !quorum,
+        })),
+    });
+    described["real_servers"] = server.real_servers.iter().map(real).collect();
+    described
+}
+
+fn real_server(
+    facts: &Facts<'_>,
+    server: &VirtualServer,
+    real: &RealServer,
+    load: Option<Load>,
+) -> Value {
+    let name = RealName::new(server, real.address);
+    let word = facts.overrides.get(&name).copied();
+    let effective = facts.health.effective(server, real, facts.overrides);
+    let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
+    // With `ha_suspend`, only the holder runs the checks.
+    let witnesses = if server.ha_suspend { &[] } else { facts.witnesses };
+    for witness in witnesses {
+        match sight(witness.down.as_ref(), &name) {
+            Sight::Down(why) => down_for.push(json!({ "director": witness.name, "why": why })),
+            Sight::Up => up_for.push(witness.name),
+            Sight::Unknown => {}
+        }
+    }
+    json!({
+        "address": real.address.to_string(),
+        "weight": effective.weight,
+        "configured_weight": real.weight,
+        "state": effective.standing.word(),
+        "why": facts.reasons.get(&name).filter(|_| effective.standing == Standing::Failed),
+        "override": word.map(|word| word.to_string()),
+        "down_for": down_for,
+        "up_for": up_for,
+        "checks": real.checks.len(),
+        "forward": forward(real.lb_kind.unwrap_or(server.lb_kind)),
+        "active": load.map(|load| load.active),
+        "inactive": load.map(|load| load.inactive),
+    })
+}
+
+fn address(service: &Service) -> String {
+    match service {
+        Service::Address(at) => at.to_string(),
+        Service::Fwmark(_) | Service::Group(_) => service.to_string(),
+    }
+}
+
+pub(crate) fn forward(forward: Forward) -> &'static str {
+    match forward {
+        Forward::Nat => "NAT",
+        Forward::Dr => "DR",
+        Forward::Tun(tunnel) => match tunnel.kind {
+            TunnelKind::Ipip => "TUN",
+            TunnelKind::Gue { .. } => "TUN gue",
+            TunnelKind::Gre => "TUN gre",
+        },
+    }
+}
+
+fn dedup(mut names: Vec<&str>) -> Vec<&str> {
+    names.dedup();
+    names
+}
+
+/// A real server's load, summed over the services `keys`; absent if none is served here.
+pub(crate) fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
+    let of = |key| loads.get(key)?.servers.iter().find(|one| one.address == real.address);
+    let found = keys.iter().filter_map(of).map(|one| one.load);
+    found.reduce(Load::plus)
+}

@@ -1,0 +1,142 @@
+//! What each path answers.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper::header::{self, HeaderValue};
+use hyper::http::uri::Authority;
+use hyper::{Method, Request, Response, StatusCode};
+use leasehold_model::Revision;
+use leasehold_node_core::events::{known, tell};
+use leasehold_node_core::placement::Outlook;
+
+use super::cache::Cache;
+use crate::api::grpc::control::ControlService;
+use crate::api::metrics;
+
+const PAGE: &str = include_str!("page.html");
+
+/// The page may ask this listener, and load nothing.
+const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
+                      connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'";
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
+
+type Answer = Response<Full<Bytes>>;
+
+pub(crate) struct Site {
+    control: ControlService,
+    sources: metrics::Sources,
+    metrics: Cache,
+    status: Cache,
+    events: Cache,
+}
+
+impl Site {
+    pub(crate) fn new(control: ControlService, sources: metrics::Sources) -> Arc<Self> {
+        let (metrics, status, events) = Default::default();
+        Arc::new(Self { control, sources, metrics, status, events })
+    }
+
+    pub(super) async fn answer(self: Arc<Self>, request: Request<()>, is_loopback: bool) -> Answer {
+        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+            let mut refusal = line(StatusCode::METHOD_NOT_ALLOWED, "this listener is read-only");
+            refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+            return refusal;
+        }
+        if is_loopback && !request.headers().get(header::HOST).is_none_or(is_local) {
+            return line(StatusCode::MISDIRECTED_REQUEST, "ask for localhost, or for an address");
+        }
+        let site = self.clone();
+        let (kind, body) = match request.uri().path() {
+            "/" => ("text/html; charset=utf-8", Some(Bytes::from_static(PAGE.as_bytes()))),
+            "/healthz" => return line(StatusCode::OK, "ok"),
+            "/readyz" => return self.readiness(),
+            "/metrics" => {
+                let scrape = aside(move || Some(site.sources.scrape()));
+                (metrics::CONTENT_TYPE, self.metrics.get(scrape).await)
+            }
+            "/status.json" => {
+                let status = async move {
+                    let outlook = site.control.fetch_outlook().await;
+                    aside(move || site.status(outlook.as_ref())).await
+                };
+                (JSON, self.status.get(status).await)
+            }
+            "/events.json" => (JSON, self.events.get(aside(move || site.events())).await),
+            _ => {
+                return line(
+                    StatusCode::NOT_FOUND,
+                    "there are /, /metrics, /healthz, /readyz, /status.json and /events.json",
+                );
+            }
+        };
+        match body {
+            Some(body) => answer(StatusCode::OK, kind, body),
+            None => line(StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be made"),
+        }
+    }
+
+    /// An election does not make a node unready; a lost quorum does.
+    fn readiness(&self) -> Answer {
+        let (view, state) = (&self.control.view, self.control.state());
+        let has_started =
+            state.members.get(&view.node).is_some_and(|one| one.incarnation >= view.incarnation);
+        let why = if *view.group.removed().borrow() {
+            "removed from the cluster".to_owned()
+        } else if *self.control.watching.ending.borrow() {
+            "stopping".to_owned()
+        } else if let Some(lost) = view.no_quorum() {
+            format!("no quorum: {}", lost.voters)
+        } else if !has_started {
+            "starting".to_owned()
+        } else {
+            return line(StatusCode::OK, "ok");
+        };
+        line(StatusCode::SERVICE_UNAVAILABLE, &why)
+    }
+
+    fn status(&self, outlook: Option<&Outlook>) -> Option<String> {
+        self.control.view.status(outlook).ok()
+    }
+
+    fn events(&self) -> Option<String> {
+        let outbox = self.control.view.outbox.borrow().clone();
+        let events = known(&self.control.state(), &outbox, Revision(0));
+        serde_json::to_string(&events.iter().map(|event| tell(event)).collect::<Vec<_>>()).ok()
+    }
+}
+
+/// Runs `work` off the listener's thread, which has probes to answer meanwhile.
+async fn aside(work: impl FnOnce() -> Option<String> + Send + 'static) -> Option<String> {
+    tokio::task::spawn_blocking(work).await.ok()?
+}
+
+/// Any other name may be a web site's, pointed at loopback to read this through a visitor's browser.
+fn is_local(host: &HeaderValue) -> bool {
+    Authority::try_from(host.as_bytes()).is_ok_and(|authority| {
+        let host = authority.host().trim_matches(['[', ']']);
+        host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+    })
+}
+
+fn line(status: StatusCode, text: &str) -> Answer {
+    answer(status, TEXT, format!("{text}\n").into())
+}
+
+fn answer(status: StatusCode, kind: &'static str, body: Bytes) -> Answer {
+    let mut answer = Response::new(Full::new(body));
+    *answer.status_mut() = status;
+    for (name, value) in [
+        (header::CONTENT_TYPE, kind),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+    ] {
+        answer.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    answer
+}

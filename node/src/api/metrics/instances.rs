@@ -1,0 +1,124 @@
+//! Metrics of instances: leases, moves and adverts. The label is `vrrp_instance`, since Prometheus
+//! uses `instance` for the target.
+
+use std::time::Duration;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_model::{Cause, GroupId};
+use leasehold_node_core::placement::effective;
+use leasehold_raft::state::{Lease, SILENCES_MS, Totals};
+
+use super::exposition::Exposition;
+use crate::api::grpc::presence::Presence;
+use crate::api::grpc::status::View;
+use crate::director::vrrp::VrrpView;
+
+const LABEL: &str = "vrrp_instance";
+
+/// As events call them. Each has a series from the start, so that `increase` sees its first move.
+const CAUSES: [(Cause, &str); 10] = [
+    (Cause::Created, "created"),
+    (Cause::Expired, "expired"),
+    (Cause::DaemonDied, "daemon_died"),
+    (Cause::Stopped, "stopped"),
+    (Cause::Moved, "moved"),
+    (Cause::Drained, "drained"),
+    (Cause::Preempted, "preempted"),
+    (Cause::Balanced, "balanced"),
+    (Cause::Yielded, "yielded"),
+    (Cause::Unserviceable, "unserviceable"),
+];
+
+pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp: &VrrpView) {
+    let state = &presence.state;
+    // Copies: the threads that write these must not wait for a scrape.
+    let open = view.open.borrow().clone();
+    let deltas = view.eligibility.borrow().priority_delta.clone();
+    let now = boot_now();
+    let left = |group: GroupId, lease: &Lease| {
+        let mine = open.get(&group).filter(|one| one.epoch == lease.epoch);
+        mine.map_or(Duration::ZERO, |one| one.until.since(now))
+    };
+    let instances = presence.instances();
+    let leases =
+        || instances.iter().map(|&(name, group, _, lease)| ([(LABEL, name)], group, lease));
+    out.gauges(
+        "leasehold_instance_held",
+        "Whether this node answers for the instance's VIPs.",
+        leases().map(|(labels, group, lease)| (labels, !left(group, lease).is_zero())),
+    );
+    out.gauges(
+        "leasehold_lease_remaining_seconds",
+        "Time until this node's lease ends unless it is renewed; 0 without one.",
+        leases().map(|(labels, group, lease)| (labels, left(group, lease))),
+    );
+    out.gauges(
+        "leasehold_lease_epoch",
+        "The log index of the lease's last change of holder.",
+        leases().map(|(labels, _, lease)| (labels, lease.epoch.0)),
+    );
+    out.gauges(
+        "leasehold_instance_holder",
+        "The director that the log names as holder: 1, or 0 if it is lost or there is no quorum.",
+        state.instances().chain(state.shared()).filter_map(|(name, _, _, lease)| {
+            let holder = state.members.get(&lease.holder?)?;
+            Some(([(LABEL, name), ("holder", &holder.name)], presence.is_served(lease)))
+        }),
+    );
+    out.gauges(
+        "leasehold_instance_priority",
+        "This node's priority after tracking.",
+        instances.iter().map(|&(name, _, instance, _)| {
+            let delta = deltas.get(name).copied().unwrap_or(0);
+            ([(LABEL, name)], u64::from(effective(instance.priority_of(&view.name), delta)))
+        }),
+    );
+    moves(out, &state.journal.totals);
+    adverts(out, vrrp);
+}
+
+fn moves(out: &mut Exposition, totals: &Totals) {
+    out.counters(
+        "leasehold_moves_total",
+        "Changes of an instance's holder in the whole cluster.",
+        CAUSES.map(|(cause, word)| {
+            ([("cause", word)], totals.moves.get(&cause).copied().unwrap_or(0))
+        }),
+    );
+    out.histogram(
+        "leasehold_move_silence_seconds",
+        "How long nobody held an instance that moved, in the whole cluster.",
+        &SILENCES_MS.map(Duration::from_millis),
+        &totals.silences,
+        Duration::from_millis(totals.silent_ms),
+    );
+}
+
+fn adverts(out: &mut Exposition, vrrp: &VrrpView) {
+    let all = || vrrp.instances.iter().map(|(name, one)| ((LABEL, name.as_str()), one));
+    out.counters(
+        "leasehold_adverts_sent_total",
+        "VRRP adverts sent.",
+        all().map(|(instance, one)| ([instance], one.sent)),
+    );
+    out.counters(
+        "leasehold_adverts_received_total",
+        "VRRP adverts received.",
+        all().map(|(instance, one)| ([instance], one.heard)),
+    );
+    let dropped = all().map(|(instance, one)| (instance, &one.dropped));
+    out.counters(
+        "leasehold_adverts_dropped_total",
+        "VRRP packets refused. The instance is empty if they match none.",
+        dropped.chain([((LABEL, ""), &vrrp.unknown)]).flat_map(|(instance, counts)| {
+            counts
+                .iter()
+                .map(move |(reason, count)| ([instance, ("reason", reason.name())], *count))
+        }),
+    );
+    out.gauges(
+        "leasehold_foreign_master",
+        "Whether a VRRP router outside the cluster is master for the instance.",
+        all().map(|(instance, one)| ([instance], one.foreign.is_some())),
+    );
+}

@@ -1,0 +1,103 @@
+//! Metrics for Prometheus. They are read at each scrape from what the threads publish anyway, so a
+//! daemon that nobody scrapes spends nothing on them.
+
+mod cluster;
+mod exposition;
+mod instances;
+mod keepalived;
+mod servers;
+
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use leasehold_dataplane::fence::Gate;
+use tokio::sync::watch;
+
+use crate::api::grpc::status::View;
+use crate::director::notify::{Tallies, Way};
+use crate::director::tracking::ScriptResults;
+use exposition::Exposition;
+
+pub(crate) const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
+
+/// Where the figures come from.
+pub(crate) struct Sources {
+    pub(crate) view: View,
+    /// The directory of the Raft log and the snapshot.
+    pub(crate) store: PathBuf,
+    /// Where the fence is pinned, if this node has one.
+    pub(crate) pin_dir: Option<PathBuf>,
+    pub(crate) tallies: watch::Receiver<Tallies>,
+    pub(crate) scripts: watch::Receiver<ScriptResults>,
+    /// Add the names of keepalived's exporter.
+    pub(crate) keepalived_names: bool,
+}
+
+impl Sources {
+    /// Reads a few files, and takes a while if the configuration is large.
+    pub(crate) fn scrape(&self) -> String {
+        let (mut out, presence) = (Exposition::default(), self.view.presence());
+        let vrrp = self.view.vrrp.borrow().clone();
+        self.node(&mut out);
+        cluster::write(&mut out, self, &presence);
+        instances::write(&mut out, &self.view, &presence, &vrrp);
+        servers::write(&mut out, &self.view, &presence.state);
+        if self.keepalived_names {
+            keepalived::write(&mut out, self, &presence.state, &vrrp);
+        }
+        out.text
+    }
+
+    fn node(&self, out: &mut Exposition) {
+        let (view, identity) = (&self.view, self.view.address.identity());
+        let version = env!("CARGO_PKG_VERSION");
+        let labels =
+            [("cluster_id", identity.cluster()), ("member", &view.name), ("version", version)];
+        out.gauges(
+            "leasehold_node_info",
+            "This node's cluster, name and version.",
+            [(labels, true)],
+        );
+        let is_full = view.eligibility.borrow().full.is_some();
+        out.gauge("leasehold_disk_full", "Whether the disk has no room for a change.", is_full);
+        let ends = identity.ends();
+        out.gauges(
+            "leasehold_certificate_expiry_timestamp_seconds",
+            "When this node's certificate and the CA's expire.",
+            [("node", ends.node), ("ca", ends.ca)].map(|(which, end)| {
+                ([("certificate", which)], end.duration_since(UNIX_EPOCH).unwrap_or_default())
+            }),
+        );
+        let lateness = view.lateness.borrow().clone();
+        out.histogram(
+            "leasehold_lease_thread_lateness_seconds",
+            "How late the thread that renews leases woke up.",
+            &crate::director::lease::CLASSES_US.map(Duration::from_micros),
+            &lateness.counts,
+            lateness.sum,
+        );
+        out.counters(
+            "leasehold_notify_failures_total",
+            "Notifications that failed, or were dropped from a full queue.",
+            Way::ALL.map(|way| ([("way", way.name())], way.failures())),
+        );
+        self.fence(out);
+    }
+
+    /// Through a handle of its own: the lease thread shares nothing with a scrape.
+    fn fence(&self, out: &mut Exposition) {
+        let drops = self.pin_dir.as_ref().map(|pins| Gate::adopt(pins)?.drops());
+        let Some(Ok(drops)) = drops else { return };
+        let samples = [("in", drops.ingress), ("out", drops.egress)].map(|(direction, of)| {
+            [("arp", of.arp), ("ipv4", of.ipv4), ("ipv6", of.ipv6), ("nd", of.neighbour_discovery)]
+                .map(|(protocol, count)| {
+                    ([("direction", direction), ("protocol", protocol)], count)
+                })
+        });
+        out.counters(
+            "leasehold_fence_dropped_packets_total",
+            "Packets of VIPs that the fence dropped because this node had no lease.",
+            samples.into_iter().flatten(),
+        );
+    }
+}

@@ -1,0 +1,87 @@
+//! Metrics of virtual and real servers. Connections and traffic come from the services thread's
+//! last reading of IPVS, so a scrape does not ask the kernel.
+
+use leasehold_dataplane::checker::Effective;
+use leasehold_dataplane::service::{Key, Load};
+use leasehold_raft::state::State;
+
+use super::exposition::{Exposition, Labels};
+use crate::api::grpc::status::View;
+use crate::api::grpc::virtual_servers::load;
+
+struct Real<'a> {
+    virtual_server: &'a str,
+    address: String,
+    effective: Effective,
+    /// Absent if it is not in this node's IPVS table.
+    load: Option<Load>,
+}
+
+/// A metric's name and help, and its value in a load.
+type Figure = (&'static str, &'static str, fn(&Load) -> u64);
+
+const CONNECTIONS: [Figure; 2] = [
+    ("active_connections", "Established connections.", |load| load.active.into()),
+    ("inactive_connections", "Opening and closed connections, and UDP.", |load| {
+        load.inactive.into()
+    }),
+];
+
+const TRAFFIC: [Figure; 5] = [
+    ("connections_total", "Connections that IPVS scheduled.", |load| load.traffic.connections),
+    ("in_packets_total", "Packets from clients.", |load| load.traffic.in_packets),
+    ("out_packets_total", "Packets to clients; only with NAT.", |load| load.traffic.out_packets),
+    ("in_bytes_total", "Bytes from clients.", |load| load.traffic.in_bytes),
+    ("out_bytes_total", "Bytes to clients; only with NAT.", |load| load.traffic.out_bytes),
+];
+
+pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
+    if !view.is_director {
+        return;
+    }
+    let health = view.health.borrow().clone();
+    let loads = view.loads.borrow().clone();
+    let servers: Vec<_> =
+        state.config.virtual_servers.iter().map(|one| (one.name(), one)).collect();
+    out.gauges(
+        "leasehold_virtual_server_quorum",
+        "Whether enough real servers pass this node's checks.",
+        servers.iter().map(|(name, one)| ([("virtual_server", &**name)], health.has_quorum(one))),
+    );
+    let (homes, mut reals) = (state.config.homes(), Vec::new());
+    for (virtual_server, server) in &servers {
+        let entrances = homes.of_server(server).into_iter();
+        let keys: Vec<Key> = entrances.map(|(at, _)| Key::new(at, server.protocol)).collect();
+        reals.extend(server.real_servers.iter().map(|real| Real {
+            virtual_server,
+            address: real.address.to_string(),
+            effective: health.effective(server, real, &state.overrides),
+            load: load(&keys, real, &loads),
+        }));
+    }
+    out.gauges(
+        "leasehold_real_server_up",
+        "Whether the real server passes this node's checks and is not disabled.",
+        reals.iter().map(|real| (real.labels(), real.effective.standing.is_up())),
+    );
+    out.gauges(
+        "leasehold_real_server_weight",
+        "The weight that counts; 0 if it is down or drained.",
+        reals.iter().map(|real| (real.labels(), u64::from(real.effective.weight))),
+    );
+    let samples = |of: fn(&Load) -> u64| {
+        reals.iter().filter_map(move |real| Some((real.labels(), of(real.load.as_ref()?))))
+    };
+    for (name, help, of) in CONNECTIONS {
+        out.gauges(&format!("leasehold_real_server_{name}"), help, samples(of));
+    }
+    for (name, help, of) in TRAFFIC {
+        out.counters(&format!("leasehold_real_server_{name}"), help, samples(of));
+    }
+}
+
+impl Real<'_> {
+    fn labels(&self) -> Labels<'_, 2> {
+        [("virtual_server", self.virtual_server), ("real_server", &self.address)]
+    }
+}

@@ -1,0 +1,61 @@
+//! Whether peers can reach this node, and will keep trusting its certificate.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use leasehold_raft::identity::{Ends, Identity, Settings};
+use serde_json::Value;
+
+use super::{Finding, Verdict};
+use crate::member::own_address;
+use crate::support::utc::utc;
+
+/// Whether this machine has the address that its peers dial. A running daemon's result is
+/// preferred, since it knows the current members.
+pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
+    let Settings { name, listen, peers, node, .. } = settings;
+    let notice = match status {
+        Some(status) => status["node"]["notice"].as_str().map(str::to_owned),
+        None => {
+            let peers = peers.iter().filter(|one| one.id != *node);
+            own_address::notice(
+                name,
+                listen,
+                peers.map(|one| one.address.as_str()),
+                &BTreeSet::new(),
+            )
+        }
+    };
+    match notice {
+        Some(notice) => Finding::failure("address", notice),
+        None => Finding::ok("address", format!("this machine has that of {listen}")),
+    }
+}
+
+/// A certificate that expires within this should have been renewed long ago.
+const LATE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// When this node's and the CA's certificates expire. Members still trust an expired CA, but other
+/// programs may not.
+pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
+    let Ends { node, ca } = identity.ends();
+    let mut dates = format!("ends on {}, the CA's on {}", day(node), day(ca));
+    if identity.trusted().len() > 1 {
+        dates.push_str("; another CA is trusted too, until `leasehold ca forget`");
+    }
+    if node > now + LATE {
+        return Finding::ok("certificate", dates);
+    }
+    let what = if identity.authority().is_ok() {
+        "start the daemon anew, which makes another"
+    } else {
+        "a director makes another once this node reaches one, and the next start uses it"
+    };
+    let verdict = if node > now { Verdict::Warning } else { Verdict::Failure };
+    Finding::new(verdict, "certificate", format!("{dates}: {what}"))
+}
+
+fn day(time: SystemTime) -> String {
+    let seconds = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    utc(seconds * 1000).chars().take("2036-12-31".len()).collect()
+}

@@ -1,0 +1,179 @@
+//! `doctor`: what on this machine, and between it and its peers, would keep Leasehold from
+//! working, each with what to do about it. It changes nothing.
+
+pub(super) mod command;
+mod disk;
+mod forwarding;
+mod identity;
+mod machine;
+mod neighbours;
+mod timing;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use leasehold_model::{Config, Instance, Role};
+use leasehold_node_config::document;
+use leasehold_node_core::survey::Survey;
+use leasehold_raft::identity::{Identity, Settings};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::support::paths::pin_dir;
+
+/// How bad it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Verdict {
+    Ok,
+    /// It works, and something is worth knowing or doing.
+    Warning,
+    /// It will not work, or not safely.
+    Failure,
+}
+
+/// The result of one check.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Finding {
+    verdict: Verdict,
+    check: &'static str,
+    finding: String,
+}
+
+impl Finding {
+    fn new(verdict: Verdict, check: &'static str, finding: impl Into<String>) -> Self {
+        Self { verdict, check, finding: finding.into() }
+    }
+
+    fn ok(check: &'static str, finding: impl Into<String>) -> Self {
+        Self::new(Verdict::Ok, check, finding)
+    }
+
+    fn warning(check: &'static str, finding: impl Into<String>) -> Self {
+        Self::new(Verdict::Warning, check, finding)
+    }
+
+    fn failure(check: &'static str, finding: impl Into<String>) -> Self {
+        Self::new(Verdict::Failure, check, finding)
+    }
+
+    pub(crate) fn is_failure(&self) -> bool {
+        self.verdict == Verdict::Failure
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.finding
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = match self.verdict {
+            Verdict::Ok => "ok",
+            Verdict::Warning => "warning",
+            Verdict::Failure => "FAILURE",
+        };
+        write!(f, "{verdict:<8} {:<9} {}", self.check, self.finding)
+    }
+}
+
+/// What a running daemon says.
+pub(crate) struct Told {
+    pub(crate) status: Value,
+    /// The configuration in force, as TOML.
+    pub(crate) toml: String,
+    pub(crate) survey: Option<Survey>,
+}
+
+/// Runs all checks. `told` is an error if no daemon answers.
+pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<Finding> {
+    let mut found = machine::examine();
+    let node = match Identity::read(data_dir) {
+        Ok(node) => node,
+        Err(error) => {
+            found.push(Finding::warning("node", error.to_string()));
+            return found;
+        }
+    };
+    let (settings, identity) = &node;
+    found.push(Finding::ok("node", describe(settings)));
+    found.push(identity::address(settings, told.as_ref().ok().map(|told| &told.status)));
+    found.push(identity::certificate(identity, SystemTime::now()));
+    found.extend(disk::examine(data_dir, settings));
+    let told = match told {
+        Ok(told) => told,
+        Err(error) => {
+            found.push(Finding::warning("daemon", error));
+            found.extend(neighbours::reach(settings, identity, None).await);
+            return found;
+        }
+    };
+    let (config, _) = document::parse_toml("export", &told.toml);
+    let config = config.unwrap_or_default();
+    found.push(daemon(&told.status));
+    found.extend(neighbours::reach(settings, identity, Some(&told.status)).await);
+    found.extend(told.survey.and_then(|survey| timing::examine(&survey, settings)));
+    if settings.role == Role::Witness {
+        return found;
+    }
+    found.extend(interfaces(settings, &config).into_iter().flat_map(|one| machine::sysctls(&one)));
+    let all = config.instances.values().flat_map(Instance::vips);
+    let vips: BTreeSet<_> = all.map(|vip| vip.address).collect();
+    found.extend(machine::other_fences(&pin_dir(identity), &vips));
+    found.extend(neighbours::answerers(settings, &config, &told.status));
+    found.extend(ways(&told.status));
+    let warnings = told.status["cluster"]["warnings"].as_array().into_iter().flatten();
+    found.extend(warnings.filter_map(Value::as_str).map(|line| Finding::failure("vips", line)));
+    found.extend(forwarding::examine(settings, &config, &told.status).await);
+    found
+}
+
+fn describe(settings: &Settings) -> String {
+    let Settings { name, node, role, cluster, listen, .. } = settings;
+    format!("{name} is node {node}, a {role}, of cluster {cluster}, at {listen}")
+}
+
+/// The interfaces that this node's VIPs go on.
+fn interfaces(settings: &Settings, config: &Config) -> BTreeSet<String> {
+    let vips = config.instances.values().flat_map(|instance| {
+        let vips = instance.vips();
+        vips.map(|vip| instance.interface_of(vip, &settings.name).to_owned())
+    });
+    vips.collect()
+}
+
+fn daemon(status: &Value) -> Finding {
+    if status["node"]["removed"] == true {
+        return Finding::failure(
+            "daemon",
+            "this node was removed from the cluster: stop it, wipe its data directory, which holds \
+             keys of the cluster, and join again if it is to come back",
+        );
+    }
+    match status["cluster"]["leader"].as_str() {
+        Some(leader) if status["node"]["unreached"] == true => Finding::failure(
+            "daemon",
+            format!(
+                "{leader} leads, can't reach this node, and gives it no VIP: let the other members in \
+                 to the port that it listens on"
+            ),
+        ),
+        Some(leader) => Finding::ok("daemon", format!("it runs, and {leader} leads")),
+        None => Finding::failure(
+            "daemon",
+            "there is no leader: a majority of the voters must run and reach each other",
+        ),
+    }
+}
+
+/// The links, addresses and routes to clients that the daemon reports as missing. A director that
+/// has them holds the VIPs instead.
+fn ways(status: &Value) -> Vec<Finding> {
+    let Some(lacks) = status["node"]["lacks"].as_array() else { return Vec::new() };
+    if lacks.is_empty() {
+        return vec![Finding::ok("clients", "links, addresses and routes lead to them")];
+    }
+    lacks.iter().filter_map(Value::as_str).map(|one| Finding::warning("clients", one)).collect()
+}

@@ -1,0 +1,121 @@
+//! Checks the peers, and other machines on the link.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use leasehold_dataplane::probe;
+use leasehold_model::{Config, NodeId};
+use leasehold_raft::identity::{Identity, Settings};
+use serde_json::Value;
+
+use super::Finding;
+use crate::member::dial;
+
+const HANDSHAKE: Duration = Duration::from_secs(2);
+const LISTEN: Duration = Duration::from_millis(500);
+
+/// Tries a TLS handshake with every other member.
+pub(super) async fn reach(
+    settings: &Settings,
+    identity: &Identity,
+    status: Option<&Value>,
+) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (id, name, address) in peers(settings, status) {
+        let begun = Instant::now();
+        let tried = async {
+            let endpoint = identity.endpoint(id, &address).map_err(|error| error.to_string())?;
+            let connected = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await;
+            match connected {
+                Err(_) => Err(format!(
+                    "no answer within {HANDSHAKE:?}: a firewall, it is down, or it has another \
+                     address now, which `leasehold member address {name} HOST:PORT` tells the cluster"
+                )),
+                Ok(Err(error)) => Err(error.to_string()),
+                Ok(Ok(_)) => Ok(()),
+            }
+        };
+        found.push(match tried.await {
+            Ok(()) => {
+                let took = begun.elapsed().as_millis();
+                Finding::ok("peers", format!("{name} shakes hands at {address} in {took} ms"))
+            }
+            Err(why) => Finding::failure("peers", format!("{name} at {address}: {why}")),
+        });
+    }
+    found
+}
+
+/// The members as the daemon knows them, else as this node knew them when it joined.
+fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, String)> {
+    let Some(status) = status else {
+        let known = settings.peers.iter().filter(|one| one.id != settings.node);
+        return known.map(|one| (one.id, one.name.clone(), one.address.clone())).collect();
+    };
+    let nodes = status["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let others = nodes.iter().filter_map(|one| {
+        let id = NodeId(one["id"].as_u64()?);
+        let word = |key: &str| one[key].as_str().map(str::to_owned);
+        (id != settings.node).then_some((id, word("name")?, word("address")?))
+    });
+    others.collect()
+}
+
+/// Probes the link for each VIP: at most one machine may reply, and none if this node holds it.
+pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
+    let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
+    let mut held_here: Vec<IpAddr> = Vec::new();
+    let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
+    for (name, instance) in &config.instances {
+        let holder = instances.iter().find(|one| one["name"] == **name);
+        let ours = holder.is_some_and(|one| one["holder"] == settings.name);
+        for vip in instance.vips() {
+            let address = vip.address;
+            // A closed fence lets no solicitation for its address out.
+            if address.is_ipv6() && !ours {
+                continue;
+            }
+            let interface = instance.interface_of(vip, &settings.name).to_owned();
+            by_interface.entry(interface).or_default().push(address);
+            if ours {
+                held_here.push(address);
+            }
+        }
+    }
+    let mut found = Vec::new();
+    for (interface, addresses) in by_interface {
+        let answers = match probe::who_answers(&interface, &addresses, LISTEN) {
+            Ok(answers) => answers,
+            Err(error) => {
+                found.push(Finding::warning("vips", error.to_string()));
+                continue;
+            }
+        };
+        let before = found.len();
+        for (address, macs) in &answers {
+            let others: Vec<_> = macs.iter().map(ToString::to_string).collect();
+            let others = others.join(" and ");
+            if held_here.contains(address) {
+                found.push(Finding::failure(
+                    "vips",
+                    format!(
+                        "{address} is held here, and {others} on {interface} answers for it too: \
+                         take it from that machine"
+                    ),
+                ));
+            } else if macs.len() > 1 {
+                let text = format!("{address} on {interface} is answered for by {others}");
+                found.push(Finding::failure("vips", text));
+            }
+        }
+        if found.len() == before {
+            let count = addresses.len();
+            found.push(Finding::ok(
+                "vips",
+                format!("{interface}: no machine too many answers for {count} addresses"),
+            ));
+        }
+    }
+    found
+}

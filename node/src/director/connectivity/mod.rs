@@ -1,0 +1,332 @@
+//! Reports this director's connectivity to clients, for the leader to compare: which directors it
+//! hears on the networks of its VIPs, whether their gateways answer, and which addresses and routes
+//! it lacks there.
+//!
+//! A link can be up and carry nothing, like a switch port that lost its VLAN. So every director
+//! sends a greeting frame every 0.4 s on each of these networks, and reports whose it receives.
+//! The same frames show other clusters on these networks.
+
+mod other_clusters;
+mod way_out;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_dataplane::DataplaneError;
+use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::frame::{Greeting, mark_of};
+use leasehold_dataplane::greet::{Answer, Greeted, Greeter};
+use leasehold_dataplane::links::{self, Link};
+use leasehold_dataplane::vrrp::source_of;
+use leasehold_model::{Config, Eligibility, Family, Instance, Lack, NodeId, Revision, Role, Ways};
+use leasehold_node_core::gateways::Gateways;
+use leasehold_node_core::greetings::{Ear, ROUNDS};
+use leasehold_node_core::other_clusters::{Census, Clearance};
+use leasehold_node_core::placement::{complaints, interfaces};
+use leasehold_node_lease::holding::Order;
+use leasehold_raft::state::State;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::director::services::forwarding;
+use crate::support::paced::Paced;
+use way_out::Needs;
+
+/// Between two greetings.
+const ROUND: Duration = Duration::from_millis(400);
+
+/// Addresses and routes are checked once in this many rounds.
+const ROUNDS_A_LOOK: u32 = 2;
+
+pub(crate) struct Inputs {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) cluster: String,
+    /// The number of this start of the daemon.
+    pub(crate) incarnation: u64,
+    pub(crate) state: Paced<Arc<State>>,
+    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) clearance: watch::Sender<Clearance>,
+    pub(crate) orders: mpsc::Sender<Order>,
+}
+
+/// Runs until the daemon stops. If the sockets can't be opened, this director reports nothing and
+/// is left out of the comparison.
+pub(crate) async fn run(inputs: Inputs) {
+    let opened = Greeter::open().and_then(|greeter| Ok((greeter, Addresses::open()?)));
+    let (greeter, addresses) = match opened {
+        Ok(opened) => opened,
+        Err(error) => {
+            inputs.eligibility.send_modify(|own| (own.ways, own.other_clusters) = (None, None));
+            inputs.clearance.send_replace(Clearance::unlimited());
+            return tracing::warn!(%error, "this director can't see whether clients reach it");
+        }
+    };
+    let greeting = Greeting {
+        cluster: mark_of(&inputs.cluster),
+        director: inputs.node,
+        start: u32::try_from(inputs.incarnation).unwrap_or(u32::MAX),
+    };
+    let mut reach = Reach {
+        inputs,
+        greeter,
+        addresses,
+        greeting,
+        rounds: 0,
+        caught_up: None,
+        config: Arc::default(),
+        revision: Revision::default(),
+        needs: Needs::new(),
+        lacks: Vec::new(),
+        interfaces: BTreeSet::new(),
+        untracked: BTreeSet::new(),
+        ears: BTreeMap::new(),
+        gateways: Gateways::default(),
+        census: Census::default(),
+        sources: BTreeMap::new(),
+        ways: Ways { looking: true, ..Ways::default() },
+        said: BTreeSet::new(),
+    };
+    let mut rounds = interval(ROUND);
+    // Don't catch up on missed rounds: they would count as silence of the other directors.
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while !reach.inputs.eligibility.borrow().stopping {
+        let outcome = tokio::select! {
+            _ = rounds.tick() => reach.round().await,
+            changed = reach.inputs.state.changed() => {
+                if changed.is_err() { return }
+                // Other changes wait for the next round, so a burst of them costs no netlink calls.
+                let config = reach.inputs.state.borrow().config.clone();
+                let same = Arc::ptr_eq(&config, &reach.config)
+                    || config.instances == reach.config.instances;
+                if same && reach.caught_up.is_some() { continue }
+                reach.follow().await
+            }
+        };
+        reach.report(outcome.err());
+        reach.report_other_clusters();
+    }
+}
+
+struct Reach {
+    inputs: Inputs,
+    greeter: Greeter,
+    addresses: Addresses,
+    greeting: Greeting,
+    rounds: u32,
+    /// The round in which an up-to-date configuration was first checked.
+    caught_up: Option<u32>,
+    config: Arc<Config>,
+    revision: Revision,
+    needs: Needs,
+    /// The addresses and routes that the last check found missing.
+    lacks: Vec<Lack>,
+    /// The interfaces that instances need here.
+    interfaces: BTreeSet<String>,
+    /// Interfaces of VIPs that need not be up. Greetings there are only for other clusters.
+    untracked: BTreeSet<String>,
+    /// Which directors are heard on each needed interface that has neighbours.
+    ears: BTreeMap<String, Ear>,
+    gateways: Gateways,
+    census: Census,
+    /// By interface: the source address for probing IPv6 gateways, and the link it was read from.
+    sources: BTreeMap<String, (Link, Ipv6Addr)>,
+    /// The report for the leader, which each round updates.
+    ways: Ways,
+    /// Problems that were logged and still persist.
+    said: BTreeSet<String>,
+}
+
+impl Reach {
+    async fn round(&mut self) -> Result<(), DataplaneError> {
+        // Go on greeting after an error, or the other directors would count this one as lost.
+        let followed = self.follow().await;
+        let links = links::list(self.addresses.handle()).await?;
+        // Once a round, or a burst of writes would be a burst of reports.
+        self.ways.revision = self.revision;
+        self.place_ears(&links);
+        let (greetings, answers) = (self.greeter.hear(), self.greeter.answered());
+        self.hear(&links, &greetings);
+        let followed = self.probe_for_other_clusters(&links, &greetings, &answers).and(followed);
+        let state = self.inputs.state.borrow().clone();
+        let is_director =
+            |node| state.members.get(&node).is_some_and(|one| one.role == Role::Director);
+        self.ways.hearing.clear();
+        for (name, ear) in &mut self.ears {
+            // An interface that is down is reported as a fault already.
+            if links.get(name).is_some_and(|link| link.up)
+                && let Some(hearing) = ear.handle_round(is_director)
+            {
+                self.ways.hearing.insert(name.clone(), hearing);
+            }
+        }
+        self.rounds = self.rounds.wrapping_add(1);
+        // After a start, `looking` keeps this director from preempting a holder until it has heard
+        // directors and gateways on every link, or has waited long enough to report their silence.
+        let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
+        self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
+        let answered = self.ask(&links, &answers)?;
+        self.ways.looking &=
+            !(waited.is_some() && answered && self.ears.values().all(Ear::has_heard));
+        self.greet(&links)?;
+        if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { followed }
+    }
+
+    /// Checks at once the links, addresses and routes that a new configuration needs here.
+    async fn follow(&mut self) -> Result<(), DataplaneError> {
+        let state = self.inputs.state.borrow_and_update().clone();
+        let own = state.members.get(&self.inputs.node);
+        // Until the log has this start, the configuration may be an old one.
+        let caught_up = own.is_some_and(|one| one.incarnation >= self.inputs.incarnation);
+        if Arc::ptr_eq(&state.config, &self.config) && self.caught_up.is_some() == caught_up {
+            return Ok(());
+        }
+        (self.config, self.revision) = (state.config.clone(), state.revision);
+        let name = self.inputs.name.as_str();
+        self.needs = way_out::needs(&self.config, name);
+        self.gateways.follow(&self.config, name);
+        self.census.handle_config(&self.config, self.revision, name);
+        self.sources.clear();
+        let all = self.config.instances.values().flat_map(|one| interfaces(one, name));
+        self.interfaces = all.map(str::to_owned).collect();
+        let untracked = self.config.instances.values().filter(|it| it.dont_track_primary);
+        self.untracked = untracked.map(|it| it.interface_at(name).to_owned()).collect();
+        let links = links::list(self.addresses.handle()).await?;
+        self.place_ears(&links);
+        // Greet at once: after a restart, the others count this director as lost until it does.
+        self.greet(&links)?;
+        self.look(&links).await?;
+        self.caught_up = self.caught_up.or(caught_up.then_some(self.rounds));
+        self.ways.looking &= !(caught_up && self.ears.is_empty());
+        Ok(())
+    }
+
+    /// Listens on the needed interfaces, except those that have no neighbours to hear.
+    fn place_ears(&mut self, links: &BTreeMap<String, Link>) {
+        let mut before = std::mem::take(&mut self.ears);
+        for name in &self.interfaces {
+            if links.get(name).is_none_or(|link| link.has_neighbours) {
+                self.ears.insert(name.clone(), before.remove(name).unwrap_or_default());
+            }
+        }
+    }
+
+    async fn look(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
+        // Clear the lacks first: if the check fails, nothing is held against this director.
+        let before = std::mem::take(&mut self.lacks);
+        let reported = std::mem::take(&mut self.ways.lacks);
+        self.lacks = way_out::look(&self.needs, &self.addresses, links, &before).await?;
+        self.ways.lacks.extend(self.lacks.iter().cloned());
+        self.ways.lacks.extend(way_out::unseen(&self.needs, links));
+        self.ways.lacks.extend(self.gateways.lacks(&self.config, &self.inputs.name));
+        self.ways.lacks.extend(forwarding::filtered(&self.config, &self.inputs.name));
+        for lack in &mut self.ways.lacks {
+            lack.since = reported
+                .iter()
+                .find(|one| one.is_like(lack))
+                .map_or(self.revision, |one| one.since);
+        }
+        Ok(())
+    }
+
+    fn hear(&mut self, links: &BTreeMap<String, Link>, greetings: &[Greeted]) {
+        for Greeted { interface, greeting, .. } in greetings {
+            let is_it = |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
+            // A bridge or a bond may hand back what this machine sent.
+            let other =
+                greeting.cluster == self.greeting.cluster && greeting.director != self.inputs.node;
+            if let Some((_, ear)) = self.ears.iter_mut().find(|(name, _)| other && is_it(name)) {
+                ear.handle_greeting(greeting.director, greeting.start);
+            }
+        }
+    }
+
+    /// Notes the gateways' replies and probes them again. True if all of them had answered.
+    fn ask(
+        &mut self,
+        links: &BTreeMap<String, Link>,
+        answers: &[Answer],
+    ) -> Result<bool, DataplaneError> {
+        let answered: BTreeSet<_> =
+            answers.iter().map(|answer| (answer.interface, answer.address)).collect();
+        let up =
+            |interface: &str| links.get(interface).filter(|link| link.up && link.has_neighbours);
+        self.gateways.handle_round(|interface, address| {
+            Some(answered.contains(&(up(interface)?.index, address)))
+        });
+        let has_answered = |(interface, address)| {
+            up(interface).is_some_and(|link| answered.contains(&(link.index, address)))
+        };
+        let mut outcome = Ok(self.gateways.all().all(has_answered));
+        let gateways =
+            self.gateways.all().map(|(interface, address)| (interface.to_owned(), address));
+        for (interface, address) in gateways.collect::<Vec<_>>() {
+            let Some(link) = up(&interface) else { continue };
+            outcome = self.probe(&interface, link, address).and(outcome);
+        }
+        outcome
+    }
+
+    /// Asks who has `address`, by ARP or a neighbour solicitation.
+    fn probe(
+        &mut self,
+        interface: &str,
+        link: &Link,
+        address: IpAddr,
+    ) -> Result<(), DataplaneError> {
+        let source = match address {
+            IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED,
+            IpAddr::V6(_) => source(&mut self.sources, &self.config, interface, link),
+        };
+        self.greeter.ask(interface, link, source, address)
+    }
+
+    fn greet(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
+        let mut outcome = Ok(());
+        for name in self.interfaces.union(&self.untracked) {
+            if let Some(link) = links.get(name).filter(|link| link.up && link.has_neighbours) {
+                outcome = self.greeter.greet(name, link, &self.greeting).and(outcome);
+            }
+        }
+        outcome
+    }
+
+    /// Updates the report for the leader, and logs new problems.
+    fn report(&mut self, error: Option<DataplaneError>) {
+        self.inputs.eligibility.send_if_modified(|one| {
+            let differs = one.ways.as_ref() != Some(&self.ways);
+            if differs {
+                one.ways = Some(self.ways.clone());
+            }
+            differs
+        });
+        let state = self.inputs.state.borrow();
+        let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
+        let mut all = complaints(&self.ways, name);
+        all.extend(error.map(|error| format!("whether clients reach this director: {error}")));
+        for one in all.difference(&self.said) {
+            tracing::info!("{one}");
+        }
+        self.said = all;
+    }
+}
+
+/// The link-local address of `interface`, cached in `known` until the interface changes.
+fn source(
+    known: &mut BTreeMap<String, (Link, Ipv6Addr)>,
+    config: &Config,
+    interface: &str,
+    link: &Link,
+) -> Ipv6Addr {
+    if let Some((_, source)) = known.get(interface).filter(|(of, _)| of == link) {
+        return *source;
+    }
+    let vips = config.instances.values().flat_map(Instance::vips).map(|vip| vip.address).collect();
+    let Some(IpAddr::V6(source)) = source_of(interface, Family::Inet6, &vips) else {
+        return Ipv6Addr::UNSPECIFIED;
+    };
+    known.insert(interface.to_owned(), (link.clone(), source));
+    source
+}

@@ -1,0 +1,243 @@
+//! `leasehold guard`: a small process that cleans up when its daemon dies or hangs.
+//!
+//! The guard reads heartbeats from a pipe. When the pipe closes or the beats stop, it first kills
+//! the daemon and waits until it is gone, because a hung daemon that woke later would reopen the
+//! fence under the next holder. Then it closes the fence, tells the peers which leases are over,
+//! and unbinds the addresses. So a failover need not wait for the ttl. If the guard is killed too,
+//! the fence still closes at its deadlines.
+
+mod lock;
+mod message;
+pub(crate) mod pipe;
+pub(crate) mod presence;
+mod report;
+pub(crate) mod watchdog;
+
+use std::io::Read;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, bail};
+use leasehold_dataplane::fence::Gate;
+use leasehold_dataplane::vrrp::Transmitter;
+use leasehold_raft::identity::Identity;
+use leasehold_raft::lease::Timing;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, getppid, pidfd_open, pidfd_send_signal};
+
+pub(crate) use lock::wait_for_predecessor;
+
+use crate::director::adverts::Farewell;
+use crate::support::paths::services_journal;
+use message::{Charge, Line};
+use watchdog::Watchdog;
+
+pub(crate) struct Settings {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) daemon: i32,
+    /// Where the BPF fence is pinned, if this node has one.
+    pub(crate) pin_dir: Option<PathBuf>,
+    /// The watchdog device to feed.
+    pub(crate) watchdog: Option<PathBuf>,
+    /// Silence that means a hung daemon, while the guard itself is awake.
+    pub(crate) hung_after: Duration,
+}
+
+/// A ttl, but a second at least: a shorter lease has expired by then anyway, and its daemon may yet
+/// recover.
+pub(crate) fn hung_after(timing: &Timing) -> Duration {
+    timing.ttl.max(Duration::from_secs(1))
+}
+
+pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
+    // Signals from the terminal or the service manager are meant for the daemon, not its guard.
+    nix::unistd::setsid().context("guard: setsid")?;
+    ignore_termination()?;
+    let _lock = lock::take(&settings.data_dir)?;
+    // All that is needed later is read now: the disk or the pins may be what kills the daemon.
+    let (node, identity) = Identity::read(&settings.data_dir)?;
+    crate::support::log::name_node(&node.name);
+    let services = services_journal(&identity)?;
+    let mut gate = settings.pin_dir.as_deref().map(Gate::adopt).transpose()?;
+    let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon wants a process id")?;
+    let handle = pidfd_open(daemon, PidfdFlags::empty());
+    let mut watchdog = None;
+    let charge = if getppid() == Some(daemon) {
+        let handle = handle.context("guard: a handle on the daemon")?;
+        let armed = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
+        watchdog = armed.context("guard: the watchdog")?;
+        match watch(settings.hung_after, &mut watchdog)? {
+            End::Dismissed => {
+                disarm(watchdog);
+                return Ok(());
+            }
+            End::Silent(charge) => {
+                // It may be dead already.
+                let _ = pidfd_send_signal(&handle, Signal::KILL);
+                wait_until_gone(handle.as_fd())?;
+                charge
+            }
+        }
+    } else {
+        // The daemon died before the guard came up, holding nothing. Its pid may be reused by now.
+        Charge::default()
+    };
+    finish(gate.as_mut(), identity, &charge, &services, watchdog)
+}
+
+fn disarm(watchdog: Option<Watchdog>) {
+    watchdog.into_iter().for_each(Watchdog::disarm);
+}
+
+/// The daemon counts as hung after this many poll timeouts in a row. A clock would not do: after a
+/// pause of the whole machine, such as a VM migration, it shows a long silence. Counted this way,
+/// the pause costs one timeout, and the daemon has the others to beat again.
+const LOOKS: u32 = 8;
+
+enum End {
+    /// The daemon stopped in good order.
+    Dismissed,
+    Silent(Charge),
+}
+
+/// Reads lines until they say goodbye, end, or stop coming. Feeds the watchdog until then.
+fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Result<End> {
+    let mut stdin = std::io::stdin().lock();
+    let mut buffer: Vec<u8> = Vec::new();
+    let mut chunk = vec![0_u8; 64 * 1024];
+    let mut charge = Charge::default();
+    let mut look = poll_timeout(hung_after)?;
+    let mut in_vain = 0;
+    loop {
+        watchdog.iter_mut().for_each(Watchdog::feed);
+        let mut fds = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)];
+        match poll(&mut fds, look) {
+            Ok(0) => {
+                in_vain += 1;
+                if in_vain == LOOKS {
+                    return Ok(End::Silent(charge));
+                }
+                continue;
+            }
+            Ok(_) => in_vain = 0,
+            Err(nix::errno::Errno::EINTR) => continue,
+            Err(error) => bail!("guard: poll: {error}"),
+        }
+        let read = stdin.read(&mut chunk).context("guard: reading beats")?;
+        if read == 0 {
+            return Ok(End::Silent(charge));
+        }
+        buffer.extend_from_slice(&chunk[..read]);
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = buffer.drain(..=end).collect();
+            match serde_json::from_slice(&line).context("guard: a line of the daemon's")? {
+                Line::Beat => {}
+                Line::HungAfter(silence) => look = poll_timeout(silence)?,
+                Line::Vips(vips) => charge.vips = vips,
+                Line::Leases(leases) => charge.leases = leases,
+                Line::Farewells(farewells) => charge.farewells = farewells,
+                Line::Goodbye => return Ok(End::Dismissed),
+            }
+        }
+    }
+}
+
+fn poll_timeout(hung_after: Duration) -> anyhow::Result<PollTimeout> {
+    let millis = hung_after.as_micros().div_ceil(u128::from(LOOKS) * 1000);
+    PollTimeout::try_from(millis).context("guard: --hung-after is too long")
+}
+
+fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
+    let mut fds = [PollFd::new(handle, PollFlags::POLLIN)];
+    loop {
+        match poll(&mut fds, PollTimeout::NONE) {
+            Ok(_) => return Ok(()),
+            Err(nix::errno::Errno::EINTR) => {}
+            Err(error) => bail!("guard: waiting for the daemon's end: {error}"),
+        }
+    }
+}
+
+/// Cleans up after the dead daemon. Logs only at the end: the log's reader may be what is stuck.
+///
+/// The watchdog stays armed until this machine answers for no VIP.
+fn finish(
+    gate: Option<&mut Gate>,
+    identity: Identity,
+    charge: &Charge,
+    services: &Path,
+    watchdog: Option<Watchdog>,
+) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let told = match gate {
+            // A witness has no addresses and no leases.
+            None if charge.vips.is_empty() && charge.leases.held.is_empty() => {
+                disarm(watchdog);
+                report::tell_peers(identity, charge).await
+            }
+            None => {
+                unbind(None, charge).await?;
+                disarm(watchdog);
+                clear(services)?;
+                say_farewell(&charge.farewells);
+                report::tell_peers(identity, charge).await
+            }
+            Some(gate) => {
+                gate.close_all().context("guard: closing the fence")?;
+                disarm(watchdog);
+                say_farewell(&charge.farewells);
+                // The fence is closed, so release first: unbinding may be slow.
+                let told = report::tell_peers(identity, charge).await;
+                unbind(Some(gate), charge).await?;
+                clear(services)?;
+                told
+            }
+        };
+        tracing::warn!(
+            leases = charge.leases.held.len(),
+            "the daemon was gone or hung: finished it"
+        );
+        for (peer, outcome) in told {
+            match outcome {
+                Ok(()) => tracing::info!(member = %peer, "told of the daemon's end"),
+                Err(error) => {
+                    tracing::warn!(member = %peer, %error, "could not be told of the daemon's end");
+                }
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Sends adverts of priority 0, so that plain VRRP routers need not wait for their timeout.
+fn say_farewell(farewells: &[Farewell]) {
+    let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    // Without a socket, those routers fall back on their timeout.
+    let Ok(mut transmitter) = Transmitter::open() else { return };
+    for one in farewells {
+        let advert = one.advert(unix);
+        let _ = transmitter.send(&one.interface, one.source, &one.to, &advert, one.manner());
+    }
+}
+
+async fn unbind(gate: Option<&mut Gate>, charge: &Charge) -> anyhow::Result<()> {
+    leasehold_dataplane::strip(gate, &charge.vips).await.context("guard: unbinding addresses")?;
+    Ok(())
+}
+
+/// Virtual servers go last: no client reaches them any more, and the disk may be what is stuck.
+fn clear(services: &Path) -> anyhow::Result<()> {
+    leasehold_dataplane::clear(services).context("guard: removing virtual servers")
+}
+
+fn ignore_termination() -> anyhow::Result<()> {
+    use nix::sys::signal::{SigSet, Signal};
+    // Blocked, not ignored: no handler, so nothing unsafe.
+    let mut set = SigSet::empty();
+    set.add(Signal::SIGTERM);
+    set.add(Signal::SIGINT);
+    set.add(Signal::SIGHUP);
+    set.thread_block().context("guard: blocking signals")
+}

@@ -1,0 +1,153 @@
+//! The daemon's end of the pipe to its guard.
+
+use std::collections::BTreeSet;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use leasehold_model::{BootNanos, NodeId, Zoned};
+use leasehold_raft::Peer;
+use leasehold_raft::lease::Timing;
+use leasehold_raft::state::{Member, State};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+
+use super::Settings;
+use super::message::{Leases, Line};
+use crate::director::adverts::Farewell;
+
+/// Room for the leases of every group at once: a write never waits for the guard.
+const PIPE_BYTES: i32 = 1 << 20;
+
+pub(crate) struct GuardPipe {
+    node: NodeId,
+    pipe: OwnedFd,
+    told: Told,
+    /// When a beat was last written.
+    beaten: BootNanos,
+    /// Bytes that did not fit into the pipe yet.
+    pending: Vec<u8>,
+}
+
+/// What the guard knows already.
+#[derive(Default)]
+struct Told {
+    hung_after: Duration,
+    vips: Arc<BTreeSet<Zoned>>,
+    leases: Leases,
+    /// The log index that `leases` reflects.
+    applied: u64,
+    farewells: Arc<Vec<Farewell>>,
+}
+
+/// Starts the guard. Returns the pipe, for the lease thread, and the child process to wait for.
+pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardPipe, Child)> {
+    let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).context("guard: pipe")?;
+    fcntl(&write, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context("guard: pipe flags")?;
+    // Where the limit for pipes is lower, long lines just take several beats.
+    let _ = fcntl(&write, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES));
+    let program = std::env::current_exe().context("guard: this program's path")?;
+    let mut command = Command::new(program);
+    command.arg("guard").arg("--data-dir").arg(&settings.data_dir);
+    command.arg("--daemon").arg(std::process::id().to_string());
+    command.arg("--hung-after-ms").arg(settings.hung_after.as_millis().to_string());
+    if let Some(pin_dir) = &settings.pin_dir {
+        command.arg("--pin-dir").arg(pin_dir);
+    }
+    if let Some(watchdog) = &settings.watchdog {
+        command.arg("--watchdog").arg(watchdog);
+    }
+    command.args(crate::support::priority::is_real_time().then_some("--real-time"));
+    command.envs(crate::support::log::environment());
+    command.stdin(Stdio::from(read)).stdout(Stdio::null());
+    let child = command.spawn().context("starting the guard")?;
+    let told = Told { hung_after: settings.hung_after, ..Told::default() };
+    let beaten = BootNanos::default();
+    Ok((GuardPipe { node, pipe: write, told, beaten, pending: Vec::new() }, child))
+}
+
+impl GuardPipe {
+    /// Sends the parts of the guard's charge that changed.
+    pub(crate) fn charge(
+        &mut self,
+        state: &State,
+        vips: &Arc<BTreeSet<Zoned>>,
+        leading: bool,
+        farewells: Arc<Vec<Farewell>>,
+    ) {
+        // VIPs first: the guard must not release a lease whose addresses it would leave bound.
+        if !Arc::ptr_eq(&self.told.vips, vips) {
+            self.told.vips = vips.clone();
+            self.write(&Line::Vips(vips.iter().map(|vip| vip.address).collect()));
+        }
+        if (self.told.applied, self.told.leases.leading) != (state.applied, leading) {
+            self.told.applied = state.applied;
+            let mine = state.leases.iter().filter(|(_, lease)| lease.holder == Some(self.node));
+            let held = mine.map(|(group, lease)| (*group, lease.epoch)).collect();
+            let others = state.members.iter().filter(|(id, _)| **id != self.node);
+            let peer = |member: &Member| Peer {
+                name: member.name.clone(),
+                address: member.address.clone(),
+            };
+            let peers = others.map(|(id, member)| (*id, peer(member))).collect();
+            let leases = Leases { held, leading, peers };
+            if leases != self.told.leases {
+                self.told.leases = leases.clone();
+                self.write(&Line::Leases(leases));
+            }
+        }
+        if !Arc::ptr_eq(&self.told.farewells, &farewells) {
+            self.told.farewells = farewells.clone();
+            self.write(&Line::Farewells(farewells));
+        }
+    }
+
+    /// Tells the guard how long to wait for a beat, if `timing` changes that.
+    pub(crate) fn follow(&mut self, timing: &Timing) {
+        let hung_after = super::hung_after(timing);
+        if std::mem::replace(&mut self.told.hung_after, hung_after) != hung_after {
+            self.write(&Line::HungAfter(hung_after));
+        }
+    }
+
+    /// When a beat was last written.
+    pub(crate) fn beaten(&self) -> BootNanos {
+        self.beaten
+    }
+
+    /// Sends a heartbeat, unless the last was sent less than `apart` ago.
+    pub(crate) fn beat(&mut self, now: BootNanos, apart: Duration) {
+        if now >= self.beaten.after(apart) {
+            self.write(&Line::Beat);
+            self.beaten = now;
+        }
+    }
+
+    /// The daemon has cleaned up after itself.
+    pub(crate) fn goodbye(&mut self) {
+        self.write(&Line::Goodbye);
+    }
+
+    fn write(&mut self, line: &Line) {
+        if self.pending.is_empty() || *line != Line::Beat {
+            // A line is made of strings and numbers: it always encodes.
+            self.pending.extend(serde_json::to_vec(line).unwrap_or_default());
+            self.pending.push(b'\n');
+        }
+        while !self.pending.is_empty() {
+            match nix::unistd::write(&self.pipe, &self.pending) {
+                Ok(written) => drop(self.pending.drain(..written)),
+                Err(nix::errno::Errno::EINTR) => {}
+                // Full: the next write retries. Or the guard is gone, which ends the daemon.
+                Err(_) => return,
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for GuardPipe {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GuardPipe").field("pipe", &self.pipe.as_raw_fd()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,77 @@
+//! Tells the peers that this node's daemon is dead.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::anyhow;
+use leasehold_model::NodeId;
+use leasehold_node_lease::lease_name;
+use leasehold_proto::peer::DaemonDiedRequest;
+use leasehold_proto::peer::lease_client::LeaseClient;
+use leasehold_raft::Peer;
+use leasehold_raft::identity::Identity;
+use tokio::task::JoinSet;
+
+use super::message::Charge;
+use crate::member::dial::{Dialer, read_sources};
+
+/// After this, the cluster has noticed by itself.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// A peer that is up answers a handshake within this.
+const HANDSHAKE: Duration = Duration::from_millis(200);
+
+/// The result of the call to each peer, by name.
+pub(super) type Told = Vec<(String, anyhow::Result<()>)>;
+
+/// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
+/// stand for election at once, which saves the election timeout.
+pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
+    // The VIPs are still bound, behind a closed fence: a connection from one would get nowhere.
+    let sources = read_sources(|one| charge.vips.contains(&one.address));
+    let sources = tokio::time::timeout(HANDSHAKE, sources).await.unwrap_or_default();
+    let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
+    let mut calls = JoinSet::new();
+    // True once a peer was asked to stand for election, or if no election is needed.
+    let asked = Arc::new(AtomicBool::new(!charge.leases.leading));
+    for (node, Peer { name, address }) in charge.leases.peers.iter().cloned() {
+        let request = DaemonDiedRequest {
+            node: dialer.identity.node().0,
+            released: charge.leases.held.iter().copied().map(lease_name).collect(),
+            was_leader: charge.leases.leading,
+            stand_for_election: false,
+        };
+        let call = tell(dialer.clone(), node, address, request, asked.clone());
+        calls.spawn(async move { (name, call.await) });
+    }
+    let mut told = Told::new();
+    let all = async {
+        while let Some(done) = calls.join_next().await {
+            told.extend(done.ok());
+        }
+    };
+    let _ = tokio::time::timeout(LIMIT, all).await;
+    for (_, peer) in &charge.leases.peers {
+        let silent = || Err(anyhow!("no answer within {LIMIT:?}"));
+        if !told.iter().any(|(one, _)| *one == peer.name) {
+            told.push((peer.name.clone(), silent()));
+        }
+    }
+    told
+}
+
+async fn tell(
+    dialer: Arc<Dialer>,
+    peer: NodeId,
+    address: String,
+    mut request: DaemonDiedRequest,
+    asked: Arc<AtomicBool>,
+) -> anyhow::Result<()> {
+    let channel = dialer.open(peer, &address, HANDSHAKE / 2);
+    let channel = tokio::time::timeout(HANDSHAKE, channel).await??;
+    // Only the first peer to connect stands for election.
+    request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
+    LeaseClient::new(channel).daemon_died(request).await?;
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! `MISC_CHECK`: a health check by the exit status of an operator's program.
+//!
+//! As in keepalived, status 0 passes and any other fails. With `misc_dynamic`, 2 to 255 pass too
+//! and set the real server's weight to the status minus 2; 0 restores the configured weight. Death
+//! by a signal or a timeout fails. The program gets no extra arguments or variables. If it can't be
+//! started, that is this machine's fault and not the real server's: keepalived drops such a check
+//! when it reads its configuration.
+
+use std::time::Duration;
+
+use leasehold_dataplane::checker::Effect;
+use leasehold_model::{Alerts, MiscCheck};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::method::Outcome;
+use crate::director::script::{Ended, Job, Leftover, Turn, WordsError, run_check};
+
+/// Limits concurrent starts. Not shared, so that starts that hang here delay no other scripts.
+static STARTING: Semaphore = Semaphore::const_new(64);
+
+/// Limits the programs that run at once. A check waits for a permit for up to its timeout, and then
+/// has its full timeout to run. An unkillable program gives its permit back, or other checks would
+/// wait for it for ever.
+static RUNNING: Semaphore = Semaphore::const_new(RUN);
+const RUN: usize = 256;
+
+/// The program of one check, to be run again and again.
+pub(super) struct Program {
+    job: Result<Job, WordsError>,
+    dynamic: bool,
+    running: &'static Semaphore,
+    /// The previous run and its outcome, if it could not be killed. No new run starts beside it.
+    left: Option<(Leftover, Outcome)>,
+}
+
+impl Program {
+    /// `delay_loop_ms`, the check's interval, is the default timeout.
+    pub(super) fn new(check: &MiscCheck, delay_loop_ms: u32, alerts: &Alerts) -> Self {
+        let limit = check.timeout_ms.unwrap_or(delay_loop_ms).max(1);
+        let limit = Duration::from_millis(u64::from(limit));
+        let job = Job::new(&check.script, alerts, Vec::new(), limit);
+        Self { job, dynamic: check.dynamic, running: &RUNNING, left: None }
+    }
+
+    /// Runs the program once, until it exits or times out. Dropping the future kills it.
+    pub(super) async fn ask(&mut self) -> Outcome {
+        let job = match &self.job {
+            Ok(job) => job.clone(),
+            Err(error) => return Outcome::Unknown(error.to_string()),
+        };
+        if let Some((left, outcome)) = &mut self.left {
+            if timeout(job.timeout, left).await.is_err() {
+                return outcome.clone();
+            }
+            self.left = None;
+        }
+        let Ok(permit) = timeout(job.timeout, self.running.acquire()).await else {
+            return Outcome::Unknown(format!("{RUN} programs run already, and none has ended"));
+        };
+        let Turn { ended, details, left } = run_check(job, &STARTING).await;
+        drop(permit);
+        let outcome = match judge(ended, self.dynamic) {
+            Outcome::Failed(why) => Outcome::Failed(why + &details),
+            other @ (Outcome::Passed(_) | Outcome::Unknown(_)) => other,
+        };
+        self.left = left.map(|left| (left, outcome.clone()));
+        outcome
+    }
+}
+
+fn judge(ended: Ended, dynamic: bool) -> Outcome {
+    match &ended {
+        Ended::Exited(0) => Outcome::Passed(Effect::None),
+        Ended::Exited(status) => {
+            match u8::try_from(*status).ok().and_then(|one| one.checked_sub(2)) {
+                Some(weight) if dynamic => Outcome::Passed(Effect::Set(weight.into())),
+                Some(_) | None => Outcome::Failed(ended.to_string()),
+            }
+        }
+        Ended::Signalled(_) | Ended::TimedOut => Outcome::Failed(ended.to_string()),
+        Ended::NotStarted(_) | Ended::Unusable(_) => Outcome::Unknown(ended.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,231 @@
+//! The health thread. Every director checks all real servers, whichever leases it holds.
+//!
+//! So a new holder has results at once. Nothing here can hold up a lease: probes are tasks of this
+//! thread alone, programs are separate processes, and the tracking thread reads the files.
+
+mod checks;
+mod file;
+mod method;
+mod misc;
+pub(crate) mod sight;
+mod telling;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::Context;
+use leasehold_dataplane::Sources;
+use leasehold_dataplane::checker::{Health, suspended};
+use leasehold_dataplane::fence::boot_now;
+use leasehold_model::{
+    Config, GroupId, NodeId, Overrides, RealName, VirtualServer, overridden_since,
+};
+use leasehold_node_core::member::OpenLeases;
+use leasehold_raft::state::State;
+use tokio::sync::{mpsc, watch};
+
+use crate::director::notify::ServerChangeSender;
+use crate::director::tracking::Numbers;
+use crate::support::paced::Paced;
+use crate::support::wake;
+use checks::{Checks, Heard};
+use sight::Reasons;
+use telling::{Look, Telling};
+
+/// The most probes at once. Each needs a socket, and the daemon needs some for itself.
+pub(crate) const AT_ONCE: usize = 4096;
+
+/// The capacity of the result queue. When it is full, checks delay their next probe.
+const ANSWERS: usize = 1024;
+
+pub(crate) struct Inputs {
+    pub(crate) node: NodeId,
+    pub(crate) state: Paced<Arc<State>>,
+    /// With `ha_suspend` only the holder checks; with `omega` it notifies when its lease ends.
+    pub(crate) open: watch::Receiver<OpenLeases>,
+    /// The numbers in tracked files.
+    pub(crate) numbers: watch::Receiver<Numbers>,
+    pub(crate) health: watch::Sender<Health>,
+    pub(crate) reasons: watch::Sender<Reasons>,
+    pub(crate) sources: Sources,
+    /// How many sockets the checks may have open at once.
+    pub(crate) sockets: usize,
+    /// To the notify thread.
+    pub(crate) server_changes: ServerChangeSender,
+}
+
+/// Runs until the daemon drops the other ends.
+pub(crate) async fn run(inputs: Inputs) {
+    let (tell, mut told) = mpsc::channel(ANSWERS);
+    let Inputs {
+        mut state,
+        mut open,
+        numbers,
+        health,
+        reasons,
+        sources,
+        sockets,
+        server_changes,
+        ..
+    } = inputs;
+    let mut thread = Thread {
+        node: inputs.node,
+        checks: Checks::new(tell, numbers, sources, sockets),
+        config: Arc::default(),
+        overrides: Arc::default(),
+        groups: Arc::default(),
+        telling: Telling::new(server_changes),
+        health,
+        reasons,
+    };
+    loop {
+        let held_until = thread.health.borrow().poll_timeout();
+        // Leases come first, because a notification carries the epoch that is open at the time.
+        // Check results come last, because a steady stream of them would starve the rest.
+        tokio::select! {
+            biased;
+            changed = open.changed() => {
+                if changed.is_err() {
+                    // The lease thread has ended: nothing is served here any more.
+                    return thread.handle_open(&OpenLeases::new());
+                }
+                let open = open.borrow_and_update().clone();
+                thread.handle_open(&open);
+            }
+            changed = state.changed() => {
+                if changed.is_err() { return }
+                let state = state.borrow_and_update().clone();
+                thread.handle_state(&state);
+            }
+            () = wake::at_boot(held_until) => thread.let_go(),
+            Some(heard) = told.recv() => thread.hear(heard),
+        }
+    }
+}
+
+struct Thread {
+    node: NodeId,
+    checks: Checks,
+    config: Arc<Config>,
+    overrides: Arc<Overrides>,
+    groups: Arc<BTreeMap<String, GroupId>>,
+    telling: Telling,
+    health: watch::Sender<Health>,
+    reasons: watch::Sender<Reasons>,
+}
+
+impl Thread {
+    fn handle_state(&mut self, state: &State) {
+        let overrides = std::mem::replace(&mut self.overrides, state.overrides.clone());
+        // A director gets its shares when it is admitted, under the configuration in force.
+        let is_admitted = !state.shares.is_empty() && self.groups != state.groups_at(self.node);
+        if is_admitted || !Arc::ptr_eq(&self.config, &state.config) {
+            self.handle_config(state);
+        }
+        if overrides != self.overrides {
+            let names: BTreeSet<_> = overridden_since(&self.overrides, &overrides).collect();
+            let excerpt = self.config.excerpt(&names);
+            self.health.send_modify(|health| health.handle_overrides(&excerpt, &self.overrides));
+            self.tell_of(&excerpt);
+        }
+    }
+
+    /// Follows the virtual servers that a new configuration affects, and visits no others.
+    fn handle_config(&mut self, state: &State) {
+        let mut names = state.config.affected_since(&self.config);
+        let groups = state.groups_at(self.node);
+        if self.groups != groups {
+            names.extend(state.config.virtual_servers.iter().map(VirtualServer::key));
+        }
+        (self.config, self.groups) = (state.config.clone(), groups);
+        let excerpt = self.config.excerpt(&names);
+        let removed = names.iter().filter(|name| excerpt.virtual_servers.get(name).is_none());
+        let removed = removed.cloned().collect();
+
+        self.checks.follow(&names, &excerpt);
+        let paused = suspended(&excerpt, &self.groups, &self.telling.open());
+        self.checks.suspend(&names, &paused);
+        let findings = self.checks.findings(&excerpt);
+        self.reasons.send_modify(|all| {
+            for name in &names {
+                let is_gone = |real: &RealName, _: &mut _| {
+                    !findings.contains_key(&(name.clone(), real.address))
+                };
+                all.extract_if(RealName::all_of(name), is_gone).for_each(drop);
+            }
+        });
+        self.health.send_modify(|health| {
+            health.handle_removed(&removed);
+            health.handle_config(&excerpt, &findings, &self.overrides, boot_now());
+        });
+        self.telling.handle_removed(&removed);
+        self.telling.handle_config(&excerpt, &self.groups);
+        self.tell_of(&excerpt);
+    }
+
+    fn handle_open(&mut self, open: &OpenLeases) {
+        if self.tell(|telling, look| telling.handle_open(look, open)) {
+            let pausing = self.config.virtual_servers.iter().filter(|one| one.ha_suspend);
+            let paused = suspended(&self.config, &self.groups, &self.telling.open());
+            self.checks.suspend(&pausing.map(VirtualServer::key).collect(), &paused);
+        }
+    }
+
+    fn tell_of(&mut self, excerpt: &Config) {
+        self.tell(|telling, look| telling.look(Look { config: excerpt, ..look }));
+    }
+
+    fn tell<T>(&mut self, tell: impl FnOnce(&mut Telling, Look<'_>) -> T) -> T {
+        let (health, reasons) = (self.health.borrow(), self.reasons.borrow());
+        let look = Look {
+            config: &self.config,
+            groups: &self.groups,
+            health: &health,
+            overrides: &self.overrides,
+            reasons: &reasons,
+        };
+        tell(&mut self.telling, look)
+    }
+
+    fn hear(&mut self, heard: Heard) {
+        let why = heard.why.clone();
+        let Some(name) = self.checks.hear(heard) else { return };
+        let config = self.config.clone();
+        let Some((server, real)) = config.real_server(&name) else { return };
+        // Publish the reason first: a reader that sees the verdict looks the reason up.
+        if let Some(why) = why {
+            self.reasons.send_modify(|all| drop(all.insert(name, why)));
+        }
+        let finding = self.checks.finding(server, real);
+        let changed = self.health.send_if_modified(|health| {
+            health.handle_finding(server, real, finding, &self.overrides, boot_now())
+        });
+        if changed {
+            self.tell(|telling, look| telling.look_at_one(look, server, real));
+        }
+    }
+
+    /// Judges the real servers again whose hold-down time is over.
+    fn let_go(&mut self) {
+        let mut names = BTreeSet::new();
+        self.health.send_if_modified(|health| {
+            names = health.handle_timeout(&self.config, &self.overrides, boot_now());
+            !names.is_empty()
+        });
+        self.tell_of(&self.config.excerpt(&names));
+    }
+}
+
+/// Raises the limit of open files, and returns how many sockets checks may use: a quarter of it.
+pub(crate) fn socket_limit() -> anyhow::Result<usize> {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("the limit of open files")?;
+    let limit = match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
+        Ok(()) => hard,
+        Err(_) => soft,
+    };
+    let quarter = usize::try_from(limit / 4).unwrap_or(usize::MAX);
+    Ok(quarter.clamp(1, AT_ONCE))
+}

@@ -1,0 +1,180 @@
+//! Passes each change of a real server or a quorum from the health thread to the notify thread,
+//! through a queue that never blocks the sender.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_dataplane::checker::{
+    Cause, Event, Facts, Health, Name, Reporter, Standing, Subject, served,
+};
+use leasehold_model::{Config, Epoch, GroupId, Overrides, RealName, RealServer, VirtualServer};
+use leasehold_node_core::member::OpenLeases;
+
+use super::sight::Reasons;
+use crate::director::notify::{ServerChange, ServerChangeSender};
+
+pub(super) struct Telling {
+    reporter: Reporter,
+    server_changes: ServerChangeSender,
+    /// The virtual servers that this node serves.
+    served: BTreeSet<Name>,
+    /// The groups whose holders serve each virtual server.
+    homes: BTreeMap<Name, BTreeSet<GroupId>>,
+    /// The epochs of the leases that are open here.
+    open: BTreeMap<GroupId, Epoch>,
+    /// The epoch under which each virtual server was served at the last `look`. Events still need
+    /// it after the lease has ended or the server has left the configuration.
+    served_by: BTreeMap<Name, Epoch>,
+}
+
+/// The current facts from which events are derived.
+#[derive(Clone, Copy)]
+pub(super) struct Look<'a> {
+    pub(super) config: &'a Config,
+    pub(super) groups: &'a BTreeMap<String, GroupId>,
+    pub(super) health: &'a Health,
+    pub(super) overrides: &'a Overrides,
+    pub(super) reasons: &'a Reasons,
+}
+
+impl Telling {
+    pub(super) fn new(server_changes: ServerChangeSender) -> Self {
+        Self {
+            reporter: Reporter::default(),
+            server_changes,
+            served: BTreeSet::new(),
+            homes: BTreeMap::new(),
+            open: BTreeMap::new(),
+            served_by: BTreeMap::new(),
+        }
+    }
+
+    /// Sends the last events of virtual servers that have left the configuration.
+    pub(super) fn handle_removed(&mut self, names: &BTreeSet<Name>) {
+        self.reporter.handle_removed(names);
+        self.tell(&Reasons::new());
+        for name in names {
+            self.homes.remove(name);
+            self.served.remove(name);
+            self.served_by.remove(name);
+        }
+    }
+
+    /// The virtual servers of this excerpt, or the groups of their instances, have changed.
+    pub(super) fn handle_config(&mut self, config: &Config, groups: &BTreeMap<String, GroupId>) {
+        let homes = config.homes();
+        for server in &config.virtual_servers {
+            let mine = homes.of_server(server).into_iter().filter_map(|(_, home)| home);
+            let mine = mine.filter_map(|home| groups.get(home)).copied().collect();
+            self.homes.insert(server.key(), mine);
+            self.served.remove(&server.key());
+        }
+        self.served.extend(served(config, groups, &self.open()));
+    }
+
+    /// Sends the events that follow if the open leases or their epochs have changed. True if so.
+    pub(super) fn handle_open(&mut self, look: Look<'_>, open: &OpenLeases) -> bool {
+        let open: BTreeMap<_, _> =
+            open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
+        // Mostly it is the deadlines that moved.
+        if self.open == open {
+            return false;
+        }
+        // A new epoch means that the old lease ended unseen: send the events of that end first.
+        let same =
+            |group: &GroupId, epoch: &Epoch| self.open.get(group).is_none_or(|one| one == epoch);
+        let lasting: BTreeMap<_, _> = open
+            .iter()
+            .filter(|(group, epoch)| same(group, epoch))
+            .map(|(group, epoch)| (*group, *epoch))
+            .collect();
+        if lasting.len() < open.len() {
+            self.follow_open(look, lasting);
+        }
+        self.follow_open(look, open);
+        true
+    }
+
+    fn follow_open(&mut self, look: Look<'_>, open: BTreeMap<GroupId, Epoch>) {
+        self.open = open;
+        self.served = served(look.config, look.groups, &self.open());
+        self.look(look);
+    }
+
+    /// The groups whose leases are open here.
+    pub(super) fn open(&self) -> BTreeSet<GroupId> {
+        self.open.keys().copied().collect()
+    }
+
+    /// Sends an event for every change of the virtual servers of `look.config`.
+    pub(super) fn look(&mut self, look: Look<'_>) {
+        self.reporter.handle_facts(&facts(look, &self.served));
+        self.tell(look.reasons);
+        for name in look.config.virtual_servers.iter().map(VirtualServer::key) {
+            match self.open_epoch(&name) {
+                Some(epoch) => self.served_by.insert(name, epoch),
+                None => self.served_by.remove(&name),
+            };
+        }
+    }
+
+    /// Like `look`, for one real server and its virtual server's quorum.
+    pub(super) fn look_at_one(
+        &mut self,
+        look: Look<'_>,
+        server: &VirtualServer,
+        real: &RealServer,
+    ) {
+        self.reporter.handle_real_server(&facts(look, &self.served), server, real);
+        self.tell(look.reasons);
+    }
+
+    fn tell(&mut self, reasons: &Reasons) {
+        while let Some(event) = self.reporter.poll_event() {
+            let (cause, epoch) = (cause(&event, reasons), self.epoch(&event));
+            self.server_changes.push(ServerChange::new(event, cause, epoch));
+        }
+    }
+
+    /// The epoch under which the event's virtual server is served here, or just was; else 0.
+    fn epoch(&self, event: &Event) -> Epoch {
+        let epoch = match event.cause {
+            Cause::GivenUp | Cause::Removed => self.served_by.get(&event.server).copied(),
+            Cause::Standing(_) | Cause::Began | Cause::Quorum => self.open_epoch(&event.server),
+        };
+        epoch.unwrap_or_default()
+    }
+
+    /// The highest epoch of the open leases that serve this virtual server, if any.
+    fn open_epoch(&self, name: &Name) -> Option<Epoch> {
+        let homes = self.homes.get(name).into_iter().flatten();
+        homes.filter_map(|group| self.open.get(group)).copied().max()
+    }
+}
+
+fn facts<'a>(look: Look<'a>, served: &'a BTreeSet<Name>) -> Facts<'a> {
+    let Look { config, health, overrides, .. } = look;
+    Facts { config, health, overrides, served }
+}
+
+/// The event's cause as text, with the reason if a health check failed.
+fn cause(event: &Event, reasons: &Reasons) -> String {
+    let said = match (event.cause, event.subject) {
+        (Cause::Standing(Standing::Failed), Subject::RealServer(address)) => {
+            let (service, protocol) = event.server.clone();
+            reasons.get(&RealName { service, protocol, address })
+        }
+        (Cause::Standing(_), Subject::RealServer(_))
+        | (
+            Cause::Began | Cause::Quorum | Cause::Removed | Cause::GivenUp,
+            Subject::RealServer(_),
+        )
+        | (_, Subject::VirtualServer) => None,
+    };
+    match said {
+        Some(why) => format!("{}: {why}", event.cause),
+        None => event.cause.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,473 @@
+//! The kernel thread: reconciles addresses with the desired state, and announces them.
+//!
+//! It is level-triggered: every pass compares the desired with the actual state, so a missed event
+//! does no harm. It may be slow, since the fence, which it never opens, decides what answers.
+
+mod ability;
+mod aftercare;
+mod claims;
+mod clearance;
+mod fence_repairs;
+mod hold;
+pub(crate) mod lifetime;
+mod lookout;
+mod neighbours;
+mod obstacles;
+mod refresh;
+mod routed;
+mod routing;
+mod shared;
+mod transit;
+mod unable;
+mod way_home;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::{Fence, boot_now};
+use leasehold_dataplane::links::Link;
+use leasehold_dataplane::plan::{Announcements, Binding};
+use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
+use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
+use leasehold_node_core::displacements::Displacements;
+use leasehold_node_core::member::{Desired, OpenLeases, places};
+use leasehold_node_core::other_clusters::Clearance;
+use leasehold_node_lease::holding::Order;
+use leasehold_raft::lease::Timing;
+use leasehold_raft::state::{State, What};
+use tokio::sync::{mpsc, watch};
+
+use crate::member::events::Reporter;
+use crate::support::thread::die;
+use crate::support::wake;
+use aftercare::Aftercare;
+use claims::Claims;
+use hold::Hold;
+use lookout::Lookout;
+use neighbours::{announced, taken};
+use routing::Router;
+use transit::JustUnbound;
+use unable::Unable;
+
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
+
+/// How often to scan for other nodes' fences; no event announces them.
+const OTHERS_EVERY: Duration = Duration::from_secs(5);
+
+/// The thread's settings and channels.
+pub(crate) struct Inputs {
+    /// This director's name in the configuration.
+    pub(crate) name: String,
+    pub(crate) state: watch::Receiver<Arc<State>>,
+    pub(crate) desired: watch::Receiver<Desired>,
+    pub(crate) programmed: watch::Sender<u64>,
+    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) orders: mpsc::Sender<Order>,
+    pub(crate) fence: Option<Fence>,
+    /// Where that is pinned.
+    pub(crate) pin_dir: Option<PathBuf>,
+    /// The leases' deadlines. Present only with `--fence address-lifetime`.
+    pub(crate) open: Option<watch::Receiver<OpenLeases>>,
+    /// The last serial of `desired` whose services are in the kernel, or have failed.
+    pub(crate) services_ready: watch::Receiver<u64>,
+    pub(crate) clearance: watch::Receiver<Clearance>,
+    /// Instances to announce again, because neighbours may have learned another router's MAC.
+    pub(crate) reannounce: mpsc::Receiver<String>,
+    /// The groups that may have addresses on an interface here.
+    pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
+    /// The VIPs that another program on this machine has bound.
+    pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
+    /// Until the log changes it.
+    pub(crate) timing: Timing,
+    pub(crate) sources: Sources,
+    pub(crate) reporter: Reporter,
+}
+
+/// Runs until the lease thread ends.
+pub(crate) async fn run(inputs: Inputs) {
+    let thread = KernelThread::open(inputs);
+    let mut thread = thread.unwrap_or_else(|error| die(&format!("no netlink: {error}")));
+    if let Err(error) = thread.run().await {
+        die(&format!("the kernel can't be driven: {error:#}"));
+    }
+    if let Err(error) = thread.leave_in_transit().await {
+        tracing::warn!(%error, "the VIPs stay blocked here until `leasehold close --all`");
+    }
+}
+
+struct KernelThread {
+    name: String,
+    kernel: Kernel,
+    router: Router,
+    timing: Timing,
+    /// The bound VIPs whose route should end with their lease: see [`routed`].
+    brief: BTreeSet<Zoned>,
+    state: watch::Receiver<Arc<State>>,
+    desired: watch::Receiver<Desired>,
+    programmed: watch::Sender<u64>,
+    eligibility: watch::Sender<Eligibility>,
+    orders: mpsc::Sender<Order>,
+    open: Option<watch::Receiver<OpenLeases>>,
+    services_ready: watch::Receiver<u64>,
+    clearance: watch::Receiver<Clearance>,
+    reannounce: mpsc::Receiver<String>,
+    bound_groups: watch::Sender<BTreeSet<GroupId>>,
+    claims: Claims,
+    /// What the last pass left bound.
+    bound: BTreeSet<Zoned>,
+    just_unbound: JustUnbound,
+    /// The leases that were open in the last pass.
+    taken: BTreeMap<GroupId, Epoch>,
+    /// The desired state of the last pass, if that carried out all of it.
+    carried_out: Option<Desired>,
+    /// The new addresses that wait for their services.
+    hold: Option<Hold>,
+    /// When this director last told the leader that a group's services were late.
+    reported_late: BTreeMap<GroupId, tokio::time::Instant>,
+    announcements: Announcements,
+    /// Instances that could not be served, or have to be tried first.
+    unable: Unable,
+    /// The configuration last checked for obstacles. `None` until the first one is known.
+    judged: Option<Arc<Config>>,
+    /// The interfaces as they were last seen.
+    links: BTreeMap<String, Link>,
+    /// See [`obstacles::Machine`]. Kept up to date only while an IPv4 VIP is shared.
+    answers_arp_on: Option<String>,
+    /// The indices of the interfaces that had the fence after the last pass.
+    guarded: BTreeSet<u32>,
+    /// The last pass left interfaces for the next to attach the fence to.
+    is_attaching: bool,
+    displacements: Displacements,
+    /// VIPs that other nodes' fences drop, each with a message for the operator.
+    fenced: BTreeMap<Zoned, String>,
+    /// VIPs that are this machine's own addresses as well.
+    own_vips: BTreeSet<IpAddr>,
+    aftercare: Aftercare,
+    reporter: Reporter,
+}
+
+impl KernelThread {
+    /// To be called on the thread itself, and within its runtime.
+    fn open(inputs: Inputs) -> Result<Self, DataplaneError> {
+        let Inputs { desired, programmed, eligibility, orders, .. } = inputs;
+        let Inputs { name, pin_dir, open, services_ready, reannounce, bound, claims, .. } = inputs;
+        let mut kernel = Kernel::open(inputs.fence)?;
+        kernel.sources = inputs.sources;
+        let router = Router::open(&kernel.addresses)?;
+        Ok(Self {
+            name,
+            kernel,
+            router,
+            timing: inputs.timing,
+            brief: BTreeSet::new(),
+            aftercare: Aftercare::new(desired.clone(), pin_dir),
+            state: inputs.state,
+            desired,
+            programmed,
+            eligibility,
+            orders,
+            open,
+            services_ready,
+            clearance: inputs.clearance,
+            reannounce,
+            bound_groups: bound,
+            claims: Claims::new(claims),
+            bound: BTreeSet::new(),
+            just_unbound: JustUnbound::default(),
+            taken: BTreeMap::new(),
+            carried_out: None,
+            hold: None,
+            reported_late: BTreeMap::new(),
+            announcements: Announcements::default(),
+            unable: Unable::default(),
+            judged: None,
+            links: BTreeMap::new(),
+            answers_arp_on: None,
+            guarded: BTreeSet::new(),
+            is_attaching: false,
+            displacements: Displacements::default(),
+            fenced: BTreeMap::new(),
+            own_vips: BTreeSet::new(),
+            reporter: inputs.reporter,
+        })
+    }
+
+    async fn run(&mut self) -> anyhow::Result<()> {
+        let mut changes = Watch::open()?;
+        let mut refresh = tokio::time::interval(REFRESH_EVERY);
+        refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut brief = tokio::time::Instant::now();
+        let mut others = tokio::time::interval(OTHERS_EVERY);
+        others.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut lookout = Lookout::default();
+        // Report untried instances first: with its interfaces up, this node could preempt them.
+        self.tell_ability();
+        self.report_interfaces().await?;
+        let eligibility = self.eligibility.clone();
+        // May block: the test for IPVS runs `modprobe`.
+        tokio::task::spawn_blocking(move || {
+            let ipvs = Some(leasehold_dataplane::ipvs::is_available());
+            eligibility.send_modify(|one| one.ipvs = ipvs);
+        });
+        loop {
+            let (announce, held) =
+                (self.announcements.poll_timeout(), self.hold.as_ref().map(|hold| hold.until));
+            tokio::select! {
+                biased;
+                // Before all other work: an address whose lifetime is not refreshed expires.
+                () = tokio::time::sleep_until(brief), if !self.brief.is_empty() => {
+                    self.refresh(&self.brief).await;
+                    // From now, or slow refreshes would leave no time for anything else.
+                    brief = tokio::time::Instant::now() + self.brief_lifetime() / routed::REFRESHES;
+                }
+                _ = refresh.tick() => {
+                    if self.follow_timing() {
+                        brief = tokio::time::Instant::now();
+                    }
+                    // Covers missed events, and the removal of a tcx link, which sends none.
+                    self.look(true).await?;
+                    self.refresh_in_slices().await?;
+                }
+                changed = self.desired.changed() => {
+                    if changed.is_err() { return Ok(()) }
+                    self.follow().await?;
+                }
+                changed = self.services_ready.changed(), if held.is_some() => {
+                    if changed.is_err() { return Ok(()) }
+                    self.pass().await?;
+                }
+                () = wake::at(held) => self.pass().await?,
+                Ok(()) = self.clearance.changed() => self.look(false).await?,
+                () = wake::at(self.just_unbound.poll_timeout()) => self.pass().await?,
+                changed = renewed(&mut self.open) => {
+                    if changed.is_err() { return Ok(()) }
+                    self.refresh(&self.bound).await;
+                }
+                event = changes.next() => {
+                    lookout.look |= self.claims.ends_with(&event);
+                    let owned = |address: &IpAddr| is_among(&self.desired.borrow().owned, address);
+                    lookout.hear(event, &self.bound, owned);
+                }
+                () = tokio::task::yield_now(), if lookout.look || self.is_attaching => {
+                    let links = std::mem::take(&mut lookout).links;
+                    self.look(links).await?;
+                }
+                () = wake::at(self.unable.poll_timeout()) => self.try_out().await?,
+                _ = others.tick() => self.aftercare.look_for_other_fences(),
+                Some(fenced) = self.aftercare.fenced() => self.handle_fenced(fenced),
+                Some(name) = self.reannounce.recv() => self.doubt(&name),
+                () = wake::at_boot(announce) => self.announce_due().await,
+            }
+        }
+    }
+
+    /// Reconciles, and updates this node's report. `links`: reads the interfaces again first.
+    async fn look(&mut self, links: bool) -> anyhow::Result<()> {
+        let unheard = if links { self.report_interfaces().await? } else { BTreeSet::new() };
+        self.pass().await?;
+        self.tell_ability();
+        // Neighbours on a link that came back may have missed our announcements.
+        let desired = self.desired.borrow().clone();
+        let doubted: Vec<_> =
+            desired.bindings.iter().filter(|one| unheard.contains(&one.interface)).collect();
+        self.announcements
+            .handle_doubt(&announced(&desired.state, &self.name, &doubted), boot_now());
+        Ok(())
+    }
+
+    /// Another router has advertised this instance: schedules new announcements of its VIPs.
+    fn doubt(&mut self, name: &str) {
+        let desired = self.desired.borrow().clone();
+        let Some(instance) = desired.state.config.instances.get(name) else { return };
+        let theirs: BTreeSet<Zoned> = places(instance, &self.name).map(|(_, vip)| vip).collect();
+        let doubted: Vec<_> =
+            desired.bindings.iter().filter(|one| theirs.contains(&one.vip())).collect();
+        self.announcements
+            .handle_doubt(&announced(&desired.state, &self.name, &doubted), boot_now());
+    }
+
+    async fn announce_due(&mut self) {
+        let Desired { bindings, open, .. } = self.desired.borrow().clone();
+        // Without the BPF fence nothing drops a late announcement, so check the lease's time here.
+        let lasting = self.lifetimes(&bindings, &open);
+        let held: BTreeMap<Zoned, &Binding> = bindings
+            .iter()
+            .filter(|one| lasting.contains_key(&one.group) && self.bound.contains(&one.vip()))
+            .map(|one| (one.vip(), one))
+            .collect();
+        let due = self.announcements.take_due(&held.keys().copied().collect(), boot_now());
+        let due: Vec<Binding> = due.iter().map(|vip| held[vip].clone()).collect();
+        self.announce(&due).await;
+    }
+
+    /// Handles a new desired state. Skips the pass if only virtual servers changed, but never while
+    /// a VIP waits to leave the fence: only a pass proves that it is unbound.
+    async fn follow(&mut self) -> anyhow::Result<()> {
+        let serial = {
+            let wishes = self.desired.borrow_and_update();
+            let seen = |done: &Desired| done.serial >= wishes.awaited && done.binds_as(&wishes);
+            self.carried_out.as_ref().is_some_and(seen).then_some(wishes.serial)
+        };
+        match serial {
+            Some(serial) => drop(self.programmed.send_replace(serial)),
+            None => self.pass().await?,
+        }
+        let judged = self.judged.as_ref().map(Arc::as_ptr);
+        if judged != Some(Arc::as_ptr(&self.desired.borrow().state.config)) {
+            self.tell_ability();
+        }
+        Ok(())
+    }
+
+    async fn pass(&mut self) -> anyhow::Result<()> {
+        let whole = self.desired.borrow_and_update().clone();
+        self.carried_out = None;
+        let mut desired = whole.clone();
+        // Publish the groups before binding: a lease may end before this pass does.
+        let wanted: BTreeSet<GroupId> = desired.bindings.iter().map(|one| one.group).collect();
+        self.bound_groups.send_if_modified(|told| {
+            let before = told.len();
+            told.extend(wanted);
+            told.len() != before
+        });
+        self.refuse_shared_on_wire(&mut desired);
+        self.withhold_uncleared(&mut desired);
+        self.hold_back(&mut desired);
+        self.claims.leave(&mut desired, &self.kernel).await;
+        self.router.withdraw(&whole.routing).await;
+        // Macvlans come first, so that the fence is attached before anything is bound to them.
+        let failed = self.router.raise(&whole.macvlans).await;
+        let (stranded, others): (Vec<Binding>, Vec<Binding>) =
+            desired.bindings.into_iter().partition(|one| failed.contains_key(&one.interface));
+        desired.bindings = others;
+        self.give_up(stranded.iter().map(|one| (one, failed[&one.interface].as_str())));
+        let lifetimes = self.lifetimes(&desired.bindings, &desired.open);
+        desired.bindings.retain(|one| lifetimes.contains_key(&one.group));
+        let shortest = lifetimes.values().min().copied().unwrap_or(self.valid_lifetime());
+        let bound = desired.bindings.iter().map(Binding::vip).collect();
+        let before = std::mem::replace(&mut self.bound, bound);
+        self.just_unbound.handle_pass(before.difference(&self.bound));
+        let whole_done = desired.bindings.len() == whole.bindings.len();
+        let was_attaching = std::mem::take(&mut self.is_attaching);
+        let made = self.kernel.reconcile(&desired.bindings, &desired.owned, shortest).await;
+        let whole_done = whole_done && made.is_ok();
+        let added: Vec<Binding> = match made {
+            Ok(report) => {
+                if self.open.is_some() {
+                    // An address that changed groups must not keep its old lease's lifetime.
+                    self.refresh(&self.bound).await;
+                }
+                self.programmed.send_replace(desired.serial);
+                // Only on success: after a failure, old addresses may still be bound.
+                self.bound_groups.send_if_modified(|told| {
+                    let before = told.len();
+                    told.retain(|group| whole.bindings.iter().any(|one| one.group == *group));
+                    told.len() != before
+                });
+                told(&report, &before, &self.reporter);
+                self.report_fence_repairs(&report.fence, was_attaching);
+                self.reconcile_transit(&whole);
+                let bound: BTreeSet<Zoned> = report.bound.into_iter().collect();
+                taken(&desired, &bound, &self.taken)
+            }
+            // The fence already follows a newer desired state, which will trigger another pass.
+            Err(DataplaneError::Unfenced { address, .. }) => {
+                tracing::debug!(%address, "not behind the fence any more");
+                return Ok(());
+            }
+            Err(error) => {
+                self.handle_failure(&error, &whole, &mut desired.bindings).await?;
+                // Announce all that remain: some of them were bound just now.
+                std::mem::take(&mut desired.bindings)
+            }
+        };
+        self.taken.clone_from(&whole.open);
+        self.brief = routed::brief(&whole.bindings, |one| self.is_routed(one));
+        self.announce_taken(added, &desired).await;
+        self.router.lay(&whole.routing, &whole.bindings, &self.bound).await;
+        self.carried_out = whole_done.then_some(whole);
+        Ok(())
+    }
+
+    async fn announce_taken(&mut self, mut added: Vec<Binding>, desired: &Desired) {
+        if added.is_empty() {
+            return;
+        }
+        // A lease may have expired during binding, and only a BPF fence would drop its frames.
+        let lasting = self.lifetimes(&added, &desired.open);
+        added.retain(|binding| lasting.contains_key(&binding.group));
+        self.announce(&added).await;
+        let taken: Vec<_> = added.iter().collect();
+        self.announcements.handle_taken(&announced(&desired.state, &self.name, &taken), boot_now());
+        self.aftercare.begin(&added, &self.links);
+    }
+
+    /// After a failed reconcile: gives up the bindings that are missing, and keeps the rest.
+    async fn handle_failure(
+        &mut self,
+        error: &DataplaneError,
+        whole: &Desired,
+        bindings: &mut Vec<Binding>,
+    ) -> anyhow::Result<()> {
+        let missing = self.missing(bindings).await?;
+        tracing::error!(%error, missing = missing.len(), "addresses can't be served");
+        let why = error.to_string();
+        self.give_up(missing.iter().map(|one| (one, why.as_str())));
+        if self.open.is_some() && missing.is_empty() {
+            self.decline(whole, &why);
+        }
+        let missing: BTreeSet<Zoned> = missing.iter().map(Binding::vip).collect();
+        self.bound.retain(|vip| !missing.contains(vip));
+        bindings.retain(|one| !missing.contains(&one.vip()));
+        Ok(())
+    }
+
+    async fn announce(&self, bindings: &[Binding]) {
+        if let Err(error) = self.kernel.announce(bindings).await {
+            // Announcements are repeated anyway.
+            tracing::warn!(%error, "announcement failed");
+        }
+    }
+
+    fn order(&self, order: Order) {
+        // Where the queue is full, the surrender comes again with the next pass.
+        let _ = self.orders.try_send(order);
+    }
+}
+
+/// Tells of repairs: VIPs that were bound `before` and had vanished, and VIPs that were reordered.
+fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
+    let changed = |vip: &Zoned| report.unbound.contains(vip);
+    let gone = report.bound.iter().filter(|one| before.contains(*one) && !changed(one));
+    for Zoned { address, .. } in gone {
+        let repair = format!(
+            "{address} was gone, with its interface or by another's hand: it is bound again"
+        );
+        tracing::warn!("{repair}");
+        reporter.report(|node| What::Repaired { node, repair });
+    }
+    for Zoned { address, .. } in &report.reordered {
+        tracing::info!(
+            "{address} stood before this machine's own address, and stands behind it now"
+        );
+    }
+}
+
+/// Matches `address` in any zone, because address events don't name their link.
+fn is_among(vips: &BTreeSet<Zoned>, address: &IpAddr) -> bool {
+    let at = |zone| Zoned { address: *address, zone };
+    vips.range(at(0)..=at(u32::MAX)).next().is_some()
+}
+
+/// Resolves when a lease's deadline changes; never with the BPF fence.
+async fn renewed(
+    leases: &mut Option<watch::Receiver<OpenLeases>>,
+) -> Result<(), watch::error::RecvError> {
+    match leases {
+        Some(leases) => leases.changed().await,
+        None => std::future::pending().await,
+    }
+}

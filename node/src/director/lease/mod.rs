@@ -1,0 +1,126 @@
+//! The thread that owns this node's leases and every write to the fence.
+//!
+//! It renews, opens and closes, and does nothing else: no disk, log file, script, name lookup or
+//! fork happens here, and nothing that does can hold it up. Addresses are bound by another thread
+//! (`kernel`); whether they are bound or not, the fence decides what answers.
+
+mod lateness;
+mod suspend;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::{FenceError, Gate, boot_now};
+use leasehold_model::BootNanos;
+use leasehold_node_core::member::{
+    Desired, Fencing, Handover, KernelCommand, Member, OpenLeases, Settings,
+};
+use leasehold_node_lease::holding::{self, Host, Inputs};
+use tokio::sync::watch;
+
+use crate::director::adverts::Farewell;
+use crate::director::guard::pipe::GuardPipe;
+use crate::support::priority;
+
+pub(crate) use lateness::{CLASSES_US, Lateness};
+pub(crate) use suspend::Suspends;
+
+/// How long a stop waits for the kernel thread to unbind. The fence is closed by then.
+const UNBIND_WITHIN: Duration = Duration::from_secs(2);
+
+/// The real [`Host`] of the lease loop: the fence, the guard, and channels to other threads.
+pub(crate) struct Machine {
+    pub(crate) settings: Settings,
+    /// Absent on a witness, and where the addresses' lifetime is the fence.
+    pub(crate) gate: Option<Gate>,
+    pub(crate) guard: GuardPipe,
+    /// The adverts of priority 0 that the guard sends if the daemon dies.
+    pub(crate) farewells: watch::Receiver<Arc<Vec<Farewell>>>,
+    pub(crate) desired: watch::Sender<Desired>,
+    pub(crate) handover: watch::Sender<Handover>,
+    pub(crate) open: watch::Sender<OpenLeases>,
+    pub(crate) lateness: watch::Sender<Lateness>,
+    pub(crate) suspends: Suspends,
+    pub(crate) load: priority::Load,
+}
+
+/// Runs until it is ordered to stop.
+pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
+    priority::make_real_time(priority::Rank::Lease);
+    let adopted =
+        machine.gate.as_ref().map(|gate| gate.vips().unwrap_or_else(|error| fatal(&error)));
+    let member = Member::new(machine.settings.clone(), adopted.unwrap_or_default(), boot_now());
+    let mut programmed = inputs.programmed.clone();
+    let Some(serial) = holding::run(member, &mut machine, inputs).await else { return };
+    let unbound = tokio::time::timeout(UNBIND_WITHIN, programmed.wait_for(|done| *done >= serial));
+    let is_clean = machine.settings.fencing == Fencing::Nothing
+        || tokio::select! {
+            unbound = unbound => matches!(unbound, Ok(Ok(_))),
+            never = machine.keep_beating() => match never {},
+        };
+    if is_clean {
+        machine.guard.goodbye();
+    } else {
+        tracing::warn!("addresses may be bound still: leaving them to the guard");
+    }
+}
+
+impl Host for Machine {
+    fn carry_out(&mut self, command: KernelCommand) {
+        match command {
+            KernelCommand::Fence(vips) => self.write(|gate| gate.set_vips(&vips)),
+            KernelCommand::Open { group, lease } => {
+                self.write(|gate| gate.open_until(group, lease.until))
+            }
+            KernelCommand::Close { group, .. } => self.write(|gate| gate.close(group)),
+            KernelCommand::Show(open) => drop(self.open.send_replace(open)),
+            KernelCommand::Bind(desired) => drop(self.desired.send_replace(desired)),
+            KernelCommand::HandOver(handover) => drop(self.handover.send_replace(handover)),
+        }
+    }
+
+    fn beat(&mut self, member: &Member, leading: bool) -> BootNanos {
+        self.settings.timing = *member.timing();
+        self.guard.follow(member.timing());
+        self.load.look();
+        let every = self.settings.timing.report_interval();
+        let farewells = self.farewells.borrow().clone();
+        self.guard.charge(member.state(), member.fenced(), leading, farewells);
+        self.guard.beat(boot_now(), every / 4);
+        self.guard.beaten().max(boot_now().before(every)).after(every)
+    }
+
+    fn was_suspended(&mut self) -> bool {
+        let slept = self.suspends.check();
+        slept.inspect(|slept| tracing::warn!(?slept, "this machine was suspended")).is_some()
+    }
+
+    fn woke_late(&mut self, late: Duration) {
+        self.lateness.send_modify(|all| all.count(late, boot_now()));
+    }
+}
+
+impl Machine {
+    /// Unbinding may take longer than a ttl, and the guard must not take that for a hang.
+    async fn keep_beating(&mut self) -> Infallible {
+        loop {
+            self.guard.beat(boot_now(), Duration::ZERO);
+            tokio::time::sleep(self.settings.timing.renew_interval).await;
+        }
+    }
+
+    fn write(&mut self, write: impl FnOnce(&mut Gate) -> Result<(), FenceError>) {
+        if let Some(gate) = &mut self.gate {
+            write(gate).unwrap_or_else(|error| fatal(&error));
+        }
+    }
+}
+
+/// A fence that can't be written can't be trusted. Ending the process leaves it to close by its
+/// deadline, and the guard to release what this node holds.
+fn fatal(error: &FenceError) -> ! {
+    tracing::error!(%error, "the fence can't be written: ending, so that the guard takes over");
+    crate::support::log::flush();
+    std::process::abort();
+}

@@ -1,0 +1,252 @@
+//! Notifications of this director's changes: scripts, named pipes, mail and webhooks.
+//!
+//! They run on their own thread, which only reads what other threads publish, so no script, mail
+//! relay or file server can delay a lease or a check. Nor does one kind of notification wait for
+//! another.
+
+mod counts;
+mod fifo;
+mod mail;
+mod news;
+mod queue;
+mod scripts;
+mod server;
+#[cfg(test)]
+mod tests;
+mod transition;
+mod ways;
+mod webhook;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use leasehold_model::{Config, Eligibility, Epoch, GroupId};
+use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::notify::{Facts, Held, Notifier};
+use leasehold_raft::clock::unix_ms;
+use leasehold_raft::state::State;
+use tokio::sync::{mpsc, watch};
+
+use crate::member::events::Reporter;
+use crate::support::paced::Paced;
+pub(crate) use counts::{Tallies, Tally, Way};
+pub(crate) use server::{ServerChange, ServerChangeSender, ServerChanges, server_changes};
+use transition::Change;
+use ways::Ways;
+
+pub(crate) struct Inputs {
+    /// This director's name.
+    pub(crate) name: String,
+    pub(crate) state: Paced<Arc<State>>,
+    pub(crate) open: watch::Receiver<OpenLeases>,
+    /// The groups that may have addresses on an interface here.
+    pub(crate) bound: watch::Receiver<BTreeSet<GroupId>>,
+    pub(crate) eligibility: watch::Receiver<Eligibility>,
+    /// Instances for which an advert of lower priority came from outside the cluster.
+    pub(crate) lower_adverts: mpsc::Receiver<String>,
+    /// What becomes of real servers and quorums.
+    pub(crate) server_changes: ServerChanges,
+    pub(crate) reporter: Reporter,
+    /// For metrics.
+    pub(crate) tallies: watch::Sender<Tallies>,
+}
+
+/// How long to wait for this director's first report of its interfaces; until then all are down.
+const REPORT_WITHIN: Duration = Duration::from_secs(5);
+
+/// At a stop, how long pending notifications may take (keepalived's `child_wait_time`).
+const END_WITHIN: Duration = Duration::from_secs(5);
+
+/// A silence ends by the wall clock, which may be set meanwhile.
+const SILENCE_LOOK: Duration = Duration::from_secs(10);
+
+/// Starts the thread. At a stop, it ends once all notifications are delivered or time runs out.
+pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let builder = std::thread::Builder::new().name("notify".to_owned());
+    let handle = builder.spawn(move || {
+        runtime.block_on(run(inputs));
+        // A name server that does not answer must not hold up the daemon's end.
+        runtime.shutdown_background();
+    });
+    handle.context("starting the notify thread")
+}
+
+/// Runs until everyone was told that the daemon stops, or nobody can tell any more.
+pub(crate) async fn run(mut inputs: Inputs) {
+    let said = inputs.eligibility.wait_for(|one| *one != Eligibility::default());
+    // Silence is news too: then they are all down.
+    let _ = tokio::time::timeout(REPORT_WITHIN, said).await;
+    let mut teller = Teller::new(inputs);
+    teller.watch().await;
+    let late = tokio::time::timeout(END_WITHIN, teller.finish()).await.is_err();
+    if late {
+        tracing::warn!("what was not told {END_WITHIN:?} after the stop stays untold");
+    }
+}
+
+struct Teller {
+    inputs: Inputs,
+    notifier: Notifier,
+    /// The previous configuration, used to notify of deleted instances and groups.
+    config: Arc<Config>,
+    /// The epochs of leases that are open or still have addresses bound. A loss is notified once
+    /// neither holds.
+    epochs: BTreeMap<GroupId, Epoch>,
+    /// The health thread has sent its last event.
+    checked: bool,
+    ways: Ways,
+}
+
+impl Teller {
+    fn new(inputs: Inputs) -> Self {
+        Self {
+            inputs,
+            notifier: Notifier::default(),
+            config: Arc::default(),
+            epochs: BTreeMap::new(),
+            checked: false,
+            ways: Ways::new(),
+        }
+    }
+
+    async fn watch(&mut self) {
+        self.look().await;
+        let mut heard = true;
+        while !self.is_over() {
+            let silent_for = self.follow_silence();
+            tokio::select! {
+                changed = self.inputs.state.changed() => {
+                    if changed.is_err() { return }
+                    // Leases count when they open or close here, not when the log moves them.
+                    let state = self.inputs.state.borrow_and_update();
+                    if Arc::ptr_eq(&state.config, &self.config) { continue }
+                }
+                changed = self.inputs.eligibility.changed() => {
+                    if changed.is_err() { return }
+                }
+                changed = self.inputs.open.changed() => {
+                    if changed.is_err() {
+                        // The lease thread has ended. It closed the fence before, and waited for
+                        // the addresses to be gone, though not for ever.
+                        self.epochs.clear();
+                        self.tell().await;
+                        return;
+                    }
+                    // Mostly it is the deadlines that moved.
+                    if !self.take_leases() { continue }
+                }
+                Ok(()) = self.inputs.bound.changed() => {
+                    if !self.take_leases() { continue }
+                }
+                advert = self.inputs.lower_adverts.recv(), if heard => match advert {
+                    Some(instance) => self.notifier.handle_lower_advert(&instance),
+                    None => heard = false,
+                },
+                change = self.inputs.server_changes.pop(), if !self.checked => {
+                    self.tell_server(change).await;
+                    continue;
+                }
+                () = self.ways.turn() => continue,
+                () = tokio::time::sleep(silent_for.unwrap_or_default()), if silent_for.is_some() => continue,
+            }
+            self.look().await;
+        }
+    }
+
+    /// Holds mail back during a silence, and sends it afterwards. Returns when to look again.
+    fn follow_silence(&mut self) -> Option<Duration> {
+        let now = unix_ms();
+        let until = self.inputs.state.borrow().silence_at(now).map(|one| one.until_unix_ms);
+        self.ways.set_silenced(until.is_some(), &self.config.global);
+        until.map(|until| Duration::from_millis(until - now).min(SILENCE_LOOK))
+    }
+
+    /// Whether there is nothing more to tell.
+    fn is_over(&self) -> bool {
+        let stopped = self.notifier.is_stopped() && self.inputs.eligibility.borrow().stopping;
+        stopped && self.checked
+    }
+
+    async fn look(&mut self) {
+        self.take_leases();
+        self.tell().await;
+    }
+
+    /// Updates `epochs`. True if they changed.
+    fn take_leases(&mut self) -> bool {
+        let bound = self.inputs.bound.borrow_and_update();
+        let before = self.epochs.clone();
+        self.epochs.retain(|group, _| bound.contains(group));
+        let open = self.inputs.open.borrow_and_update();
+        self.epochs.extend(open.iter().map(|(group, lease)| (*group, lease.epoch)));
+        self.epochs != before
+    }
+
+    /// Finds the transitions of instances and groups, and sends all their notifications.
+    async fn tell(&mut self) {
+        let state = self.inputs.state.borrow_and_update().clone();
+        let report = self.inputs.eligibility.borrow_and_update().clone();
+        let before = std::mem::replace(&mut self.config, state.config.clone());
+        if !Arc::ptr_eq(&before, &self.config) {
+            self.ways.follow(&self.config, &before).await;
+        }
+        self.follow_silence();
+        let node = state.node_named(&self.inputs.name).map(|(node, _)| node);
+        let held = |name: &str| {
+            let group = state.groups.get(name).or_else(|| state.shares.get(name)?.get(&node?))?;
+            let cause = || state.leases.get(group).map(|one| one.cause.to_string());
+            let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
+            self.epochs.get(group).map(held)
+        };
+        let facts = Facts::gather(&state.config, &self.inputs.name, &report, held);
+        self.notifier.handle_facts(&facts);
+        while let Some(transition) = self.notifier.poll_transition() {
+            tracing::info!(
+                instance = %transition.name,
+                epoch = transition.epoch.0,
+                cause = %transition.cause,
+                "{transition}"
+            );
+            self.inputs.tallies.send_modify(|tallies| counts::count(tallies, &transition));
+            let change = Change::new(transition, &state, &before, &self.inputs.name, unix_ms());
+            let global = &self.config.global;
+            self.ways.tell(change.news(&global.alerts), global).await;
+        }
+        if !Arc::ptr_eq(&before, &self.config) {
+            let is_configured = |name: &String| self.config.instances.contains_key(name);
+            self.inputs.tallies.send_modify(|all| all.retain(|name, _| is_configured(name)));
+        }
+    }
+
+    /// Sends all notifications of a real server's or quorum's change. `None`: no more will come.
+    async fn tell_server(&mut self, change: Option<ServerChange>) {
+        let Some(change) = change else {
+            self.checked = true;
+            return;
+        };
+        // The event's recipients may have been added by the same configuration.
+        if self.inputs.state.is_outdated() {
+            self.look().await;
+        }
+        change.report(&self.inputs.reporter);
+        let cluster = self.inputs.state.borrow().cluster.clone();
+        let global = &self.config.global;
+        let news = change.news(&cluster, &self.inputs.name, &global.alerts);
+        tracing::info!(epoch = change.epoch.0, cause = %change.cause, "{}", news.line);
+        self.ways.tell(news, global).await;
+    }
+
+    /// Waits until all notifications are delivered.
+    async fn finish(&mut self) {
+        while !self.checked {
+            tokio::select! {
+                change = self.inputs.server_changes.pop() => self.tell_server(change).await,
+                () = self.ways.turn() => {}
+            }
+        }
+        self.ways.finish().await;
+    }
+}

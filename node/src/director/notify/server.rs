@@ -1,0 +1,178 @@
+//! News of a real server, or of a virtual server's quorum, as the thread that checks hands it over.
+
+use std::sync::Arc;
+
+use leasehold_dataplane::checker::{Cause, Event, Standing, Subject};
+use leasehold_model::{Alerts, Epoch};
+use leasehold_node_config::document::{MAX_DESTINATIONS, MAX_SERVICES};
+use leasehold_raft::clock::unix_ms;
+use leasehold_raft::state::What;
+use serde::Serialize;
+
+use super::news::{Call, Key, Lasting, Letter, News, environment};
+use super::queue::Queue;
+use crate::member::events::Reporter;
+
+/// Changes that may wait to be told, some 300 bytes each: two of every real server and every
+/// virtual server that there may be, so that a site that goes down as a whole, and comes back, is
+/// told.
+pub(super) const WAITING: usize = 2 * (MAX_DESTINATIONS + MAX_SERVICES);
+
+/// The longest reason in the journal, in bytes.
+const REASON_MAX: usize = 200;
+
+/// Whatever is known of it where it was seen.
+#[derive(Clone, Debug)]
+pub(crate) struct ServerChange {
+    pub(crate) event: Event,
+    /// For people.
+    pub(crate) cause: String,
+    /// Of the lease that the virtual server is served by here; 0 where it is not.
+    pub(crate) epoch: Epoch,
+    unix_ms: u64,
+}
+
+/// The health thread's end of the queue, which never blocks. Dropping it closes the queue.
+pub(crate) struct ServerChangeSender(Arc<Queue<ServerChange>>);
+
+/// The notify thread's end of the queue.
+pub(crate) type ServerChanges = Arc<Queue<ServerChange>>;
+
+pub(crate) fn server_changes() -> (ServerChangeSender, ServerChanges) {
+    let queue = Queue::new("change of a real server", WAITING);
+    (ServerChangeSender(queue.clone()), queue)
+}
+
+impl ServerChangeSender {
+    pub(crate) fn push(&self, change: ServerChange) {
+        self.0.push(change);
+    }
+}
+
+impl Drop for ServerChangeSender {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// What a webhook gets.
+#[derive(Serialize)]
+struct Post<'a> {
+    cluster: &'a str,
+    node: &'a str,
+    kind: &'static str,
+    virtual_server: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    real_server: Option<&'a str>,
+    state: &'static str,
+    epoch: u64,
+    cause: &'a str,
+    unix_ms: u64,
+}
+
+impl ServerChange {
+    pub(crate) fn new(event: Event, cause: String, epoch: Epoch) -> Self {
+        Self { event, cause, epoch, unix_ms: unix_ms() }
+    }
+
+    /// Leaves it for the journal, if this director serves the virtual server: every director
+    /// checks, and the journal needs it once. Operators' commands are events of their own.
+    pub(super) fn report(&self, reporter: &Reporter) {
+        let Event { server: (service, protocol), subject, up, cause, .. } = &self.event;
+        let is_news = match cause {
+            Cause::Standing(standing) => *standing != Standing::Disabled,
+            Cause::Quorum => true,
+            Cause::Began | Cause::Removed | Cause::GivenUp => false,
+        };
+        if !is_news || self.epoch == Epoch::default() {
+            return;
+        }
+        let (virtual_server, up) = (service.name(*protocol), *up);
+        reporter.report(|node| match subject {
+            Subject::VirtualServer => What::VirtualServer { node, virtual_server, up },
+            Subject::RealServer(address) => {
+                let reason = self.cause[..self.cause.floor_char_boundary(REASON_MAX)].to_owned();
+                What::RealServer {
+                    node,
+                    virtual_server,
+                    real_server: address.to_string(),
+                    up,
+                    reason,
+                }
+            }
+        });
+    }
+
+    pub(super) fn news(&self, cluster: &str, node: &str, alerts: &Alerts) -> News {
+        let Self { event, cause, epoch, unix_ms } = self;
+        let (service, protocol) = &event.server;
+        let virtual_server = service.name(*protocol);
+        let (kind, real_server) = match event.subject {
+            Subject::RealServer(address) => ("RS", Some(address.to_string())),
+            Subject::VirtualServer => ("VS", None),
+        };
+        let state = if event.up { "UP" } else { "DOWN" };
+        let post = Post {
+            cluster,
+            node,
+            kind,
+            virtual_server: &virtual_server,
+            real_server: real_server.as_deref(),
+            state,
+            epoch: epoch.0,
+            cause,
+            unix_ms: *unix_ms,
+        };
+        let json = serde_json::to_string(&post).expect("words and numbers have a form in JSON");
+        let mut env = environment([
+            ("EPOCH", epoch.0.to_string()),
+            ("KIND", kind.to_owned()),
+            ("VIRTUAL_SERVER", virtual_server),
+            ("STATE", state.to_owned()),
+            ("NODE", node.to_owned()),
+            ("CLUSTER", cluster.to_owned()),
+            ("CAUSE", cause.clone()),
+        ]);
+        env.extend(real_server.map(|one| ("LEASEHOLD_REAL_SERVER".to_owned(), one)));
+        News {
+            key: Key::Server(event.server.clone(), event.subject),
+            state,
+            lasting: if event.is_last() { Lasting::Last } else { Lasting::State },
+            line: event.to_string(),
+            scripts: self.script().into_iter().collect(),
+            env,
+            json,
+            mail: self.mail(cluster, node, alerts),
+            node: node.to_owned(),
+        }
+    }
+
+    fn script(&self) -> Option<Call> {
+        let word = match (self.event.subject, self.event.up) {
+            (Subject::RealServer(_), true) => "notify_up",
+            (Subject::RealServer(_), false) => "notify_down",
+            (Subject::VirtualServer, true) => "quorum_up",
+            (Subject::VirtualServer, false) => "quorum_down",
+        };
+        let script = self.event.script.clone()?;
+        Some(Call { word, script, arguments: Vec::new() })
+    }
+
+    /// By default, real servers send mail and virtual servers don't, as with keepalived
+    /// (`validate_check_config` of `check_data.c`).
+    fn mail(&self, cluster: &str, node: &str, alerts: &Alerts) -> Option<Letter> {
+        let event = &self.event;
+        let unsaid = match event.subject {
+            Subject::RealServer(_) => true,
+            Subject::VirtualServer => false,
+        };
+        if !event.smtp_alert.or(alerts.smtp_alert_checker).unwrap_or(unsaid) {
+            return None;
+        }
+        let body = format!(
+            "{event} at director {node} of cluster {cluster}.\r\nWhy: {}\r\nEpoch: {}\r\n",
+            self.cause, self.epoch.0,
+        );
+        Some(Letter { subject: event.mail_subject(), body })
+    }
+}

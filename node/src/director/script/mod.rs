@@ -1,0 +1,396 @@
+//! Runs an operator's program so that nothing it does can hurt the daemon.
+//!
+//! The program gets its own process group, an unprivileged user by default, no terminal and a time
+//! limit, and never blocks on its output. Looking up its user and its path may hang, so that
+//! happens on a separate thread, under the same time limit.
+
+mod output;
+mod security;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsString;
+use std::fmt;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use leasehold_model::{Alerts, Script};
+pub(crate) use leasehold_node_config::words::{WordsError, split};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::{Gid, Group, Pid, Uid, User};
+use tokio::process::{Child, Command};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::support::priority;
+use output::Output;
+pub(crate) use security::Unsafe;
+
+/// The search path for programs named without a slash, and the only environment variable that a
+/// program gets by default.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// If no user is configured, programs run as the first of these that exists.
+const DEFAULT_USERS: [&str; 2] = ["keepalived_script", "nobody"];
+
+/// The wait from SIGTERM to SIGKILL, and again from SIGKILL to giving up: a process that is blocked
+/// on a disk or a file server dies only when that I/O ends.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// A program to run, and how.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Job {
+    /// The program and its arguments.
+    pub(crate) words: Vec<String>,
+    pub(crate) run_as: RunAs,
+    pub(crate) env: Vec<(String, String)>,
+    pub(crate) timeout: Duration,
+    /// No lease depends on the result, so the program and its children run at ordinary priority.
+    pub(crate) is_patient: bool,
+}
+
+/// Names, looked up at each start: users come and go while the daemon runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RunAs {
+    /// Absent: the first of `keepalived_script` and `nobody` that exists.
+    pub(crate) user: Option<String>,
+    /// Absent: the user's own.
+    pub(crate) group: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    Exited(i32),
+    Signalled(i32),
+    /// The program timed out, and its whole process group was killed.
+    TimedOut,
+    /// The machine failed to start it this time, as when memory is short: why, and what to do.
+    NotStarted(String),
+    /// It can't be started until an operator mends its file or its user: why, and what to do.
+    Unusable(String),
+}
+
+/// Worded to follow the program's name: "check.sh exited with 1".
+impl fmt::Display for Ended {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(code) => write!(to, "exited with {code}"),
+            Self::Signalled(signal) => write!(to, "was ended by signal {signal}"),
+            Self::TimedOut => write!(to, "ran out of time, and was killed"),
+            Self::NotStarted(why) | Self::Unusable(why) => write!(to, "did not start: {why}"),
+        }
+    }
+}
+
+/// One run of a program.
+pub(crate) struct Turn {
+    pub(crate) ended: Ended,
+    /// After a failed run: the user and the last two lines of output, worded to follow `ended`.
+    pub(crate) details: String,
+    pub(crate) left: Option<Leftover>,
+}
+
+impl From<Ended> for Turn {
+    fn from(ended: Ended) -> Self {
+        Self { ended, details: String::new(), left: None }
+    }
+}
+
+/// Why a program can't be started, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error("no user {0}: create it, or name another in `user` or `script_user`")]
+    NoUser(String),
+    #[error("no group {0}: create it, or name another in `group` or `script_group`")]
+    NoGroup(String),
+    #[error("looking up {0}: {1}")]
+    Lookup(String, nix::Error),
+    #[error("neither user keepalived_script nor nobody exists: create one, or set script_user")]
+    NoDefault,
+    #[error("no program {0} in {PATH}: install it, or give its whole path")]
+    NotFound(String),
+    #[error("{0}: {1}")]
+    Unsafe(String, Unsafe),
+    #[error("{0}: {1}: is it there, and may user {2} execute it?")]
+    Spawn(String, std::io::Error, Uid),
+}
+
+impl From<StartError> for Ended {
+    fn from(error: StartError) -> Self {
+        use nix::errno::Errno::{self, EACCES, ELOOP, ENOENT, ENOEXEC, ENOTDIR, EPERM};
+        let lasts = match &error {
+            StartError::Lookup(..) => false,
+            StartError::Spawn(_, error, _)
+            | StartError::Unsafe(_, Unsafe::Unreadable { error, .. }) => {
+                let errno = Errno::from_raw(error.raw_os_error().unwrap_or(0));
+                [ENOENT, ENOTDIR, ELOOP, EACCES, EPERM, ENOEXEC].contains(&errno)
+            }
+            StartError::NoUser(_)
+            | StartError::NoGroup(_)
+            | StartError::NoDefault
+            | StartError::NotFound(_)
+            | StartError::Unsafe(..) => true,
+        };
+        if lasts { Self::Unusable(error.to_string()) } else { Self::NotStarted(error.to_string()) }
+    }
+}
+
+impl Job {
+    /// The script as the configuration has it.
+    pub(crate) fn new(
+        script: &Script,
+        alerts: &Alerts,
+        env: Vec<(String, String)>,
+        timeout: Duration,
+    ) -> Result<Self, WordsError> {
+        let words = split(&script.command)?;
+        let run_as = if script.user.is_some() {
+            RunAs { user: script.user.clone(), group: script.group.clone() }
+        } else {
+            let group = script.group.as_ref().or(alerts.script_group.as_ref());
+            RunAs { user: alerts.script_user.clone(), group: group.cloned() }
+        };
+        Ok(Self { words, run_as, env, timeout, is_patient: false })
+    }
+}
+
+/// A timed-out run that could not be ended: a start that hangs on a file server, or an unkillable
+/// process. Resolves when it is gone.
+pub(crate) type Leftover = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Runs the program until it exits or times out. Dropping the future kills it.
+///
+/// If it exits in time, its children are left alone: a program may start a daemon.
+///
+/// A start hangs if a file server does. `starting` limits the threads that can hang that way:
+/// further starts wait for a permit, and fail by their time limit.
+pub(crate) async fn run(job: Job, starting: &'static Semaphore) -> Ended {
+    let over = sleep_until(Instant::now() + job.timeout);
+    run_until(job, starting, over).await.ended
+}
+
+/// Like [`run`], for a repeated check; the caller awaits any [`Leftover`] before the next run.
+/// Reads standard output too, where many checks say why they fail.
+pub(crate) async fn run_check(job: Job, starting: &'static Semaphore) -> Turn {
+    let over = sleep_until(Instant::now() + job.timeout);
+    turn(job, starting, over, true).await
+}
+
+/// Like [`run`], but the program times out when `over` resolves, whatever `job.timeout` says.
+pub(crate) async fn run_until(
+    job: Job,
+    starting: &'static Semaphore,
+    over: impl Future<Output = ()>,
+) -> Turn {
+    turn(job, starting, over, false).await
+}
+
+async fn turn(
+    job: Job,
+    starting: &'static Semaphore,
+    over: impl Future<Output = ()>,
+    reads_stdout: bool,
+) -> Turn {
+    let mut over = pin!(over);
+    let mut start = Box::pin(async move {
+        // The semaphore is never closed.
+        let permit = starting.acquire().await.ok();
+        let start = tokio::task::spawn_blocking(move || {
+            let started = start(&job, reads_stdout);
+            drop(permit);
+            started
+        });
+        start.await
+    });
+    let started = tokio::select! {
+        biased;
+        started = &mut start => Some(started),
+        () = &mut over => None,
+    };
+    let mut program = match started {
+        None => {
+            let left = async move {
+                if let Ok(Ok(mut program)) = start.await {
+                    program.end().await;
+                    program.reap().await;
+                }
+            };
+            let why = "not within its time: what keeps its file, or the look-up of its user?";
+            let ended = Ended::NotStarted(why.to_owned());
+            return Turn { left: Some(Box::pin(left)), ..ended.into() };
+        }
+        Some(Err(error)) => return Ended::NotStarted(format!("starting it: {error}")).into(),
+        Some(Ok(Err(error))) => return Ended::from(error).into(),
+        Some(Ok(Ok(program))) => program,
+    };
+    let waited = tokio::select! {
+        biased;
+        waited = program.child.wait() => Some(waited),
+        () = &mut over => None,
+        never = output::listen(&mut program.outputs) => match never {},
+    };
+    match waited {
+        Some(Ok(status)) => {
+            program.group = None;
+            let details = if status.success() { String::new() } else { program.details() };
+            Turn { details, ..ended(status).into() }
+        }
+        Some(Err(error)) => Ended::NotStarted(format!("waiting for it: {error}")).into(),
+        None => {
+            let details = program.details();
+            program.end().await;
+            let left = program.group.is_some();
+            let left = left.then(|| Box::pin(async move { program.reap().await }) as Leftover);
+            Turn { ended: Ended::TimedOut, details, left }
+        }
+    }
+}
+
+fn ended(status: ExitStatus) -> Ended {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => Ended::Exited(code),
+        (None, Some(signal)) => Ended::Signalled(signal),
+        // Unreachable: a process ends with either a status or a signal.
+        (None, None) => Ended::NotStarted(format!("it ended without a status: {status}")),
+    }
+}
+
+/// A program that runs. Dropped, it is killed, and the runtime reaps it.
+struct Program {
+    child: Child,
+    /// The process group. `None` once the child is reaped, since its id may then be reused.
+    group: Option<Pid>,
+    user: String,
+    /// Standard error and, for a check, standard output.
+    outputs: Vec<Output>,
+}
+
+impl Program {
+    /// See [`Turn`].
+    fn details(&mut self) -> String {
+        let said = self.outputs.iter_mut().find_map(Output::line);
+        let said = said.map(|line| format!(": {line}")).unwrap_or_default();
+        format!(" as user {}{said}", self.user)
+    }
+
+    /// Sends SIGTERM, then SIGKILL, to the process group. The child is not reaped in between, so
+    /// the group's id can't be reused, and SIGKILL still reaches the program's children.
+    async fn end(&mut self) {
+        self.outputs.iter().for_each(Output::release);
+        self.signal(Signal::SIGTERM);
+        let _ = timeout(GRACE, self.exited()).await;
+        self.signal(Signal::SIGKILL);
+        if let Ok(Ok(_)) = timeout(GRACE, self.child.wait()).await {
+            self.group = None;
+        }
+    }
+
+    /// Waits until the child is gone, however long the kernel takes.
+    async fn reap(&mut self) {
+        if self.group.is_some() && self.child.wait().await.is_ok() {
+            self.group = None;
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(group) = self.group {
+            // It may be gone already.
+            let _ = killpg(group, signal);
+        }
+    }
+
+    /// Returns when the child has exited, without reaping it.
+    async fn exited(&self) {
+        use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+        let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | WaitPidFlag::WNOHANG;
+        let mut pause = tokio::time::interval(Duration::from_millis(20));
+        while let Some(group) = self.group {
+            pause.tick().await;
+            if !matches!(waitid(Id::Pid(group), look), Ok(WaitStatus::StillAlive)) {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        self.signal(Signal::SIGKILL);
+    }
+}
+
+/// Spawns the program. Every step may block: name services, file servers, the fork.
+fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
+    let Some((name, arguments)) = job.words.split_first() else {
+        return Err(StartError::NotFound(String::new()));
+    };
+    let (user, gid) = account(&job.run_as)?;
+    let uid = user.uid;
+    let mut path = find(name)?;
+    if uid.is_root() {
+        path = security::check(&path).map_err(|why| StartError::Unsafe(name.clone(), why))?;
+    }
+    let mut command = Command::new(&path);
+    command.arg0(OsString::from(name)).args(arguments);
+    command.env_clear().env("PATH", PATH).envs(job.env.iter().map(|(key, value)| (key, value)));
+    let failed = |error| StartError::Spawn(name.clone(), error, uid);
+    command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null());
+    let stderr = Output::open().map_err(failed)?;
+    command.stderr(stderr.for_program().map_err(failed)?);
+    let mut outputs = vec![stderr];
+    if reads_stdout {
+        let stdout = Output::open().map_err(failed)?;
+        command.stdout(stdout.for_program().map_err(failed)?);
+        outputs.push(stdout);
+    }
+    // Where root sets a user, the standard library also drops the supplementary groups.
+    command.process_group(0).uid(uid.as_raw()).gid(gid.as_raw());
+    let child = command.spawn().map_err(failed)?;
+    let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
+    if let Some(group) = group {
+        priority::lower(group, job.is_patient);
+    }
+    Ok(Program { child, group, user: user.name, outputs })
+}
+
+/// Whom a program runs as.
+pub(crate) fn ids(run_as: &RunAs) -> Result<(Uid, Gid), StartError> {
+    account(run_as).map(|(user, group)| (user.uid, group))
+}
+
+fn account(run_as: &RunAs) -> Result<(User, Gid), StartError> {
+    let look = |name: &str| {
+        User::from_name(name).map_err(|error| StartError::Lookup(name.to_owned(), error))
+    };
+    let user = match &run_as.user {
+        Some(name) => look(name)?.ok_or_else(|| StartError::NoUser(name.clone()))?,
+        None => {
+            let mut found = None;
+            for name in DEFAULT_USERS {
+                if found.is_none() {
+                    found = look(name)?;
+                }
+            }
+            found.ok_or(StartError::NoDefault)?
+        }
+    };
+    let Some(name) = &run_as.group else {
+        let own = user.gid;
+        return Ok((user, own));
+    };
+    let group = Group::from_name(name);
+    let group = group.map_err(|error| StartError::Lookup(name.clone(), error))?;
+    Ok((user, group.ok_or_else(|| StartError::NoGroup(name.clone()))?.gid))
+}
+
+/// A name with a slash is a path, below `/` where it is relative.
+fn find(name: &str) -> Result<PathBuf, StartError> {
+    if name.contains('/') {
+        return Ok(Path::new("/").join(name));
+    }
+    let mut places = PATH.split(':').map(|folder| Path::new(folder).join(name));
+    places.find(|path| path.is_file()).ok_or_else(|| StartError::NotFound(name.to_owned()))
+}

@@ -1,0 +1,373 @@
+//! The tracking thread: watches the scripts, files and processes that decide a director's fitness.
+//!
+//! It reports the resulting faults and priority changes for each instance. Nothing here can hold up
+//! a lease: each renewal takes the latest report, so if this thread hangs, the report just stays as
+//! it was.
+
+mod events;
+mod files;
+mod processes;
+mod scripts;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_model::{
+    BootNanos, Config, Eligibility, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess,
+    Tracking,
+};
+use leasehold_node_core::tracking::{
+    Condition, Facts, ProcessName, Quorum, Verdict, followed, judge,
+};
+use leasehold_node_lease::holding::Order;
+use leasehold_raft::state::{Cause, Held, State};
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
+
+use crate::director::script::split;
+use crate::support::paced::Paced;
+use scripts::Scripts;
+
+/// The capacity of the observation queue. When it is full, sources wait.
+const OBSERVED: usize = 256;
+
+/// What a source has seen. `task` identifies the sender, so that a replaced task is ignored.
+#[derive(Debug)]
+enum Observed {
+    Script(scripts::Report),
+    Files { task: u64, readings: files::Readings },
+    Processes { task: u64, counts: BTreeMap<String, u32> },
+}
+
+/// The number in each tracked file, by name. Files that were not read yet are missing.
+pub(crate) type Numbers = Arc<BTreeMap<String, i64>>;
+
+/// Whether each tracked script succeeds. Scripts without a result are missing.
+pub(crate) type ScriptResults = BTreeMap<String, bool>;
+
+pub(crate) struct Inputs {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) state: Paced<Arc<State>>,
+    pub(crate) eligibility: watch::Sender<Eligibility>,
+    /// To the lease thread.
+    pub(crate) orders: mpsc::Sender<Order>,
+    /// To the health thread, for `FILE_CHECK`.
+    pub(crate) numbers: watch::Sender<Numbers>,
+    /// For metrics.
+    pub(crate) scripts: watch::Sender<ScriptResults>,
+}
+
+/// Runs until the daemon stops.
+pub(crate) async fn run(inputs: Inputs) {
+    let Inputs { node, name, mut state, eligibility, orders, numbers, scripts } = inputs;
+    let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
+    let (tell, mut told) = mpsc::channel(OBSERVED);
+    let mut reported = eligibility.subscribe();
+    let mut tracker = Tracker { name, ..Tracker::default() };
+    tracker.follow(&state.borrow_and_update().clone(), &tell);
+    let mut only_leases_moved = false;
+    loop {
+        {
+            let now = reported.borrow_and_update();
+            if now.stopping {
+                // Returning kills the running scripts; a stopping node's fitness does not matter.
+                return;
+            }
+            only_leases_moved &= !now.has_changed();
+            tracker.facts.interfaces_up.clone_from(&now.interfaces_up);
+        }
+        if !std::mem::take(&mut only_leases_moved) {
+            tracker.report(&eligibility);
+            tracker.tell(&numbers);
+            scripts.send_replace(tracker.script_results());
+        }
+        if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
+            // A copy: Raft can't publish a state while this one is borrowed.
+            let state = state.borrow().clone();
+            tracker.give_up(&state.held_by(node), &mut given_up, &orders);
+        }
+        let due = tracker.poll_timeout();
+        let pause = due.map_or(Duration::MAX, |due| due.since(boot_now()));
+        tokio::select! {
+            changed = state.changed() => {
+                if changed.is_err() { return }
+                let state = state.borrow_and_update().clone();
+                only_leases_moved = Arc::ptr_eq(&state.config, &tracker.config);
+                tracker.follow(&state, &tell);
+            }
+            changed = reported.changed() => {
+                if changed.is_err() { return }
+            }
+            Some(observed) = told.recv() => tracker.handle_observed(observed, boot_now()),
+            () = tokio::time::sleep(pause), if due.is_some() => tracker.handle_timeout(boot_now()),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Tracker {
+    name: String,
+    config: Arc<Config>,
+    revision: Revision,
+    groups: Vec<(String, GroupId)>,
+    /// A group is new, so its first grant may be waiting for this director's results.
+    is_awaited: bool,
+    followed: Tracking,
+    scripts: Scripts,
+    files: Source<BTreeMap<String, TrackFile>>,
+    processes: Source<BTreeMap<String, TrackProcess>>,
+    quorums: BTreeMap<String, (TrackProcess, Quorum)>,
+    /// Files for which `init_file` was handled already: it applies only once.
+    initialised: BTreeSet<String>,
+    facts: Facts,
+    verdicts: BTreeMap<String, Verdict>,
+}
+
+/// The task that watches all tracked files, or all processes. Replaced when `of` changes.
+#[derive(Default)]
+struct Source<Of> {
+    of: Of,
+    task: u64,
+    running: Option<AbortHandle>,
+}
+
+impl<Of: Default> Source<Of> {
+    /// Aborts the task. Returns its successor's number, by which late messages are ignored.
+    fn end(&mut self) -> u64 {
+        if let Some(running) = self.running.take() {
+            running.abort();
+        }
+        self.task += 1;
+        self.task
+    }
+}
+
+impl<Of> Drop for Source<Of> {
+    fn drop(&mut self) {
+        if let Some(running) = &self.running {
+            running.abort();
+        }
+    }
+}
+
+impl Tracker {
+    fn follow(&mut self, state: &State, tell: &mpsc::Sender<Observed>) {
+        self.revision = state.revision;
+        let config = &state.config;
+        if Arc::ptr_eq(config, &self.config) {
+            return;
+        }
+        self.config = config.clone();
+        let groups = state.all_groups().map(|(name, group)| (name.clone(), *group)).collect();
+        self.is_awaited |= self.groups != groups;
+        self.groups = groups;
+        let followed = followed(config);
+        self.scripts.follow(config, &self.name, &followed, tell);
+        self.facts.scripts = self.scripts.conditions();
+        self.follow_files(&followed, tell);
+        self.follow_processes(&followed, tell);
+        self.followed = followed;
+    }
+
+    fn follow_files(&mut self, followed: &Tracking, tell: &mpsc::Sender<Observed>) {
+        let mut files = self.config.files.clone();
+        files.retain(|name, _| followed.files.contains_key(name));
+        if files == self.files.of {
+            return;
+        }
+        let old = &self.files.of;
+        let path = |one: &TrackFile| one.file.clone();
+        let same = |name: &String| old.get(name).map(path) == files.get(name).map(path);
+        self.facts.files.retain(|name, _| same(name));
+        let task = self.files.end();
+        let all = files.keys().filter(|name| self.initialised.insert((*name).clone()));
+        let first = all.cloned().collect();
+        if !files.is_empty() {
+            let watch = files::watch(task, files.clone(), first, tell.clone());
+            self.files.running = Some(tokio::spawn(watch).abort_handle());
+        }
+        self.files.of = files;
+    }
+
+    fn follow_processes(&mut self, followed: &Tracking, tell: &mpsc::Sender<Observed>) {
+        let mut processes = self.config.processes.clone();
+        processes.retain(|name, _| followed.processes.contains_key(name));
+        if processes == self.processes.of {
+            return;
+        }
+        // A count stays valid only if the definition of its tracked process is unchanged.
+        self.quorums.retain(|name, (old, _)| processes.get(name) == Some(old));
+        self.count();
+        let task = self.processes.end();
+        let mut names = processes::Names::new();
+        for (name, process) in &processes {
+            let words = split(&process.process);
+            match words.ok().and_then(|words| ProcessName::new(process, &words)) {
+                Some(one) => {
+                    names.insert(name.clone(), one);
+                }
+                None => tracing::warn!(
+                    process = %name,
+                    "`{}` names no process: an open quote, or nothing at all", process.process
+                ),
+            }
+        }
+        if !names.is_empty() {
+            let watch = processes::watch(task, names, tell.clone());
+            self.processes.running = Some(tokio::spawn(watch).abort_handle());
+        }
+        self.processes.of = processes;
+    }
+
+    fn handle_observed(&mut self, observed: Observed, now: BootNanos) {
+        match observed {
+            Observed::Script(report) => {
+                self.scripts.handle_report(report, &self.config);
+                self.facts.scripts = self.scripts.conditions();
+            }
+            Observed::Files { task, readings } => {
+                if task == self.files.task {
+                    tracing::debug!(?readings, "the tracked files");
+                    self.handle_files(readings);
+                }
+            }
+            Observed::Processes { task, counts } => {
+                if task != self.processes.task {
+                    return;
+                }
+                tracing::debug!(?counts, "the tracked processes");
+                for (name, count) in counts {
+                    if let Some(process) = self.processes.of.get(&name) {
+                        let fresh = || (process.clone(), Quorum::default());
+                        let (_, quorum) = self.quorums.entry(name).or_insert_with(fresh);
+                        quorum.handle_count(count, process, now);
+                    }
+                }
+                self.count();
+            }
+        }
+    }
+
+    fn handle_files(&mut self, readings: files::Readings) {
+        let said = std::mem::take(&mut self.facts.odd_files);
+        self.facts.files.clear();
+        for (name, (number, odd)) in readings {
+            if let Some(odd) = odd {
+                if said.get(&name) != Some(&odd) {
+                    tracing::warn!(file = %name, "{odd}");
+                }
+                self.facts.odd_files.insert(name.clone(), odd);
+            }
+            self.facts.files.insert(name, number);
+        }
+    }
+
+    fn handle_timeout(&mut self, now: BootNanos) {
+        for (_, quorum) in self.quorums.values_mut() {
+            quorum.handle_timeout(now);
+        }
+        self.count();
+    }
+
+    fn poll_timeout(&self) -> Option<BootNanos> {
+        self.quorums.values().filter_map(|(_, quorum)| quorum.poll_timeout()).min()
+    }
+
+    fn count(&mut self) {
+        let condition = |quorum: &Quorum| match quorum.well() {
+            None => Condition::Unknown,
+            Some(true) => Condition::Well,
+            Some(false) => Condition::NotWell("has too few processes, or too many".to_owned()),
+        };
+        let all = self.quorums.iter();
+        self.facts.processes =
+            all.map(|(name, (_, quorum))| (name.clone(), condition(quorum))).collect();
+    }
+
+    /// Surrenders instances with a fault at once, even if no other director can take them. Call it
+    /// after `report`, or the leader would grant them straight back.
+    fn give_up(
+        &self,
+        held: &[Held<'_>],
+        given_up: &mut BTreeMap<GroupId, Epoch>,
+        orders: &mpsc::Sender<Order>,
+    ) {
+        given_up.retain(|group, epoch| {
+            held.iter().any(|one| one.group == *group && one.epoch == *epoch)
+        });
+        for one in held {
+            let faulty = |verdict: &Verdict| verdict.fault.is_some() && !verdict.pending;
+            if self.verdicts.get(one.name).is_some_and(faulty)
+                && given_up.get(&one.group) != Some(&one.epoch)
+                // If the queue is full, the next round tries again.
+                && orders.try_send(Order::Surrender(one.group, Cause::Unserviceable)).is_ok()
+            {
+                tracing::warn!(instance = %one.name, "giving it up");
+                given_up.insert(one.group, one.epoch);
+            }
+        }
+    }
+
+    fn tell(&self, numbers: &watch::Sender<Numbers>) {
+        numbers.send_if_modified(|one| {
+            let differs = **one != self.facts.files;
+            if differs {
+                *one = Arc::new(self.facts.files.clone());
+            }
+            differs
+        });
+    }
+
+    fn script_results(&self) -> ScriptResults {
+        let known = self.facts.scripts.iter().filter(|(_, one)| **one != Condition::Unknown);
+        known.map(|(name, one)| (name.clone(), *one == Condition::Well)).collect()
+    }
+
+    /// Judges each instance, and reports its fault, priority change and remark if they changed.
+    fn report(&mut self, eligibility: &watch::Sender<Eligibility>) {
+        let verdicts = judge(&self.config, &self.name, &self.facts, &self.verdicts);
+        for (name, verdict) in &verdicts {
+            let before = self.verdicts.get(name).and_then(|one| one.fault.as_ref());
+            match (before, &verdict.fault) {
+                (None, Some(why)) => tracing::warn!(instance = %name, "fault: {why}"),
+                (Some(_), None) => tracing::info!(instance = %name, "no fault any more"),
+                (None, None) | (Some(_), Some(_)) => {}
+            }
+        }
+        let deltas: BTreeMap<_, _> = verdicts
+            .iter()
+            .filter(|(_, one)| one.priority_delta != 0)
+            .map(|(name, one)| (name.clone(), one.priority_delta))
+            .collect();
+        let faults: BTreeMap<_, _> = verdicts
+            .iter()
+            .filter_map(|(name, one)| Some((name.clone(), one.fault.clone()?)))
+            .collect();
+        let remarks: BTreeMap<_, _> = verdicts
+            .iter()
+            .filter_map(|(name, one)| Some((name.clone(), one.remark.clone()?)))
+            .collect();
+        self.verdicts = verdicts;
+        let is_complete = self.facts.are_complete(&self.followed) && !self.scripts.is_any_rising();
+        let complete = is_complete.then_some(self.revision);
+        eligibility.send_if_modified(|one| {
+            let tracked = complete.or(one.tracked).or(Some(Revision::default()));
+            // A wake-up costs a renewal. A new revision alone can go with the next regular one.
+            let is_urgent = one.priority_delta != deltas
+                || one.faults != faults
+                || one.remarks != remarks
+                || (self.is_awaited && one.tracked != tracked);
+            one.priority_delta = deltas;
+            one.faults = faults;
+            one.remarks = remarks;
+            one.tracked = tracked;
+            is_urgent
+        });
+        self.is_awaited &= complete.is_none();
+    }
+}

@@ -1,0 +1,195 @@
+//! Runs each tracked script at its interval. Two runs of the same script never overlap.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_model::{Config, TrackScript, Tracking};
+use leasehold_node_core::tracking::{Condition, Streak};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::AbortHandle;
+use tokio::time::MissedTickBehavior;
+
+use super::Observed;
+use crate::director::script::{Ended, Job, Turn, WordsError, run_check};
+
+/// The shortest interval at which a script runs.
+const INTERVAL_MIN_MS: u32 = 10;
+
+/// The running scripts and their results.
+#[derive(Default)]
+pub(super) struct Scripts {
+    running: BTreeMap<String, Running>,
+    /// Counts the tasks that were ever started.
+    tasks: u64,
+}
+
+struct Running {
+    task: u64,
+    job: Result<Job, WordsError>,
+    interval: Duration,
+    streak: Streak,
+    /// It counts as failed only because of `init_fail`: no run has failed, and too few succeeded.
+    is_rising: bool,
+    /// The failure that last made the script count as failed.
+    why: String,
+    /// Why the last run could not be started at all.
+    unusable: Option<String>,
+    /// Dropping this aborts the task, which kills the program.
+    _alive: Alive,
+}
+
+struct Alive(AbortHandle);
+
+impl Drop for Alive {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The result of one run.
+#[derive(Debug)]
+pub(super) struct Report {
+    name: String,
+    task: u64,
+    ended: Ended,
+    /// See [`Turn`].
+    details: String,
+}
+
+impl Scripts {
+    /// Reconciles the running scripts with the configuration. A restarted script keeps its results
+    /// if its command line is unchanged.
+    pub(super) fn follow(
+        &mut self,
+        config: &Config,
+        director: &str,
+        followed: &Tracking,
+        tell: &mpsc::Sender<Observed>,
+    ) {
+        self.running.retain(|name, _| followed.scripts.contains_key(name));
+        for name in followed.scripts.keys() {
+            let Some(script) = config.scripts.get(name) else { continue };
+            let interval = millis(script.interval_ms.max(INTERVAL_MIN_MS));
+            let job = job(script, config, director);
+            let known = self.running.get(name);
+            if known.is_some_and(|known| known.job == job && known.interval == interval) {
+                continue;
+            }
+            let same = known.filter(|known| words(&known.job) == words(&job));
+            let unusable = same.and_then(|same| same.unusable.clone());
+            let is_rising = same.map_or(script.init_fail, |same| same.is_rising);
+            let (streak, why) = match same {
+                Some(same) => (same.streak, same.why.clone()),
+                None if script.init_fail => {
+                    (Streak::failed(), "has not succeeded yet (init_fail)".to_owned())
+                }
+                None => (Streak::default(), String::new()),
+            };
+            self.tasks += 1;
+            let again = repeat(name.clone(), self.tasks, job.clone(), interval, tell.clone());
+            let alive = Alive(tokio::spawn(again).abort_handle());
+            let task = self.tasks;
+            let one =
+                Running { task, job, interval, streak, is_rising, why, unusable, _alive: alive };
+            self.running.insert(name.clone(), one);
+        }
+    }
+
+    pub(super) fn handle_report(&mut self, report: Report, config: &Config) {
+        let Report { name, task, ended, details } = report;
+        let (Some(one), Some(script)) = (self.running.get_mut(&name), config.scripts.get(&name))
+        else {
+            return;
+        };
+        if one.task != task {
+            return;
+        }
+        if let Ended::Unusable(_) = ended {
+            if one.unusable.replace(ended.to_string()) != one.unusable {
+                tracing::error!(script = %name, "the script is ignored: it {ended}");
+            }
+            return;
+        }
+        if one.unusable.take().is_some() {
+            tracing::info!(script = %name, "the script can be started, and counts again");
+        }
+        let good = ended == Ended::Exited(0);
+        tracing::debug!(script = %name, ?ended, "a script ended");
+        if one.streak.handle_result(good, script.rise, script.fall) {
+            if good {
+                tracing::info!(script = %name, "the script is well");
+            } else {
+                one.why = format!("{ended}{details}");
+                tracing::warn!(script = %name, "the script {}", one.why);
+            }
+        }
+        one.is_rising &= good && one.streak.well() == Some(false);
+    }
+
+    /// Whether a script with `init_fail` has yet to show that it works or fails.
+    pub(super) fn is_any_rising(&self) -> bool {
+        self.running.values().any(|one| one.is_rising && one.unusable.is_none())
+    }
+
+    pub(super) fn conditions(&self) -> BTreeMap<String, Condition> {
+        let condition = |one: &Running| match (&one.unusable, one.streak.well()) {
+            (Some(why), _) => Condition::Unusable(why.clone()),
+            (None, None) => Condition::Unknown,
+            (None, Some(true)) => Condition::Well,
+            (None, Some(false)) => Condition::NotWell(one.why.clone()),
+        };
+        self.running.iter().map(|(name, one)| (name.clone(), condition(one))).collect()
+    }
+}
+
+fn job(script: &TrackScript, config: &Config, director: &str) -> Result<Job, WordsError> {
+    let timeout = millis(script.timeout_ms.unwrap_or(script.interval_ms).max(INTERVAL_MIN_MS));
+    Job::new(&script.at(director), &config.global.alerts, Vec::new(), timeout)
+}
+
+fn words(job: &Result<Job, WordsError>) -> Option<&[String]> {
+    job.as_ref().ok().map(|job| job.words.as_slice())
+}
+
+/// Limits concurrent starts. Not shared, so that starts that hang here delay no notifications.
+static STARTING: Semaphore = Semaphore::const_new(64);
+
+async fn repeat(
+    name: String,
+    task: u64,
+    job: Result<Job, WordsError>,
+    interval: Duration,
+    tell: mpsc::Sender<Observed>,
+) {
+    let mut start = tokio::time::interval(interval);
+    // If a run takes longer than the interval, skip the runs that were missed.
+    start.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        start.tick().await;
+        let Turn { ended, details, left } = match &job {
+            Ok(job) => run_check(job.clone(), &STARTING).await,
+            Err(error) => Ended::NotStarted(error.to_string()).into(),
+        };
+        let report =
+            |ended, details| Observed::Script(Report { name: name.clone(), task, ended, details });
+        if tell.send(report(ended, details)).await.is_err() {
+            return;
+        }
+        // Start no new run beside an unkillable one. Meanwhile each interval counts as a failure.
+        let Some(mut left) = left else { continue };
+        loop {
+            tokio::select! {
+                () = &mut left => break,
+                _ = start.tick() => {
+                    if tell.send(report(Ended::TimedOut, String::new())).await.is_err() {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn millis(ms: u32) -> Duration {
+    Duration::from_millis(u64::from(ms))
+}

@@ -1,0 +1,460 @@
+//! The vrrp thread: sends adverts for the instances held here, and listens for other routers.
+//!
+//! It follows the leases and decides nothing about them, except where the operator said that a
+//! foreign master is to be yielded to: then it asks the lease thread to let go.
+
+mod routers;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::vrrp::wire::{Command, Reason, Standing};
+use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
+use leasehold_model::{BootNanos, Config, Eligibility, Epoch, Foreigner, GroupId, NodeId};
+use leasehold_node_core::member::OpenLeases;
+use leasehold_node_lease::holding::Order;
+use leasehold_raft::group::Leadership;
+use leasehold_raft::state::{Cause, State};
+use tokio::sync::{mpsc, watch};
+
+use crate::director::adverts::{Farewell, Sources, Spoken};
+use crate::support::paced::Paced;
+use crate::support::wake;
+use routers::{Instance, Routers};
+
+pub(crate) use view::{InstanceView, VrrpView};
+
+const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// The minimum time between two reports of foreign masters.
+const REPORT_APART: Duration = Duration::from_millis(200);
+
+/// How often the counters are published for `status`.
+const SHOW_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Inputs {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) state: Paced<Arc<State>>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) open: watch::Receiver<OpenLeases>,
+    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) orders: mpsc::Sender<Order>,
+    /// Addresses that another program of this machine serves.
+    pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
+    /// To the kernel thread: instances to announce again, after an advert of lower priority.
+    pub(crate) reannounce: mpsc::Sender<String>,
+    /// The same instances, to the notify thread.
+    pub(crate) lower_adverts: mpsc::Sender<String>,
+    pub(crate) vrrp: watch::Sender<VrrpView>,
+    /// The adverts of priority 0 that the guard sends if the daemon dies.
+    pub(crate) farewells: watch::Sender<Arc<Vec<Farewell>>>,
+}
+
+/// Runs until the daemon drops the other ends.
+pub(crate) async fn run(inputs: Inputs) {
+    let (receiver, transmitter) = loop {
+        match (Receiver::open(), Transmitter::open()) {
+            (Ok(receiver), Ok(transmitter)) => break (receiver, transmitter),
+            (Err(error), _) | (_, Err(error)) => pause(&error).await,
+        }
+        // The lease thread has ended, and the stop waits for this one.
+        if inputs.open.has_changed().is_err() {
+            return;
+        }
+    };
+    let reported = inputs.eligibility.subscribe();
+    let mut thread = VrrpThread {
+        inputs,
+        reported,
+        receiver,
+        transmitter,
+        routers: Routers::default(),
+        joined: BTreeSet::new(),
+        followed: None,
+        epochs: Vec::new(),
+        unknown: BTreeMap::new(),
+        foreigners: BTreeMap::new(),
+        untold: false,
+        reported_at: None,
+    };
+    thread.turn().await;
+}
+
+/// Waits before a socket is opened again. Not fatal: leases do not depend on adverts.
+async fn pause(error: &VrrpError) {
+    tracing::warn!(%error, "adverts are neither sent nor heard");
+    tokio::time::sleep(OPEN_AGAIN_AFTER).await;
+}
+
+struct VrrpThread {
+    inputs: Inputs,
+    reported: watch::Receiver<Eligibility>,
+    receiver: Receiver,
+    transmitter: Transmitter,
+    routers: Routers,
+    /// The multicast groups that were joined, each with its interface.
+    joined: BTreeSet<(String, IpAddr)>,
+    followed: Option<Followed>,
+    /// The open leases that the routers know of.
+    epochs: Vec<(GroupId, Epoch)>,
+    unknown: BTreeMap<Reason, u64>,
+    /// Foreign masters by instance; `untold` is set while a change has not been reported.
+    foreigners: BTreeMap<String, Foreigner>,
+    untold: bool,
+    /// When they were last reported to the leader.
+    reported_at: Option<BootNanos>,
+}
+
+/// The inputs from which the routers and their adverts were last built.
+#[derive(PartialEq)]
+struct Followed {
+    config: Arc<Config>,
+    groups: Arc<BTreeMap<String, GroupId>>,
+    interfaces_up: BTreeSet<String>,
+    priority_delta: BTreeMap<String, i16>,
+}
+
+impl Followed {
+    fn is(&self, state: &State, report: &Eligibility) -> bool {
+        self.config == state.config
+            && self.groups == state.groups
+            && self.interfaces_up == report.interfaces_up
+            && self.priority_delta == report.priority_delta
+    }
+}
+
+impl VrrpThread {
+    async fn turn(&mut self) {
+        let mut show = tokio::time::interval(SHOW_EVERY);
+        show.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        self.follow();
+        loop {
+            let tell = self.reported_at.filter(|_| self.untold).map(|at| at.after(REPORT_APART));
+            let due = self.routers.poll_timeout().into_iter().chain(tell).min();
+            tokio::select! {
+                biased;
+                changed = self.inputs.open.changed() => {
+                    if changed.is_err() {
+                        self.handle_leases();
+                        return;
+                    }
+                    // Most renewals move only deadlines.
+                    if epochs(&self.inputs.open.borrow()) != self.epochs {
+                        self.handle_leases();
+                    }
+                }
+                changed = self.inputs.state.changed() => {
+                    if changed.is_err() { return }
+                    self.follow();
+                }
+                changed = self.inputs.leadership.changed() => {
+                    if changed.is_err() { return }
+                    self.handle_leases();
+                }
+                changed = self.reported.changed() => {
+                    if changed.is_err() { return }
+                    self.follow();
+                }
+                // A closed channel is ignored: the kernel thread ends before this one.
+                Ok(()) = self.inputs.claims.changed() => self.handle_leases(),
+                () = wake::at_boot(due) => {
+                    self.routers.handle_timeout(boot_now());
+                    self.carry_out();
+                }
+                arrival = self.receiver.receive() => match arrival {
+                    Ok(arrival) => {
+                        self.hear(&arrival);
+                        self.carry_out();
+                    }
+                    Err(error) => self.open_again(&error).await,
+                },
+                _ = show.tick() => {
+                    self.listen_again();
+                    if self.lacks_source() {
+                        self.follow();
+                    }
+                    self.show();
+                }
+            }
+        }
+    }
+
+    async fn open_again(&mut self, error: &VrrpError) {
+        pause(error).await;
+        match Receiver::open() {
+            Ok(receiver) => {
+                self.receiver = receiver;
+                self.joined.clear();
+                self.listen();
+            }
+            Err(error) => tracing::warn!(%error, "adverts are not heard"),
+        }
+    }
+
+    /// The configuration, the leases or this node's interfaces changed.
+    fn follow(&mut self) {
+        let state = self.inputs.state.borrow_and_update().clone();
+        let report = self.reported.borrow_and_update().clone();
+        let known = self.followed.as_ref().is_some_and(|one| one.is(&state, &report));
+        if !known || self.lacks_source() {
+            let followed = Followed {
+                config: state.config.clone(),
+                groups: state.groups.clone(),
+                interfaces_up: report.interfaces_up,
+                priority_delta: report.priority_delta,
+            };
+            self.compose(&state, &followed);
+            self.followed = Some(followed);
+        }
+        self.handle_leases();
+    }
+
+    /// Whether an instance has no source address. Polled: no event says when it gets one.
+    fn lacks_source(&self) -> bool {
+        self.routers.all().iter().any(|one| one.spoken.lacks_source())
+    }
+
+    fn compose(&mut self, state: &State, followed: &Followed) {
+        let now = boot_now();
+        let config = &state.config;
+        let mut sources = Sources::new(config);
+        let before = self.routers.take().into_iter();
+        let mut before: BTreeMap<_, _> = before.map(|one| (one.name.clone(), one)).collect();
+        let mut all = Vec::new();
+        for (name, group, instance, _) in state.instances() {
+            let delta = followed.priority_delta.get(name).copied().unwrap_or(0);
+            let known = before.get(name).map(|one| &one.spoken);
+            let up = &followed.interfaces_up;
+            let director = (self.inputs.name.as_str(), delta);
+            let spoken = Spoken::new(&config.global, instance, director, &mut sources, up, known);
+            all.push(match before.remove(name) {
+                Some(mut one) => {
+                    one.group = group;
+                    one.router.handle_settings(spoken.settings(one.sequence.highest()), now);
+                    one.spoken = spoken;
+                    one
+                }
+                None => Instance::new(name.to_owned(), group, spoken, now),
+            });
+        }
+        // Instances that left the configuration stop being master.
+        self.routers = Routers::new(before.into_values().collect());
+        self.routers.handle_standings(|_| Standing::Nobody, now);
+        self.carry_out();
+        let heard = self.foreigners.len();
+        self.foreigners.retain(|name, _| config.instances.contains_key(name));
+        self.untold |= self.foreigners.len() != heard;
+        self.routers = Routers::new(all);
+        self.listen();
+    }
+
+    /// Joins the multicast groups that the instances need, and leaves all others.
+    fn listen(&mut self) {
+        let groups = self
+            .routers
+            .all()
+            .iter()
+            .filter_map(|one| Some((one.spoken.interface.clone(), one.spoken.group?)));
+        let wanted: BTreeSet<(String, IpAddr)> = groups.collect();
+        for (interface, group) in self.joined.difference(&wanted) {
+            self.receiver.leave(interface, *group);
+        }
+        for (interface, group) in wanted.difference(&self.joined) {
+            if let Err(error) = self.receiver.join(interface, *group) {
+                tracing::debug!(%error, "adverts are not heard yet");
+            }
+        }
+        self.joined = wanted;
+        self.listen_again();
+    }
+
+    /// Joins again on interfaces that were missing, or have been recreated.
+    fn listen_again(&mut self) {
+        for error in self.receiver.refresh() {
+            tracing::debug!(%error, "adverts are not heard yet");
+        }
+    }
+
+    /// Leases came or went.
+    fn handle_leases(&mut self) {
+        let open = self.inputs.open.borrow_and_update().clone();
+        self.epochs = epochs(&open);
+        let state = self.inputs.state.borrow().clone();
+        let led = self.inputs.leadership.borrow_and_update().leader.is_some();
+        let claims = self.inputs.claims.borrow_and_update().clone();
+        let now = boot_now();
+        let node = self.inputs.node;
+        let standing = |one: &mut Instance| {
+            let lease = state.leases.get(&one.group);
+            match lease.map(|lease| (lease.holder, lease.epoch)) {
+                Some((Some(holder), epoch)) if holder == node => {
+                    let opened = open.get(&one.group).is_some_and(|it| it.epoch == epoch);
+                    // A lease that was open and has closed is about to move to another director.
+                    let was_open = one.opened == Some(epoch);
+                    match (opened, led && !was_open) {
+                        (true, _) => {
+                            one.opened = Some(epoch);
+                            Standing::Open
+                        }
+                        (false, true) => Standing::Granted,
+                        (false, false) => Standing::Unknown,
+                    }
+                }
+                Some((Some(_), _)) => Standing::Another,
+                // With no leader the log may be stale: an advert may come from a newer holder.
+                Some((None, _)) | None if !led => Standing::Unknown,
+                Some((None, _)) | None => Standing::Nobody,
+            }
+        };
+        self.routers.handle_standings(standing, now);
+        self.routers.handle_claims(&claims, now);
+        self.carry_out();
+        self.tell_guard(&open);
+    }
+
+    fn hear(&mut self, arrival: &Arrival) {
+        let packet = match &arrival.packet {
+            Ok(packet) => packet,
+            Err(malformed) => {
+                *self.unknown.entry((*malformed).into()).or_default() += 1;
+                return;
+            }
+        };
+        if !self.routers.handle_packet(&arrival.interface, packet, boot_now()) {
+            *self.unknown.entry(Reason::VridUnknown).or_default() += 1;
+        }
+    }
+
+    /// Carries out what the routers want.
+    fn carry_out(&mut self) {
+        let stirred = self.routers.take_stirred();
+        // Report foreign masters before yielding, so that the leader knows why the lease ended.
+        for index in &stirred {
+            self.judge(*index);
+        }
+        self.report();
+        for index in stirred {
+            self.obey(index);
+        }
+    }
+
+    fn obey(&mut self, index: usize) {
+        let one = self.routers.at(index);
+        while let Some(command) = one.router.poll_command() {
+            match command {
+                Command::Advertise(priority) => {
+                    // Send no advert for a lease that expired while this process was frozen. Copy
+                    // the lease: a borrow held while sending would block the lease thread.
+                    let lease = self.inputs.open.borrow().get(&one.group).copied();
+                    let over = lease.is_none_or(|it| it.until <= boot_now());
+                    if priority > 0 && over && one.router.is_open() {
+                        continue;
+                    }
+                    one.advertise(&mut self.transmitter, priority);
+                }
+                // If a queue is full, dropping is fine: adverts repeat.
+                Command::Announce => {
+                    drop(self.inputs.reannounce.try_send(one.name.clone()));
+                    drop(self.inputs.lower_adverts.try_send(one.name.clone()));
+                }
+                Command::Yield => {
+                    tracing::warn!("{} yields to a master from outside the cluster", one.name);
+                    let order = Order::Surrender(one.group, Cause::Yielded);
+                    // If the queue is full, the next foreign advert repeats the order.
+                    let _ = self.inputs.orders.try_send(order);
+                }
+            }
+        }
+    }
+
+    /// Notes an instance's foreign master for the next report, and logs it if it persists.
+    fn judge(&mut self, index: usize) {
+        let now = boot_now();
+        let one = self.routers.at(index);
+        let master = one.router.foreign_master(now);
+        // Wait an interval: a director's advert may arrive before the log names it as the holder.
+        let interval = Duration::from_millis(one.router.settings().expected.interval_ms.into());
+        let lasting = master.filter(|it| now.since(it.since) >= interval);
+        if let Some(master) = lasting.filter(|it| one.told != Some(it.source)) {
+            tracing::error!(
+                "{}: {} sends adverts of virtual router {} with priority {}, and is no director",
+                one.name,
+                master.source,
+                one.router.settings().expected.vrid,
+                master.priority
+            );
+        }
+        one.told = lasting.map(|it| it.source);
+        // An instance that would yield also reports that it hears no foreign master.
+        let said = (master.is_some() || one.router.would_yield()).then(|| Foreigner {
+            master: master.map(|it| (it.source, it.priority)),
+            listens: one.router.listens(now),
+        });
+        if self.foreigners.get(&one.name) != said.as_ref() {
+            self.untold = true;
+            match said {
+                Some(said) => drop(self.foreigners.insert(one.name.clone(), said)),
+                None => drop(self.foreigners.remove(&one.name)),
+            }
+        }
+    }
+
+    /// Reports the foreign masters to the leader.
+    fn report(&mut self) {
+        let now = boot_now();
+        // Rate-limited: each report triggers a renewal, and anybody on the link can send adverts.
+        let rests = self.reported_at.is_some_and(|at| now.since(at) < REPORT_APART);
+        if !self.untold || rests {
+            return;
+        }
+        (self.untold, self.reported_at) = (false, Some(now));
+        self.inputs.eligibility.send_modify(|one| one.foreigners.clone_from(&self.foreigners));
+    }
+
+    fn tell_guard(&self, open: &OpenLeases) {
+        let mine = self.routers.all().iter().filter(|one| open.contains_key(&one.group));
+        let farewells: Vec<Farewell> =
+            mine.filter_map(|one| one.spoken.farewell(one.sequence.highest())).collect();
+        self.inputs.farewells.send_if_modified(|told| {
+            let differs = !same(told, &farewells);
+            if differs {
+                *told = Arc::new(farewells);
+            }
+            differs
+        });
+    }
+
+    fn show(&self) {
+        let now = boot_now();
+        let instances = self.routers.all().iter().map(|one| {
+            let view = InstanceView {
+                sent: one.sent,
+                heard: one.router.counters.heard,
+                dropped: one.router.counters.dropped.clone(),
+                unsent: one.unsent.clone(),
+                foreign: one.router.foreign_master(now).map(|it| (it.source, it.priority)),
+            };
+            (one.name.clone(), view)
+        });
+        let view = VrrpView { instances: instances.collect(), unknown: self.unknown.clone() };
+        self.inputs.vrrp.send_if_modified(|shown| {
+            let differs = *shown != view;
+            *shown = view;
+            differs
+        });
+    }
+}
+
+/// Ignores sequence numbers: they rise with every advert, and the guard works out its own.
+fn same(one: &[Farewell], other: &[Farewell]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).all(|(one, other)| one.is_like(other))
+}
+
+fn epochs(open: &OpenLeases) -> Vec<(GroupId, Epoch)> {
+    open.iter().map(|(group, lease)| (*group, lease.epoch)).collect()
+}

@@ -1,0 +1,208 @@
+//! A director's virtual routers, indexed by interface and VRID and by their next timeout, so that a
+//! packet costs about the same with thousands of instances as with one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use leasehold_dataplane::vrrp::wire::{Received, Router, Sequence, Standing};
+use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
+use leasehold_model::{BootNanos, Epoch, Family, GroupId};
+
+use crate::director::adverts::Spoken;
+
+pub(super) struct Instance {
+    pub(super) name: String,
+    pub(super) group: GroupId,
+    pub(super) spoken: Spoken,
+    pub(super) router: Router,
+    pub(super) sequence: Sequence,
+    pub(super) sent: u64,
+    pub(super) unsent: Option<String>,
+    /// The epoch that was open here last.
+    pub(super) opened: Option<Epoch>,
+    /// The foreign master that was logged last, so that it is logged only once.
+    pub(super) told: Option<IpAddr>,
+    /// The state of the lease, as last passed to `router`.
+    standing: Option<Standing>,
+    claimed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Routers {
+    all: Vec<Instance>,
+    /// Indices into `all`: by interface, then by address family and VRID.
+    numbers: BTreeMap<String, BTreeMap<(Family, u8), Vec<usize>>>,
+    due: BTreeSet<(BootNanos, usize)>,
+    /// The routers that have had an event, and may have commands to carry out.
+    stirred: BTreeSet<usize>,
+}
+
+impl Routers {
+    /// Every router starts in `stirred`.
+    pub(super) fn new(all: Vec<Instance>) -> Self {
+        let mut numbers = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        for (index, one) in all.iter().enumerate() {
+            let here = numbers.entry(one.spoken.interface.clone()).or_default();
+            let vrid = one.router.settings().expected.vrid;
+            here.entry((one.spoken.family, vrid)).or_default().push(index);
+        }
+        let due = all.iter().enumerate();
+        let due = due.filter_map(|(index, one)| Some((one.router.poll_timeout()?, index)));
+        Self { due: due.collect(), stirred: (0..all.len()).collect(), numbers, all }
+    }
+
+    pub(super) fn all(&self) -> &[Instance] {
+        &self.all
+    }
+
+    pub(super) fn take(&mut self) -> Vec<Instance> {
+        std::mem::take(self).all
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<BootNanos> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: BootNanos) {
+        let later = self.due.split_off(&(BootNanos(now.0 + 1), 0));
+        for (_, index) in std::mem::replace(&mut self.due, later) {
+            self.change(index, |one| one.router.handle_timeout(now));
+        }
+    }
+
+    /// Passes each router the state of its lease, if that has changed.
+    pub(super) fn handle_standings(
+        &mut self,
+        mut standing: impl FnMut(&mut Instance) -> Standing,
+        now: BootNanos,
+    ) {
+        for index in 0..self.all.len() {
+            let one = &mut self.all[index];
+            let current = standing(one);
+            if one.standing.replace(current) != Some(current) {
+                self.change(index, |one| one.router.handle_standing(current, now));
+            }
+        }
+    }
+
+    /// Addresses that another program of this machine serves.
+    pub(super) fn handle_claims(&mut self, claims: &BTreeSet<IpAddr>, now: BootNanos) {
+        for index in 0..self.all.len() {
+            let one = &mut self.all[index];
+            let claimed = one.spoken.has_any(claims);
+            if std::mem::replace(&mut one.claimed, claimed) != claimed {
+                self.change(index, |one| one.router.handle_claimed(claimed, now));
+            }
+        }
+    }
+
+    /// False if no instance on this interface has the packet's VRID.
+    pub(super) fn handle_packet(
+        &mut self,
+        interface: &str,
+        packet: &Received,
+        now: BootNanos,
+    ) -> bool {
+        let family = Family::of(packet.source());
+        let theirs = packet
+            .vrid()
+            .and_then(|vrid| self.numbers.get(interface)?.get(&(family, vrid)))
+            .into_iter()
+            .flatten();
+        // Two instances may share a VRID if they use different multicast groups.
+        let to = Some(packet.destination());
+        let Some(index) = theirs.copied().max_by_key(|one| self.all[*one].spoken.group == to)
+        else {
+            return false;
+        };
+        self.change(index, |one| {
+            one.router.handle_packet(packet, now);
+            one.sequence.hear(one.router.highest_sequence());
+        });
+        true
+    }
+
+    /// The routers that have had an event since the last call.
+    pub(super) fn take_stirred(&mut self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.stirred)
+    }
+
+    /// For carrying out a router's commands. Events must go through the methods above, which keep
+    /// the index of timeouts up to date.
+    pub(super) fn at(&mut self, index: usize) -> &mut Instance {
+        &mut self.all[index]
+    }
+
+    fn change(&mut self, index: usize, event: impl FnOnce(&mut Instance)) {
+        let one = &mut self.all[index];
+        if let Some(at) = one.router.poll_timeout() {
+            self.due.remove(&(at, index));
+        }
+        event(one);
+        if let Some(at) = one.router.poll_timeout() {
+            self.due.insert((at, index));
+        }
+        self.stirred.insert(index);
+    }
+}
+
+impl Instance {
+    pub(super) fn new(name: String, group: GroupId, spoken: Spoken, now: BootNanos) -> Self {
+        let router = Router::new(spoken.settings(0), now);
+        Self {
+            name,
+            group,
+            spoken,
+            router,
+            sequence: Sequence::default(),
+            sent: 0,
+            unsent: None,
+            opened: None,
+            told: None,
+            standing: None,
+            claimed: false,
+        }
+    }
+
+    pub(super) fn advertise(&mut self, transmitter: &mut Transmitter, priority: u8) {
+        if self.spoken.is_silent() {
+            self.unsent = None;
+            return;
+        }
+        let Some(source) = self.spoken.source else {
+            return self.fail(format!("{} has no address to send from", self.spoken.interface));
+        };
+        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let Some(sequence) = self.sequence.next(unix.as_secs()) else {
+            return self.fail("its authentication key is used up: choose another".to_owned());
+        };
+        let advert = self.spoken.advert(priority, sequence);
+        let Spoken { interface, leaves_by, to, manner, .. } = &self.spoken;
+        let sent = match transmitter.send(leaves_by, source, to, &advert, *manner) {
+            // The macvlan went with the lease. Use its parent: receivers ignore the MAC address.
+            Err(VrrpError::NoInterface { .. }) if priority == 0 => {
+                transmitter.send(interface, source, to, &advert, *manner)
+            }
+            outcome => outcome,
+        };
+        match sent {
+            Ok(()) => {
+                self.sent += 1;
+                self.unsent = None;
+            }
+            // The macvlan is created as the lease opens: the next advert will find it.
+            Err(VrrpError::NoInterface { name }) if name != self.spoken.interface => {
+                tracing::debug!(name, "an advert is left out: its interface is not there");
+            }
+            Err(error) => self.fail(error.to_string()),
+        }
+    }
+
+    fn fail(&mut self, why: String) {
+        if self.unsent.as_ref() != Some(&why) {
+            tracing::warn!("no advert is sent: {why}");
+        }
+        self.unsent = Some(why);
+    }
+}

@@ -1,0 +1,362 @@
+//! Keeps this node's listen address and its address in the log the same, and warns if this machine
+//! has lost that address.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use leasehold_model::{Instance, NodeId};
+use leasehold_node_core::place::{Step, next};
+use leasehold_node_lease::Group;
+use leasehold_proto::control::StatusRequest;
+use leasehold_proto::control::control_client::ControlClient;
+use leasehold_proto::peer::ProposeRequest;
+use leasehold_proto::peer::lease_client::LeaseClient;
+use leasehold_raft::identity::{Directory, Error, Identity, Settings};
+use leasehold_raft::state::{Command, FORMAT, Outcome, State};
+use serde_json::Value;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
+use tonic::transport::Channel;
+
+use super::{certificate, listen};
+use crate::member::dial::Dialer;
+use crate::member::own_address;
+use crate::support::paced::{Paced, paced};
+
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+
+/// A running peer answers a request within this.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// A leader commits a change of address within this.
+const TOLD_WITHIN: Duration = Duration::from_secs(10);
+
+/// The daemon's access to the address keeper and the data directory.
+#[derive(Clone, Debug)]
+pub(crate) struct Handle {
+    orders: mpsc::Sender<Order>,
+    notice: watch::Receiver<Option<String>>,
+    /// The data directory stays locked for this process as long as any clone exists.
+    directory: Arc<Mutex<Directory>>,
+}
+
+#[derive(Debug)]
+struct Order {
+    address: String,
+    answer: oneshot::Sender<anyhow::Result<()>>,
+}
+
+impl Handle {
+    /// Why peers can't reach this node, and what to do about it.
+    pub(crate) fn notice(&self) -> Option<String> {
+        self.notice.borrow().clone()
+    }
+
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        lock(&self.directory).path().to_owned()
+    }
+
+    pub(crate) fn identity(&self) -> Arc<Identity> {
+        lock(&self.directory).identity()
+    }
+
+    /// See [`Directory::take_certificate`].
+    pub(crate) async fn take_certificate(&self, pem: String) -> anyhow::Result<()> {
+        with(&self.directory, move |directory| directory.take_certificate(&pem)).await
+    }
+
+    pub(super) async fn save_timing(&self, timing: Value) -> anyhow::Result<()> {
+        with(&self.directory, |one| one.update(|settings| settings.timing = timing)).await
+    }
+
+    /// Makes this node listen at `address` too. Returns once it does, and the address is saved.
+    pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {
+        let (answer, done) = oneshot::channel();
+        let stopping = || anyhow!("this node is stopping");
+        self.orders.send(Order { address, answer }).await.map_err(|_| stopping())?;
+        done.await.map_err(|_| stopping())?
+    }
+}
+
+/// Starts the keeper. The receiver yields every listener for peers, beginning with `first`.
+pub(crate) fn spawn(
+    directory: Directory,
+    group: Group,
+    dialer: Arc<Dialer>,
+    first: TcpListener,
+) -> anyhow::Result<(Handle, mpsc::Receiver<TcpListener>)> {
+    let (orders, queue) = mpsc::channel(1);
+    let (more, listeners) = mpsc::channel(1);
+    let bound = [first.local_addr()?].into();
+    more.try_send(first).context("handing the first listener on")?;
+    let (say, notice) = watch::channel(None);
+    let Settings { node, name, incarnation, listen: listens, .. } = directory.settings().clone();
+    let identity = directory.identity();
+    let agreed = recorded(&group.state().borrow(), node);
+    let directory = Arc::new(Mutex::new(directory));
+    tokio::spawn(find_members(Arc::clone(&identity), Arc::clone(&directory), paced(group.state())));
+    let handle = Handle { orders, notice, directory: Arc::clone(&directory) };
+    if identity.authority().is_err() {
+        tokio::spawn(certificate::keep(dialer.clone(), handle.clone(), group.state()));
+    }
+    let keeper = Keeper {
+        directory,
+        dialer,
+        group,
+        more,
+        node,
+        name,
+        incarnation,
+        listens,
+        bound,
+        agreed,
+        say,
+    };
+    tokio::spawn(keeper.run(queue));
+    Ok((handle, listeners))
+}
+
+/// Keeps the addresses at which this node dials its peers in step with the log.
+async fn find_members(
+    identity: Arc<Identity>,
+    directory: Arc<Mutex<Directory>>,
+    mut state: Paced<Arc<State>>,
+) {
+    let mut noted = lock(&directory).settings().moved.clone();
+    loop {
+        let now = state.borrow_and_update().clone();
+        if !now.members.is_empty() {
+            let members = now.members.iter().map(|(id, one)| (*id, one.address.as_str()));
+            let moved = identity.locate(&members.collect::<BTreeMap<_, _>>());
+            if moved != noted {
+                noted.clone_from(&moved);
+                if let Err(error) =
+                    with(&directory, |one| one.update(|settings| settings.moved = moved)).await
+                {
+                    tracing::warn!("{error:#}");
+                }
+            }
+        }
+        if state.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Runs `work` on a blocking thread, because it waits for the disk.
+async fn with<T: Send + 'static>(
+    directory: &Arc<Mutex<Directory>>,
+    work: impl FnOnce(&mut Directory) -> Result<T, Error> + Send + 'static,
+) -> anyhow::Result<T> {
+    let directory = Arc::clone(directory);
+    Ok(tokio::task::spawn_blocking(move || work(&mut lock(&directory))).await??)
+}
+
+fn lock(directory: &Mutex<Directory>) -> MutexGuard<'_, Directory> {
+    directory.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn recorded(state: &State, node: NodeId) -> Option<String> {
+    state.members.get(&node).map(|one| one.address.clone())
+}
+
+struct Keeper {
+    directory: Arc<Mutex<Directory>>,
+    dialer: Arc<Dialer>,
+    group: Group,
+    more: mpsc::Sender<TcpListener>,
+    node: NodeId,
+    name: String,
+    incarnation: u64,
+    listens: String,
+    /// Every address that this node listens on. None is closed before the next start.
+    bound: BTreeSet<SocketAddr>,
+    /// This node's address in the log when that was last reconciled with `listens`.
+    agreed: Option<String>,
+    say: watch::Sender<Option<String>>,
+}
+
+impl Keeper {
+    async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
+        loop {
+            let said = self.look().await.unwrap_or_else(|error| Some(format!("{error:#}")));
+            if *self.say.borrow() != said {
+                if let Some(why) = &said {
+                    tracing::warn!("{why}");
+                }
+                self.say.send_replace(said);
+            }
+            tokio::select! {
+                order = orders.recv() => {
+                    let Some(Order { address, answer }) = order else { return };
+                    // The requester may have stopped waiting.
+                    let _ = answer.send(self.listen(address).await);
+                }
+                () = tokio::time::sleep(LOOK_AGAIN) => {}
+            }
+        }
+    }
+
+    /// Reconciles the listen address with the log. Returns a notice if an operator has to act.
+    async fn look(&mut self) -> anyhow::Result<Option<String>> {
+        let state = self.group.state().borrow().clone();
+        let peers = self.peers(&state);
+        let notice = self.notice(&state, &peers).await?;
+        let Some(recorded) = self.record(&state, &peers).await else { return Ok(notice) };
+        match next(&self.listens, self.agreed.as_deref(), &recorded) {
+            Step::Rest => self.agreed = Some(recorded),
+            Step::Follow(address) => {
+                // If this machine lacks the recorded address, the record is a mistake.
+                self.agreed = Some(recorded);
+                if own_address::lacks(&address).is_none() {
+                    self.listen(address).await?;
+                    return Ok(None);
+                }
+            }
+            Step::Tell if notice.is_none() => {
+                self.tell(&peers).await.with_context(|| {
+                    let (name, listens) = (&self.name, &self.listens);
+                    format!("{name} listens at {listens}, and the cluster does not know it yet")
+                })?;
+                tracing::info!("the others reach {} at {} now", self.name, self.listens);
+            }
+            Step::Tell => {}
+        }
+        Ok(notice)
+    }
+
+    /// A notice if this machine lacks its listen address. Blocking thread: DNS may be slow.
+    async fn notice(
+        &self,
+        state: &State,
+        peers: &[(NodeId, String)],
+    ) -> anyhow::Result<Option<String>> {
+        let all = state.config.instances.values().flat_map(Instance::vips);
+        let vips: BTreeSet<IpAddr> = all.map(|vip| vip.address).collect();
+        let (name, listens) = (self.name.clone(), self.listens.clone());
+        let peers: Vec<String> = peers.iter().map(|(_, address)| address.clone()).collect();
+        let look =
+            move || own_address::notice(&name, &listens, peers.iter().map(String::as_str), &vips);
+        tokio::task::spawn_blocking(look).await.context("looking at this machine's addresses")
+    }
+
+    /// The peers' addresses: from the log, or if that is still empty, as saved at the join.
+    fn peers(&self, state: &State) -> Vec<(NodeId, String)> {
+        let members = state.members.iter().map(|(id, one)| (*id, one.address.clone()));
+        let mut peers: Vec<_> = members.collect();
+        if peers.is_empty() {
+            let directory = lock(&self.directory);
+            let known = directory.settings().peers.iter();
+            peers = known.map(|one| (one.id, one.address.clone())).collect();
+        }
+        peers.retain(|(id, _)| *id != self.node);
+        peers
+    }
+
+    /// This node's address as the cluster records it. The local log is current only while a leader
+    /// reaches this node; otherwise, as after a change of address, the peers are asked.
+    async fn record(&self, state: &State, peers: &[(NodeId, String)]) -> Option<String> {
+        let committed = self.group.status().committed;
+        if self.group.has_leader() && committed.is_some_and(|index| state.applied >= index) {
+            return recorded(state, self.node);
+        }
+        for (peer, address) in peers {
+            let asked = async {
+                let mut client = ControlClient::new(self.connect(*peer, address).await.ok()?);
+                let answer = client.status(StatusRequest { members_only: true }).await.ok()?;
+                serde_json::from_str::<Value>(&answer.into_inner().json).ok()
+            };
+            let Ok(Some(status)) = timeout(ANSWER_WITHIN, asked).await else { continue };
+            let cluster = &status["cluster"];
+            // A peer that lags, or has no leader either, may give an outdated address.
+            if cluster["applied"].as_u64() < Some(state.applied) || cluster["leader"].is_null() {
+                continue;
+            }
+            let mut nodes = status["nodes"].as_array()?.iter();
+            let own = nodes.find(|one| one["id"].as_u64() == Some(self.node.0))?;
+            return own["address"].as_str().map(str::to_owned);
+        }
+        None
+    }
+
+    async fn connect(&self, peer: NodeId, address: &str) -> anyhow::Result<Channel> {
+        self.dialer.open(peer, address, self.group.silence()).await
+    }
+
+    /// Has the leader record where this node listens. The leader is not known here, so each peer is
+    /// tried in turn; followers refuse.
+    async fn tell(&self, peers: &[(NodeId, String)]) -> anyhow::Result<()> {
+        let command = Command::Address { node: self.node, address: self.listens.clone() };
+        if self.group.leadership().borrow().is_leader {
+            return accepted(self.group.propose_local(command).await?.outcome);
+        }
+        // `Started` first: the log may list this node with a format too old for `command`.
+        let started =
+            Command::Started { node: self.node, incarnation: self.incarnation, format: FORMAT };
+        let requests = [
+            ProposeRequest { command: serde_json::to_vec(&started)? },
+            ProposeRequest { command: serde_json::to_vec(&command)? },
+        ];
+        let mut why = anyhow!("nobody else is known");
+        for (peer, address) in peers {
+            let told = async {
+                let channel = timeout(ANSWER_WITHIN, self.connect(*peer, address)).await??;
+                let mut leader = LeaseClient::new(channel);
+                let mut outcome = Vec::new();
+                for request in requests.clone() {
+                    let answer = leader.propose(request).await;
+                    let answer = answer.map_err(|status| anyhow!("{}", status.message()))?;
+                    outcome = answer.into_inner().outcome;
+                }
+                anyhow::Ok(serde_json::from_slice(&outcome)?)
+            };
+            match timeout(TOLD_WITHIN, told).await {
+                Ok(Ok(outcome)) => return accepted(outcome),
+                Ok(Err(error)) => why = error.context(address.clone()),
+                Err(_) => why = anyhow!("{address}: no answer within {TOLD_WITHIN:?}"),
+            }
+        }
+        Err(why)
+    }
+
+    /// Listens at `address` too, and saves it as this node's. The old address stays open until the
+    /// next start, for existing connections and for peers that don't know the new one yet.
+    async fn listen(&mut self, address: String) -> anyhow::Result<()> {
+        if address == self.listens {
+            return Ok(());
+        }
+        own_address::check_here(&address)?;
+        // Bound already if this is an earlier address, or the same one under another name.
+        let mut named = address.to_socket_addrs()?;
+        let more = match named.any(|one| self.bound.contains(&one)) {
+            true => None,
+            false => Some(listen::bind(&address)?),
+        };
+        let listen = address.clone();
+        with(&self.directory, |one| one.update(|settings| settings.listen = listen)).await?;
+        if let Some(listener) = more {
+            self.bound.insert(listener.local_addr()?);
+            self.more.send(listener).await.context("the service of peers has ended")?;
+        }
+        tracing::info!("{} listens at {address} now", self.name);
+        self.listens = address;
+        Ok(())
+    }
+}
+
+fn accepted(outcome: Outcome) -> anyhow::Result<()> {
+    match outcome {
+        Outcome::Done => Ok(()),
+        Outcome::Refused(why) => bail!(why),
+        other @ (Outcome::Applied { .. }
+        | Outcome::Admitted { .. }
+        | Outcome::Conflict { .. }
+        | Outcome::Each(_)
+        | Outcome::Stale) => bail!("an unexpected answer: {other:?}"),
+    }
+}

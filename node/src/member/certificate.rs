@@ -1,0 +1,58 @@
+//! Renews the certificate of a node that lacks the CA's key, by asking a director.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{anyhow, bail};
+use leasehold_model::Role;
+use leasehold_proto::peer::admission_client::AdmissionClient;
+use leasehold_raft::state::State;
+
+use super::address;
+use crate::member::dial::Dialer;
+
+/// No hurry: renewal is due years before the certificate expires.
+const LOOK_AGAIN: Duration = Duration::from_secs(60 * 60);
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// Runs until the certificate is renewed. The next start uses the new one.
+pub(super) async fn keep(
+    dialer: Arc<Dialer>,
+    address: address::Handle,
+    state: tokio::sync::watch::Receiver<Arc<State>>,
+) {
+    loop {
+        if dialer.identity.is_due(SystemTime::now()) {
+            let now = state.borrow().clone();
+            match renew(&dialer, &address, &now).await {
+                Ok(()) => {
+                    tracing::info!("this node's certificate was made anew; the next start uses it");
+                    return;
+                }
+                Err(error) => tracing::warn!("the certificate is not made anew yet: {error:#}"),
+            }
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+async fn renew(dialer: &Dialer, address: &address::Handle, state: &State) -> anyhow::Result<()> {
+    let request = dialer.identity.renewal_request()?;
+    let mut why = anyhow!("no director is known");
+    for (id, director) in state.members.iter().filter(|(_, one)| one.role == Role::Director) {
+        let asked = async {
+            let channel = dialer.open(*id, &director.address, ANSWER_WITHIN / 2).await?;
+            match AdmissionClient::new(channel).join(request.clone()).await {
+                Ok(answer) => Ok(answer.into_inner().certificate_pem),
+                Err(status) => bail!("{}", status.message()),
+            }
+        };
+        match tokio::time::timeout(ANSWER_WITHIN, asked).await {
+            Ok(Ok(pem)) => return address.take_certificate(pem).await,
+            Ok(Err(error)) => why = error.context(director.name.clone()),
+            Err(_) => why = anyhow!("{}: no answer within {ANSWER_WITHIN:?}", director.name),
+        }
+    }
+    Err(why)
+}

@@ -1,0 +1,41 @@
+//! Reserves disk space for the log, and reports to the leader when the disk is full.
+
+use std::path::Path;
+use std::time::Duration;
+
+use leasehold_model::Eligibility;
+use leasehold_raft::store::Room;
+use tokio::sync::watch;
+
+use crate::support::thread;
+
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// A thread of its own: a disk that stalls holds up nobody else.
+pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
+    let room = Room::open(store)?;
+    thread::spawn("room", move || async move {
+        loop {
+            let full = room.keep().unwrap_or_else(|error| Some(format!("the Raft log: {error}")));
+            eligibility.send_if_modified(|one| {
+                let changed = one.full != full;
+                if changed {
+                    tell(full.as_deref());
+                    one.full = full;
+                }
+                changed
+            });
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    })?;
+    Ok(())
+}
+
+fn tell(full: Option<&str>) {
+    match full {
+        Some(why) => {
+            tracing::warn!("the disk is full, and the configuration can't be changed: {why}")
+        }
+        None => tracing::info!("the disk has room again"),
+    }
+}

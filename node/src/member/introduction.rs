@@ -1,0 +1,102 @@
+//! Records in the log that this daemon has started, and which entry format it can read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_model::NodeId;
+use leasehold_node_lease::Group;
+use leasehold_raft::group::GroupError;
+use leasehold_raft::identity::Settings;
+use leasehold_raft::state::{Command, FORMAT, Outcome};
+
+use crate::support::thread;
+
+/// The pause between attempts to get a proposal accepted.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs until the daemon ends.
+pub(crate) async fn run(group: Group, settings: Settings, incarnation: u64) {
+    let node = settings.node;
+    introduce(&group, settings, incarnation).await;
+    repeat(&group, Command::Started { node, incarnation, format: FORMAT }).await;
+}
+
+/// Founds the cluster if this is its first node, and records this start in the log.
+async fn introduce(group: &Group, settings: Settings, incarnation: u64) {
+    if settings.node == NodeId(1) {
+        match group.found().await {
+            // Founded by an earlier start.
+            Ok(()) | Err(GroupError::Founded) => {}
+            Err(error) => thread::die(&format!("founding the cluster: {error}")),
+        }
+    }
+    let mut state = group.state();
+    loop {
+        let (founded, started) = {
+            let state = state.borrow_and_update();
+            let own = state.members.get(&settings.node);
+            (!state.cluster.is_empty(), own.is_some_and(|one| one.incarnation >= incarnation))
+        };
+        if founded && started {
+            return;
+        }
+        let command = if founded || settings.node != NodeId(1) {
+            Command::Started { node: settings.node, incarnation, format: FORMAT }
+        } else {
+            Command::Found {
+                cluster: settings.cluster.clone(),
+                name: settings.name.clone(),
+                address: settings.listen.clone(),
+            }
+        };
+        match group.propose(command).await {
+            // This node may have a long log to apply before it sees its own entry.
+            Ok(proposed) => {
+                if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
+                    return;
+                }
+                // Retry after a refusal: the entry that admits this node may still be ahead.
+                if matches!(proposed.outcome, Outcome::Refused(_)) {
+                    tokio::time::sleep(PAUSE).await;
+                }
+            }
+            Err(error) => {
+                tracing::debug!(%error, "no leader has heard of this start yet");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+/// A member running the first release applies `started` but drops its format number. So during a
+/// rolling upgrade, `started` is proposed again whenever a member restarts or the leader changes,
+/// until all members are known to read the latest format.
+async fn repeat(group: &Group, started: Command) {
+    let (mut state, mut leadership) = (group.state(), group.leadership());
+    let mut known = None;
+    let mut complete = true;
+    loop {
+        let (starts, all) = {
+            let state = state.borrow_and_update();
+            let starts = state.members.iter().map(|(node, member)| (*node, member.incarnation));
+            (starts.collect::<BTreeMap<_, _>>(), state.format_read() == FORMAT)
+        };
+        let heard = Some((leadership.borrow_and_update().leader, starts));
+        if known != heard {
+            if !complete && let Err(error) = group.propose(started.clone()).await {
+                tracing::debug!(%error, "no leader has heard what this node reads yet");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            known = heard;
+        }
+        complete = all;
+        let gone = tokio::select! {
+            changed = state.changed() => changed.is_err(),
+            changed = leadership.changed() => changed.is_err(),
+        };
+        if gone {
+            return;
+        }
+    }
+}

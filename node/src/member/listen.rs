@@ -1,0 +1,68 @@
+//! Where peers reach this node.
+//!
+//! The address need not exist yet: after a power cut a director may be up before its network. If it
+//! exited for that reason, it would be missing when its peers come back.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+
+use anyhow::Context;
+use nix::sys::socket::{setsockopt, sockopt::IpFreebind};
+use tokio::net::{TcpListener, TcpSocket};
+
+use crate::member::own_address::own_addresses;
+
+/// Connections that may wait to be accepted.
+const BACKLOG: u32 = 1024;
+
+/// Listens on the first address of `listen` that can be listened on.
+pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
+    let addresses = listen.to_socket_addrs();
+    let addresses = addresses.with_context(|| format!("{listen}: the name has no address"))?;
+    let mut outcome = None;
+    for address in addresses {
+        outcome = Some(bind_to(address));
+        if matches!(outcome, Some(Ok(_))) {
+            break;
+        }
+    }
+    let outcome = outcome.with_context(|| format!("{listen}: the name has no address"))?;
+    let listener = outcome
+        .with_context(|| format!("can't listen on {listen}: is another process using the port?"))?;
+    let ip = listener.local_addr()?.ip();
+    if !ip.is_unspecified() && !own_addresses().contains(&ip) {
+        tracing::warn!(
+            "{ip} is no address of this machine yet: peers can't reach this node before it is; if \
+             it never will be, `listen` in node.json is wrong"
+        );
+    }
+    Ok(listener)
+}
+
+fn bind_to(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    // This option covers IPv6 too.
+    setsockopt(&socket, IpFreebind, &true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+
+    /// 192.0.2.0/24 is nobody's.
+    #[tokio::test]
+    async fn an_address_that_is_not_there_yet_is_listened_on() {
+        let listener = bind("192.0.2.77:0").unwrap();
+        assert_eq!(listener.local_addr().unwrap().ip(), IpAddr::from([192, 0, 2, 77]));
+        assert!(bind("[2001:db8::77]:0").is_ok());
+        let taken = bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let kept = bind(&taken.to_string()).unwrap();
+        let refused = bind(&taken.to_string()).unwrap_err();
+        assert!(format!("{refused:#}").contains("is another process using the port?"));
+        drop(kept);
+    }
+}

@@ -1,0 +1,67 @@
+//! The cluster's timing in `node.json`, which a start needs before it has read the log.
+
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use leasehold_raft::identity::Directory;
+use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::state::State;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::address;
+use crate::support::paced::Paced;
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    timing: Timing,
+    /// The log has changed the timing since the cluster was founded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    changed: bool,
+}
+
+/// The timing of `state`, as `node.json` has it.
+pub(crate) fn stored(state: &State, first: Timing) -> Value {
+    json!(Stored { timing: state.timing(first), changed: state.retimed.is_some() })
+}
+
+/// The timing to start with. `expected` is that of `run --profile`. It is not checked once the log
+/// has changed the timing, or every unit with that flag would fail at its next start.
+pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::Result<Timing> {
+    let Stored { timing, changed } = serde_json::from_value(directory.settings().timing.clone())
+        .with_context(|| format!("the timing in {}/node.json", directory.path().display()))?;
+    if let Some(profile) = expected.filter(|_| !changed)
+        && ![profile, profile.in_first_release()].map(Timing::profile).contains(&timing)
+    {
+        bail!(
+            "--profile {profile}: the cluster was made with other timing, {timing}, and a lease is \
+             safe only where every node counts alike; leave --profile out, and change the timing \
+             with `leasehold timing {profile}`"
+        );
+    }
+    if let Err(unsafe_settings) = timing.check() {
+        let list: Vec<_> = unsafe_settings.iter().map(ToString::to_string).collect();
+        bail!("these settings are unsafe: {}", list.join("; "));
+    }
+    Ok(timing)
+}
+
+/// Writes each change of the timing to `node.json`.
+pub(crate) async fn keep(directory: address::Handle, mut state: Paced<Arc<State>>) {
+    let mut written = None;
+    loop {
+        let now = state.borrow_and_update().clone();
+        if let Some(timing) = now.retimed.map(|one| one.timing).filter(|one| written != Some(*one))
+        {
+            written = Some(timing);
+            if let Err(error) = directory.save_timing(stored(&now, timing)).await {
+                tracing::warn!("{error:#}");
+            }
+        }
+        drop(now);
+        if state.changed().await.is_err() {
+            return;
+        }
+    }
+}

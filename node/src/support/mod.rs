@@ -1,0 +1,12 @@
+//! What the command line, the daemon and the guard share: output, logging, threads and time.
+
+pub(crate) mod log;
+pub(crate) mod out;
+pub(crate) mod paced;
+pub(crate) mod panics;
+pub(crate) mod paths;
+pub(crate) mod priority;
+pub(crate) mod sys;
+pub(crate) mod thread;
+pub(crate) mod utc;
+pub(crate) mod wake;

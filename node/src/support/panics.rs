@@ -1,0 +1,118 @@
+//! A panic on any thread ends the process, and the guard and the fence finish the work.
+//!
+//! The hook never returns, so nothing unwinds: test builds behave as releases, which abort.
+
+use std::time::Duration;
+
+use leasehold_raft::store::take_damage_behind_panic;
+
+use crate::support::{log, out};
+
+/// How long the last words may take: standard error may be a pipe that nobody reads.
+const SAID_WITHIN: Duration = Duration::from_millis(500);
+
+/// Installs the hook. A panic of the storage engine is a damaged log: one line of advice, and exit
+/// status 1. Any other is a bug: Rust's report, and an abort.
+pub(crate) fn end_the_process() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        match take_damage_behind_panic(panic.payload_as_str().unwrap_or("without a message")) {
+            Some(damage) => end_after(exit_with_failure, || {
+                log::flush();
+                out::fail(&damage.into());
+            }),
+            None => end_after(std::process::abort, || report(panic)),
+        }
+    }));
+}
+
+fn end_after(end: fn() -> !, say: impl FnOnce()) -> ! {
+    let deadline = std::thread::Builder::new().spawn(move || {
+        std::thread::sleep(SAID_WITHIN);
+        end()
+    });
+    // A process that can start no thread still says why it ends.
+    drop(deadline);
+    say();
+    end()
+}
+
+fn exit_with_failure() -> ! {
+    std::process::exit(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::fs::FileExt;
+    use std::os::unix::process::ExitStatusExt;
+    use std::path::Path;
+    use std::process::{Command, ExitStatus, Stdio};
+
+    use leasehold_raft::store::{Engine, Op, RedbEngine};
+
+    use super::*;
+
+    const IS_CHILD: &str = "LEASEHOLD_TEST_PANICS";
+
+    /// Runs the calling test again in a child process, which has the hook and does `work` in an
+    /// empty directory. Its standard error is read only when it has ended.
+    fn in_a_child(work: fn()) -> (ExitStatus, String) {
+        if std::env::var_os(IS_CHILD).is_some() {
+            end_the_process();
+            // Without the hook, this thread would outlive the other's panic.
+            drop(std::thread::spawn(work).join());
+            std::process::exit(0);
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let mut child = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
+            .env(IS_CHILD, "1")
+            .env("RUST_BACKTRACE", "0")
+            .current_dir(directory.path())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut stderr = child.stderr.take().unwrap();
+        let (ended, end) = std::sync::mpsc::sync_channel(1);
+        std::thread::spawn(move || ended.send(child.wait().unwrap()));
+        let status = end.recv_timeout(Duration::from_secs(60)).expect("the child ends");
+        let mut said = String::new();
+        stderr.read_to_string(&mut said).unwrap();
+        (status, said)
+    }
+
+    #[test]
+    fn a_panic_on_any_thread_aborts_the_process() {
+        let (status, said) = in_a_child(|| panic!("a bug"));
+        assert_eq!(status.signal(), Some(libc::SIGABRT), "{said}");
+        assert!(said.contains("a bug") && !said.contains("damaged"), "{said}");
+    }
+
+    #[test]
+    fn a_panic_ends_the_process_though_nobody_reads_its_report() {
+        let (status, _) = in_a_child(|| panic!("{}", "more than a pipe holds ".repeat(100_000)));
+        assert_eq!(status.signal(), Some(libc::SIGABRT));
+    }
+
+    #[test]
+    fn a_log_that_is_damaged_while_it_is_open_ends_the_process_with_advice() {
+        let (status, said) = in_a_child(|| {
+            let path = Path::new("./log.redb");
+            let mut engine = RedbEngine::create(path).unwrap();
+            // More than the engine's cache holds.
+            let append = |index| Op::Append { index, record: vec![0; 1000] };
+            engine.write(&(0..8000).map(append).collect::<Vec<_>>()).unwrap();
+            let file = std::fs::File::options().write(true).open(path).unwrap();
+            for page in (4096..file.metadata().unwrap().len()).step_by(4096) {
+                // The number of entries in the page.
+                file.write_all_at(&[0xff; 2], page + 2).unwrap();
+            }
+            drop(engine.read(0, 8000));
+        });
+        assert_eq!((status.code(), said.lines().count()), (Some(1), 1), "{said}");
+        assert!(said.starts_with("leasehold: ./log.redb: the store is damaged"), "{said}");
+        assert!(said.contains("leasehold member remove NAME"), "{said}");
+    }
+}
