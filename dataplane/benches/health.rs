@@ -5,7 +5,7 @@
 //! a check costs.
 #![expect(clippy::print_stdout, reason = "a benchmark's report is its output")]
 
-#[path = "../tests/health_http/server.rs"]
+#[path = "../tests/dataplane/health_http/server.rs"]
 mod server;
 
 use std::fs;

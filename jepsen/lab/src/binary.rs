@@ -53,3 +53,10 @@ pub fn wrap_binary(path: &Path, lines: &str) -> Result<PathBuf> {
         .map_err(LabError::system(path.display().to_string()))?;
     Ok(path.to_owned())
 }
+
+/// The full name of the calling test, for a test that runs itself again with `--exact`. The test
+/// harness gives this name to the test's thread.
+#[must_use]
+pub fn test_name() -> String {
+    std::thread::current().name().expect("called on the test's own thread").to_owned()
+}

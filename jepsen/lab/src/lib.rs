@@ -61,7 +61,7 @@ mod wait;
 pub mod wall_clock;
 
 pub use accepting::AcceptingProgram;
-pub use binary::{find_binary, wrap_binary};
+pub use binary::{find_binary, test_name, wrap_binary};
 pub use error::LabError;
 pub use fault::Traffic;
 pub use link::{End, Lan, Port, PortSpec};

@@ -86,9 +86,9 @@ impl Job {
     }
 }
 
-/// Runs `body` if this kernel has `module`; otherwise runs this test again in the virtual
-/// machine. `test` is the test's own name.
-pub fn with_module(module: &str, test: &str, body: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs `body` if this kernel has `module`; otherwise runs the calling test again in the virtual
+/// machine.
+pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()> {
     if has_module(module) {
         return body();
     }
@@ -97,8 +97,10 @@ pub fn with_module(module: &str, test: &str, body: impl FnOnce() -> Result<()>) 
     }
     let program = std::env::current_exe().map_err(LabError::system("this test's program"))?;
     let program = program.display().to_string();
-    let ended = Job::new([program.as_str(), "--exact", test, "--nocapture"]).run()?;
-    if ended.status == 0 {
+    let test = crate::test_name();
+    let ended = Job::new([program.as_str(), "--exact", &test, "--nocapture"]).run()?;
+    // A name that selects no test would pass too.
+    if ended.status == 0 && ended.said.contains(" 1 passed;") {
         return Ok(());
     }
     let Ended { status, said } = ended;

@@ -13,7 +13,7 @@
 //!
 //! 1. Give the struct in `leasehold_model` the field. Its value in the constructor is the default.
 //! 2. Add a row to the struct's table here. [`codec`](super::codec) has the kinds of values.
-//! 3. Run `LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config --test schema` to regenerate
+//! 3. Run `LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config --test config` to regenerate
 //!    the schema file and the manual.
 //!
 //! A rule that involves other settings belongs in [`check`](super::check).

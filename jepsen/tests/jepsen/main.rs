@@ -1,0 +1,4 @@
+//! A short chaos run, and the patches of the planted faults.
+
+mod chaos;
+mod planted;

@@ -1,0 +1,110 @@
+//! With connection sync, a planned change keeps connections that the kernel has not synced.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use leasehold_lab::cluster::Cluster;
+use leasehold_lab::site::{LATER, Mode, NatSite, RealServer, ask};
+use leasehold_lab::vm::with_module;
+use leasehold_lab::{Result, until};
+
+const INSTANCE: &str = NatSite::INSTANCE;
+const DIRECT: &str = "192.168.1.101";
+const TUNNEL: &str = "192.168.1.102";
+const VIPS: [&str; 3] = [NatSite::VIP, DIRECT, TUNNEL];
+
+/// One instance, with a VIP for each way of forwarding.
+fn config() -> String {
+    let server = |vip, kind, nth| {
+        format!(
+            "[[virtual_server]]\naddress = \"{vip}:80\"\nlb_algo = \"rr\"\nlb_kind = \"{kind}\"\n\
+             real_server = [{{ address = \"192.168.1.{nth}:80\" }}]\n"
+        )
+    };
+    let vips = format!("virtual_ipaddress = [\"{DIRECT}/24\", \"{TUNNEL}/24\", ");
+    [
+        "[global]\nlvs_sync_daemon = { interface = \"eth0\", id = 7 }\n".to_owned(),
+        NatSite::config("rr", [1, 1, 1], "").replace("virtual_ipaddress = [", &vips),
+        server(DIRECT, "DR", 11),
+        server(TUNNEL, "TUN", 12),
+    ]
+    .concat()
+}
+
+fn sync_daemons(cluster: &Cluster, index: usize) -> Result<String> {
+    cluster.nodes()[index].host.run("ipvsadm", &["--list", "--daemon"])
+}
+
+/// Waits until a director listens for connections, or runs no sync daemon at all.
+fn wait_for_sync(cluster: &Cluster, index: usize, listens: bool) -> Result<()> {
+    let what = if listens { "a backup daemon" } else { "no sync daemon" };
+    let is_so = |all: &String| if listens { all.contains("backup") } else { all.is_empty() };
+    until(what, LATER, || sync_daemons(cluster, index).ok().filter(is_so)).map(drop)
+}
+
+/// Connects to each VIP, has the holder give way, and only then sends the requests. The kernel syncs
+/// a connection from its third packet, and these have had two.
+fn survive(
+    cluster: &mut Cluster,
+    what: &str,
+    change: impl FnOnce(&mut Cluster, usize) -> Result<()>,
+) -> Result<()> {
+    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let connect = |vip| {
+        until("an answer", LATER, || ask(&cluster.client, vip))?;
+        let stream = cluster.client.enter(|| TcpStream::connect((vip, 80)))?;
+        Ok((vip, stream.expect("a connection")))
+    };
+    let streams = VIPS.into_iter().map(connect).collect::<Result<Vec<_>>>()?;
+    change(cluster, holder)?;
+    cluster.wait_for("another holder", |all| all.holder(INSTANCE).filter(|one| *one != holder))?;
+    for (vip, mut stream) in streams {
+        let mut page = String::new();
+        stream
+            .set_read_timeout(Some(LATER))
+            .and_then(|()| stream.write_all(b"GET / HTTP/1.0\r\n\r\n"))
+            .and_then(|()| stream.read_to_string(&mut page))
+            .unwrap_or_else(|error| panic!("{vip} after {what}: {error}"));
+        assert!(page.starts_with("HTTP/1.1 200"), "{vip} after {what}: {page}");
+    }
+    Ok(())
+}
+
+#[test]
+fn connections_survive_a_move_a_drain_and_a_stop() -> Result<()> {
+    with_module("ip_vs", || {
+        let mut site = NatSite::start()?;
+        let cluster = &mut site.cluster;
+        let _direct = RealServer::start(&cluster.lan, "direct", 11, DIRECT, Mode::Direct)?;
+        let _tunnel = RealServer::start(&cluster.lan, "tunnel", 12, TUNNEL, Mode::Tunnel)?;
+        cluster.client.sysctl("net.ipv4.conf.all.rp_filter", "0")?;
+        cluster.apply("toml", &config())?;
+        (0..3).try_for_each(|index| wait_for_sync(cluster, index, true))?;
+        let name = |cluster: &Cluster, nth: usize| cluster.nodes()[nth % 3].name.clone();
+        survive(cluster, "move", |cluster, holder| {
+            cluster.cli(holder, &["move", INSTANCE, "--to", &name(cluster, holder + 1)]).map(drop)
+        })?;
+        survive(cluster, "drain", |cluster, holder| {
+            cluster.cli(holder, &["drain", &name(cluster, holder)]).map(drop)
+        })?;
+        survive(cluster, "SIGTERM", |cluster, holder| {
+            cluster.stop(holder)?;
+            let daemons = sync_daemons(cluster, holder)?;
+            assert_eq!(daemons, "", "it would collect connections without their real servers");
+            Ok(())
+        })
+    })
+}
+
+#[test]
+fn a_change_to_nftables_ends_the_sync_daemons() -> Result<()> {
+    with_module("ip_vs", || {
+        let site = NatSite::start()?;
+        let cluster = &site.cluster;
+        cluster.apply("toml", &config())?;
+        (0..3).try_for_each(|index| wait_for_sync(cluster, index, true))?;
+        let nat = NatSite::config("rr", [1, 1, 1], "");
+        cluster.apply("toml", &format!("[global]\ndataplane = \"nftables\"\n{nat}"))?;
+        (0..3).try_for_each(|index| wait_for_sync(cluster, index, false))
+    })
+}

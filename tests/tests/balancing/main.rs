@@ -1,0 +1,11 @@
+//! Load balancing with IPVS and nftables, and the health of real servers.
+
+mod checks;
+mod handover;
+mod ipvsadm;
+mod methods;
+mod nat;
+mod new_real_server;
+mod overrides;
+mod realserver;
+mod server_notifications;

@@ -1,0 +1,13 @@
+//! The cluster and its members: founding, joining, addresses, certificates, storage and recovery.
+
+mod address;
+mod bootstrap;
+mod certificate;
+mod damaged_log;
+mod durability;
+mod large_changes;
+mod membership;
+mod overload;
+mod recover;
+mod rejected_callers;
+mod timing;

@@ -1,0 +1,13 @@
+//! What operators use: commands, the API, monitoring, notifications and keepalived.conf.
+
+mod api;
+mod doctor;
+mod edit;
+mod events;
+mod http;
+mod imported;
+mod keepalived_conf;
+mod keepalived_verdicts;
+mod notify;
+mod refusals;
+mod revisions;

@@ -1,0 +1,132 @@
+//! Containers on a director, and a director in a container.
+
+use std::fs;
+use std::net::UdpSocket;
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, SOON};
+use leasehold_lab::{Host, Process, Program, Result, Signal, find_binary};
+
+use super::{CONFIG, VIP, VIP6, reaches, serving, wait_for_holder, wait_until_reached};
+
+/// As Docker does it: behind a bridge, and masqueraded.
+fn container_on(director: &Host) -> Result<Host> {
+    let container = Host::new("container")?;
+    director.sysctl("net.ipv4.ip_forward", "1")?;
+    director.sysctl("net.ipv6.conf.all.forwarding", "1")?;
+    director.ip("link add docker0 type bridge mcast_snooping 0")?;
+    director.ip(&format!("link add veth0 type veth peer eth0 netns {}", container.namespace()))?;
+    director.ip("link set veth0 master docker0 up")?;
+    director.ip("link set docker0 up")?;
+    director.add_address("docker0", "172.17.0.1/24")?;
+    director.add_address("docker0", "fd17::1/64")?;
+    let masquerade = "table inet docker { chain out { type nat hook postrouting priority srcnat; \
+                      iifname docker0 masquerade; }; }";
+    director.run("nft", &[masquerade])?;
+    container.ip("link set eth0 up")?;
+    container.add_address("eth0", "172.17.0.2/24")?;
+    container.add_address("eth0", "fd17::2/64")?;
+    container.ip("route add default via 172.17.0.1")?;
+    container.ip("route add default via fd17::1")?;
+    Ok(container)
+}
+
+fn move_off_ds1(cluster: &Cluster) -> Result<()> {
+    cluster.cli(0, &["move", "VI_1", "--to", "ds2"])?;
+    cluster.wait_for("ds1 to unbind", |this| {
+        this.nodes()[0].host.ip("addr show").ok().filter(|all| !all.contains("1.100/")).map(drop)
+    })
+}
+
+#[test]
+fn a_container_reaches_the_vips_from_a_holder_a_standby_and_a_stopped_director() -> Result<()> {
+    let mut cluster = serving(3)?;
+    let container = container_on(&cluster.nodes()[0].host)?;
+    wait_until_reached(&cluster, &container)?;
+
+    move_off_ds1(&cluster)?;
+    wait_until_reached(&cluster, &container)?;
+
+    cluster.stop(0)?;
+    assert!(reaches(&container, VIP) && reaches(&container, VIP6));
+    Ok(())
+}
+
+#[test]
+fn a_former_holder_that_is_its_own_real_server_accepts_nothing_from_a_stale_client() -> Result<()> {
+    let cluster = serving(3)?;
+    let director = &cluster.nodes()[0];
+    let container = container_on(&director.host)?;
+    let service = "[global]\ndataplane = \"nftables\"\n[[virtual_server]]\n\
+                   address = \"192.168.1.100:7\"\nprotocol = \"udp\"\nlb_algo = \"rr\"\n\
+                   real_server = [{ address = \"192.168.1.1:8\" }]\n";
+    cluster.apply("toml", &format!("{CONFIG}{service}"))?;
+    cluster.client.ip(&format!("neigh replace {VIP} lladdr {} dev eth0", director.port.mac))?;
+    let server = director.host.enter(|| UdpSocket::bind("192.168.1.1:8"))?.expect("a socket");
+    let client = cluster.client.enter(|| UdpSocket::bind("0.0.0.0:0"))?.expect("a socket");
+    server.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");
+    let is_received = || server.recv(&mut [0; 1]).is_ok();
+    let arrives = || client.send_to(b"?", (VIP, 7)).is_ok() && is_received();
+    // A new port each time: an entry that is older than the service stays untranslated.
+    let translated = cluster.wait_for("the service", |_| {
+        let client = cluster.client.enter(|| UdpSocket::bind("0.0.0.0:0")).ok()?.ok()?;
+        client.send_to(b"?", (VIP, 7)).ok().filter(|_| is_received())
+    });
+    assert!(translated.is_ok() && arrives());
+
+    move_off_ds1(&cluster)?;
+    wait_until_reached(&cluster, &container)?;
+    while is_received() {}
+    assert!(!arrives());
+    cluster.daemon(0)?.kill(Signal::SIGTERM)?;
+    cluster.daemon(0)?.wait(SOON)?;
+    assert!(!arrives(), "after a stop");
+    Ok(())
+}
+
+#[test]
+fn interfaces_that_come_and_go_leave_no_pins() -> Result<()> {
+    let cluster = serving(1)?;
+    let links = cluster.pin_dir(0)?.join("layout1/links");
+    let pins = || fs::read_dir(&links).map_or(0, Iterator::count);
+    let (director, before) = (&cluster.nodes()[0].host, pins());
+    // Before Linux 6.6 the fence has no links.
+    let with_veths = if before == 0 { 0 } else { before + 4 };
+    director.ip("link add outer type veth peer inner")?;
+    cluster.wait_for("the fence on both ends", |_| (pins() == with_veths).then_some(()))?;
+    // One end moves into a container, as runtimes do it.
+    let container = Host::new("container")?;
+    director.ip(&format!("link set inner netns {}", container.namespace()))?;
+    director.ip("link del outer")?;
+    cluster.wait_for("the pins to go", |_| (pins() == before).then_some(()))
+}
+
+/// Runs ds1's daemon in new namespaces, after the shell command `setup`.
+fn run_confined(cluster: &Cluster, namespaces: &[&str], setup: &str) -> Result<Process> {
+    let node = &cluster.nodes()[0];
+    let script = format!("{setup} && exec \"$@\"");
+    let program = Program::new("confined", "unshare").args(namespaces).args(["sh", "-c", &script]);
+    let program = program.arg("-").arg(find_binary()?).arg("--data-dir").arg(&node.data_dir);
+    program.arg("run").start(&node.host)
+}
+
+#[test]
+fn a_bpf_file_system_that_would_end_with_the_daemon_is_refused() -> Result<()> {
+    const CONTAINER: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
+    let mut cluster = serving(3)?;
+    cluster.stop(0)?;
+    for namespaces in [&CONTAINER[..], &["--mount"]] {
+        let daemon = run_confined(&cluster, namespaces, "mount -t bpf bpf /sys/fs/bpf")?;
+        daemon.wait_for_line("-v /sys/fs/bpf:/sys/fs/bpf", SOON)?;
+        assert_eq!(daemon.wait(SOON)?.code(), Some(1), "{namespaces:?}");
+    }
+    let with_its_own_network = [&CONTAINER[..], &["--net"]].concat();
+    let daemon = run_confined(&cluster, &with_its_own_network, "mount -t bpf bpf /sys/fs/bpf")?;
+    daemon.wait_for_line(" up ", SOON)?;
+    daemon.kill_tree()?;
+
+    let with_the_hosts = run_confined(&cluster, &CONTAINER, "true")?;
+    with_the_hosts.wait_for_line(" up ", SOON)?;
+    wait_for_holder(&cluster, 0)?;
+    with_the_hosts.kill_tree()
+}

@@ -1,0 +1,22 @@
+//! Who answers for a VIP, as clients see it: failovers, tracking, VRRP, routes and the fence.
+
+mod address_lifetime;
+mod busy;
+mod close;
+mod coexistence;
+mod connectivity;
+mod failover;
+mod half_broken;
+mod host_changes;
+mod leaving;
+mod link_local;
+mod migration;
+mod open_flows;
+mod preemption;
+mod routed;
+mod routes;
+mod shared;
+mod sync_group;
+mod tracking;
+mod vmac;
+mod vrrp;
