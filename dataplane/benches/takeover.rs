@@ -6,7 +6,6 @@
 #![allow(clippy::unwrap_used, reason = "a bench that fails has failed")]
 #![allow(clippy::print_stdout, reason = "its output is what it is for")]
 
-#[expect(dead_code, reason = "the tests use the rest of it")]
 #[path = "../tests/dataplane/bed/mod.rs"]
 mod bed;
 

@@ -2,6 +2,7 @@
 //!
 //! The client probes with raw frames, so that no neighbour cache affects the results.
 
+#![allow(dead_code, reason = "tests and benchmarks each use a part of it")]
 #![allow(clippy::unwrap_used, reason = "a test that has no bed has failed")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "control messages are no machine's states")]
 
