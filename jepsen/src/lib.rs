@@ -1,9 +1,8 @@
-//! Black-box tests, model checks and benchmarks that verify Leasehold's guarantees.
+//! Black-box tests and benchmarks that verify Leasehold's guarantees.
 
 pub mod bench;
 pub mod check;
 pub mod history;
-pub mod model;
 pub mod nemesis;
 pub mod random;
 pub mod report;

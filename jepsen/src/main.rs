@@ -11,11 +11,11 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use leasehold_jepsen::check::{self, Run, Sum};
 use leasehold_jepsen::history::{Folder, FolderError};
-use leasehold_jepsen::model::{self, Scope};
 use leasehold_jepsen::report;
 use leasehold_jepsen::run::Row;
 use leasehold_lab::sweep;
 use leasehold_lab::vm::Job;
+use leasehold_model_checker::{self as model, Scope};
 
 #[derive(Parser)]
 #[command(name = "leasehold-jepsen", about = "Put Leasehold's promises to the proof")]

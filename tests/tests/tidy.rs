@@ -32,6 +32,7 @@ const LAYERS: &[Layer] = &[
     layer(2, "leasehold-node-core"),
     layer(2, "leasehold-raft"),
     layer(2, "leasehold-dataplane"),
+    layer(2, "leasehold-model-checker"),
     layer(3, "leasehold-node-lease"),
     layer(4, "leasehold"),
     layer(4, "leasehold-sim"),
@@ -42,6 +43,7 @@ const LAYERS: &[Layer] = &[
         only: Some(&[
             "leasehold-lab",
             "leasehold-model",
+            "leasehold-model-checker",
             "leasehold-proto",
             "leasehold-raft-core",
             "leasehold-dataplane-core",
@@ -85,7 +87,7 @@ const IMPURE: [&str; 16] = [
 /// The commands of the lease protocol's inner machines. A second loop around those would drift
 /// away from the one that ships.
 const INNER: [&str; 2] = ["HolderCommand", "GrantorCommand"];
-const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/src/model/"];
+const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/model/src/"];
 
 const LINES_MAX: usize = 500;
 

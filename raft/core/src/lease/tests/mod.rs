@@ -1,4 +1,4 @@
-//! The protocol's sentences, one test each. `jepsen/src/model` and `jepsen/sim` put the whole
+//! The protocol's sentences, one test each. `jepsen/model/src` and `jepsen/sim` put the whole
 //! protocol through faults.
 
 mod grantor;
