@@ -8,3 +8,4 @@ mod robust;
 mod roundtrip;
 mod saved;
 mod schema;
+mod validator;

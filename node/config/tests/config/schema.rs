@@ -6,19 +6,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use jsonschema::Validator;
 use leasehold_node_config::document;
 use leasehold_node_config::edit::{self, Noun};
 use serde_json::{Value, json};
 
+use crate::validator::Validator;
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-fn validator() -> Validator {
-    let schema: Value = serde_json::from_str(&document::json_schema()).unwrap();
-    jsonschema::draft202012::meta::validate(&schema).unwrap();
-    jsonschema::draft202012::new(&schema).unwrap()
 }
 
 fn json_of(toml: &str) -> Option<Value> {
@@ -98,7 +93,7 @@ fn the_keywords_of_commands_are_current() {
 
 #[test]
 fn every_valid_document_validates() {
-    let validator = validator();
+    let mut validator = Validator::start(&document::json_schema());
     let mut count = 0;
     let inputs = texts(&data().join("toml"), "input.toml");
     let good = inputs.into_iter().filter(|(path, _)| path.with_file_name("expected.toml").exists());
@@ -108,10 +103,7 @@ fn every_valid_document_validates() {
     let examples = examples.map(|text| (PathBuf::from("configuration.md"), text.to_owned()));
     for (path, text) in good.chain(written).chain(examples) {
         let value = json_of(&text).unwrap();
-        let errors: Vec<String> = validator
-            .iter_errors(&value)
-            .map(|one| format!("{}: {one}", one.instance_path()))
-            .collect();
+        let errors = validator.errors(&value);
         assert!(errors.is_empty(), "{}: {errors:#?}", path.display());
         count += 1;
     }
@@ -121,7 +113,7 @@ fn every_valid_document_validates() {
 /// Those whose faults are of keys and types. Faults of meaning are beyond a schema.
 #[test]
 fn what_can_not_be_read_does_not_validate() {
-    let validator = validator();
+    let mut validator = Validator::start(&document::json_schema());
     for case in [
         "04-wrong-types-and-unknown-keys",
         "08-virtual-servers-that-can-not-be-read",
@@ -159,7 +151,7 @@ fn ways(value: &Value, way: &str, all: &mut Vec<String>) {
 /// A float and an unknown key are refused wherever they stand.
 #[test]
 fn no_other_type_and_no_other_key_validates_anywhere() {
-    let validator = validator();
+    let mut validator = Validator::start(&document::json_schema());
     let mut places = 0;
     for name in ["02-everything", "07-virtual-servers", "11-all-of-vrrp", "14-every-check"] {
         let path = data().join("toml").join(name).join("input.toml");
@@ -189,7 +181,7 @@ fn no_other_type_and_no_other_key_validates_anywhere() {
 /// What the reader says of a document's keys and types, the schema says too.
 #[test]
 fn reader_and_schema_agree_on_single_settings() {
-    let validator = validator();
+    let mut validator = Validator::start(&document::json_schema());
     let base = "[instance.a]\nvirtual_router_id = 1\ninterface = \"eth0\"\nvirtual_ipaddress = [\"10.0.0.1\"]\n";
     let cases = [
         "priority = 0",
