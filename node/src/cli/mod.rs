@@ -7,6 +7,7 @@ mod ca;
 mod client;
 mod close;
 mod config;
+#[cfg(feature = "demo")]
 mod demo;
 mod doctor;
 mod edit;
@@ -69,7 +70,10 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Instance { command } => edit::instance(&target, &command),
         Command::Global { command } => edit::global(&target, &command),
         Command::Recover(args) => recover::recover(&arguments.data_dir, &args),
+        #[cfg(feature = "demo")]
         Command::Demo => demo::run(),
+        #[cfg(not(feature = "demo"))]
+        Command::Demo => anyhow::bail!("this build has no demo: build with the feature `demo`"),
         Command::Completion { shell } => manual::completion(shell),
         Command::Manual { directory } => manual::pages(&directory),
         Command::Export(args) => config::export(&target, &args),
