@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_model::NodeId;
+use leasehold_model::{Backoff, NodeId};
 use leasehold_node_core::leader::{Reply, Settled};
 use leasehold_raft::group::{ProposeError, Proposed};
 use leasehold_raft::state::{Command, Outcome, State};
@@ -16,11 +16,9 @@ const LOGGED_EACH: usize = 8;
 /// The pause between attempts to learn a proposal's outcome, while there is no quorum.
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Between the first attempts of a leader that waits for its first acknowledgement, as a rule for
-/// some milliseconds.
-const RETRY_PAUSE: Duration = Duration::from_millis(2);
-/// Between later attempts: there may be no quorum, and many proposals may be waiting.
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(50);
+/// A new leader usually waits only milliseconds for its first acknowledgement. Without a quorum,
+/// many proposals may be retrying.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 pub(crate) async fn commit(
     group: Group,
@@ -79,7 +77,7 @@ async fn propose_in(
 ) -> Result<Proposed, ProposeError> {
     let until = Instant::now() + patience;
     let mut leadership = group.leadership();
-    let mut pause = RETRY_PAUSE;
+    let mut retries = 0;
     loop {
         let result = group.propose_in(term, command.clone()).await;
         let leads = leadership.borrow_and_update().own_term() == Some(term);
@@ -88,13 +86,9 @@ async fn propose_in(
             return result;
         }
         // The pause ends early if this node loses the leadership.
-        let _ = tokio::time::timeout(pause, leadership.changed()).await;
-        pause = longer(pause);
+        let _ = tokio::time::timeout(RETRY.delay(retries), leadership.changed()).await;
+        retries += 1;
     }
-}
-
-fn longer(pause: Duration) -> Duration {
-    (pause * 2).min(RETRY_PAUSE_MAX)
 }
 
 fn reply(result: Result<Proposed, ProposeError>) -> Reply {
@@ -112,8 +106,7 @@ mod tests {
 
     #[test]
     fn a_leader_without_a_quorum_asks_less_and_less_often() {
-        let pauses = std::iter::successors(Some(RETRY_PAUSE), |pause| Some(longer(*pause)));
-        let millis: Vec<_> = pauses.take(7).map(|pause| pause.as_millis()).collect();
+        let millis: Vec<_> = RETRY.delays().take(7).map(|pause| pause.as_millis()).collect();
         assert_eq!(millis, [2, 4, 8, 16, 32, 50, 50]);
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Nothing here does I/O, reads a clock or knows how anything is encoded on the wire.
 
+mod backoff;
 mod cause;
 mod change;
 mod check;
@@ -22,6 +23,7 @@ mod vrrp;
 mod ways;
 mod zoned;
 
+pub use backoff::Backoff;
 pub use cause::Cause;
 pub use change::Change;
 pub use check::{

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, NodeId};
+use leasehold_model::{Backoff, BootNanos, NodeId};
 
 /// A transfer did not help if the node leads again within this many times its current wait.
 const AGAIN_WITHIN: u32 = 8;
@@ -122,7 +122,7 @@ impl Hearing {
     }
 
     fn patience(&mut self, now: BootNanos) -> Duration {
-        let patience = self.ttl * 2_u32.pow(self.doublings);
+        let patience = Backoff::new(self.ttl, Duration::MAX).delay(self.doublings);
         if self.let_go.is_some_and(|(at, _)| now.since(at) <= patience * AGAIN_WITHIN) {
             return patience;
         }

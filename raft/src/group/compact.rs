@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_model::Backoff;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::Fatal;
 use openraft::storage::RaftStateMachine;
@@ -12,6 +13,7 @@ use crate::TypeConfig;
 
 /// Time for the snapshot to be written, and for members that lag a little to fetch the entries.
 const PAUSE: Duration = Duration::from_secs(2);
+const SNAPSHOT_RETRY: Backoff = Backoff::new(PAUSE, Duration::from_secs(64));
 /// The most pauses for a member that lags more.
 const WAITS: usize = 30;
 
@@ -24,11 +26,9 @@ pub(super) async fn run<SM: RaftStateMachine<TypeConfig>>(
     while due.changed().await.is_ok() {
         let index = *due.borrow_and_update();
         // The trigger does nothing while an older snapshot is being built, or the disk is full.
-        let mut pause = PAUSE;
-        while covered() < Some(index) {
+        for pause in SNAPSHOT_RETRY.delays().take_while(|_| covered() < Some(index)) {
             raft.trigger().snapshot().await?;
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE * 32);
         }
         // A member on a narrow link would need longer for the snapshot than for the rest of the log.
         for _ in (0..WAITS).take_while(|_| is_being_fetched(&raft, index)) {

@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Check, CheckKind};
+use leasehold_model::{Backoff, BootNanos, Check, CheckKind};
 
 use super::{Answer, Effect, Verdict};
 
@@ -39,8 +39,9 @@ pub struct Checker {
     failures: u32,
     /// In a row, while it is down.
     successes: u32,
-    /// The next retry delay, until the first pass or until it reaches the normal interval.
-    soon: Option<Duration>,
+    /// The number of early retries. `None` after the first pass, or once their delay has reached the
+    /// normal interval.
+    early_retries: Option<u32>,
     /// By how much the first wait of a whole `delay_loop` is cut short.
     early: Duration,
     next: BootNanos,
@@ -86,7 +87,7 @@ impl Checker {
             effect: Effect::None,
             failures: 0,
             successes: 0,
-            soon: Some(FIRST_WAIT),
+            early_retries: Some(0),
             early,
             next: now.after(warmup),
             suspended: false,
@@ -102,7 +103,7 @@ impl Checker {
         spread: u64,
         now: BootNanos,
     ) -> Self {
-        Self { verdict: Some(verdict), soon: None, ..Self::new(check, alpha, spread, now) }
+        Self { verdict: Some(verdict), early_retries: None, ..Self::new(check, alpha, spread, now) }
     }
 
     /// When the next probe is due. `None` while suspended.
@@ -172,7 +173,7 @@ impl Checker {
         self.successes = if down { self.successes.saturating_add(1) } else { 0 };
         if !down || self.successes >= self.rise {
             self.successes = 0;
-            self.soon = None;
+            self.early_retries = None;
             self.verdict = Some(Verdict::Up);
             self.effect = effect;
         }
@@ -196,8 +197,10 @@ impl Checker {
 
     /// The delay until the next probe: `usual`, or a shorter backoff before the first pass.
     fn soon(&mut self, usual: Duration) -> Duration {
-        let soon = self.soon.filter(|soon| *soon < usual);
-        self.soon = soon.map(|soon| soon.saturating_mul(2));
-        soon.unwrap_or(usual)
+        let backoff = Backoff::new(FIRST_WAIT, usual);
+        let delay = self.early_retries.map_or(usual, |retries| backoff.delay(retries));
+        self.early_retries =
+            self.early_retries.filter(|_| delay < usual).map(|retries| retries + 1);
+        delay
     }
 }

@@ -8,17 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_model::{Config, Instance};
+use leasehold_model::{Backoff, Config, Instance};
 use tokio::time::Instant;
 
 /// The backoff before the first trial; each failed trial doubles it.
-const FIRST: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(60);
+const TRIAL: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The backoff after a lease failed although its trial had passed, so that trials prove little.
 /// Doubles each time that happens.
-const DECEIVED: Duration = Duration::from_secs(60);
-const DECEIVED_LONGEST: Duration = Duration::from_secs(3600);
+const DECEIVED: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 #[derive(Debug, Default)]
 pub(super) struct Unable {
@@ -46,7 +44,8 @@ impl Unable {
     pub(super) fn handle_lease(&mut self, name: &str, config: &Config, why: &str, now: Instant) {
         self.untried.remove(name);
         let one = self.complaints.entry(name.to_owned());
-        let one = one.or_insert_with(|| Complaint::new(config.instances.get(name), now + FIRST));
+        let one =
+            one.or_insert_with(|| Complaint::new(config.instances.get(name), now + TRIAL.first));
         why.clone_into(&mut one.why);
         if std::mem::take(&mut one.proved) {
             one.deceived += 1;
@@ -94,7 +93,7 @@ impl Unable {
     pub(super) fn postpone(&mut self, name: &str, now: Instant) {
         let complaint = self.complaints.get_mut(name).map(|one| &mut one.due);
         for due in complaint.into_iter().chain(self.untried.get_mut(name)) {
-            *due = now + FIRST;
+            *due = now + TRIAL.first;
         }
     }
 
@@ -124,7 +123,7 @@ impl Unable {
     /// Backing off protects a healthy holder. An instance that has none is tried every second.
     pub(super) fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: Instant) {
         for (_, one) in self.complaints.iter_mut().filter(|(name, _)| is_unheld(name)) {
-            one.due = one.due.min(now + FIRST);
+            one.due = one.due.min(now + TRIAL.first);
             // These quick rounds must not add up to an hour of backoff afterwards.
             one.deceived = 0;
         }
@@ -170,12 +169,8 @@ impl Complaint {
     }
 
     fn wait(&self) -> Duration {
-        let doubled = |first: Duration, times: u32, longest: Duration| {
-            first.saturating_mul(1 << times.min(16)).min(longest)
-        };
-        let deceived = self.deceived.checked_sub(1);
-        let distrust = deceived.map(|times| doubled(DECEIVED, times, DECEIVED_LONGEST));
-        doubled(FIRST, self.failed, LONGEST).max(distrust.unwrap_or_default())
+        let distrust = self.deceived.checked_sub(1).map(|times| DECEIVED.delay(times));
+        TRIAL.delay(self.failed).max(distrust.unwrap_or_default())
     }
 }
 
@@ -223,9 +218,9 @@ mod tests {
             one.handle_try("web", &config(1), refused(), now);
         }
         one.handle_unheld(|name| name == "mail", now);
-        assert_eq!(one.poll_timeout(), Some(now + LONGEST));
+        assert_eq!(one.poll_timeout(), Some(now + TRIAL.longest));
         one.handle_unheld(|name| name == "web", now);
-        assert_eq!(one.poll_timeout(), Some(now + FIRST));
+        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first));
     }
 
     #[test]
@@ -235,7 +230,7 @@ mod tests {
         assert_eq!(one.untried(), ["web".to_owned()].into());
         assert_eq!(one.due(now), ["web"]);
         one.postpone("web", now);
-        assert_eq!(one.poll_timeout(), Some(now + FIRST));
+        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first));
         let mut other = Unable::default();
         other.handle_start(&config(1), now);
 
@@ -244,7 +239,7 @@ mod tests {
         assert_eq!(one.poll_timeout(), None);
         other.handle_try("web", &config(1), refused(), now);
         assert!(other.untried().is_empty() && complains(&other));
-        assert_eq!(other.poll_timeout(), Some(now + FIRST * 2));
+        assert_eq!(other.poll_timeout(), Some(now + TRIAL.first * 2));
     }
 
     #[test]
@@ -254,7 +249,7 @@ mod tests {
             let now = begun + Duration::from_millis(ms);
             one.handle_lease("web", &config(1), "EACCES", now);
         }
-        assert_eq!(one.poll_timeout(), Some(begun + FIRST));
+        assert_eq!(one.poll_timeout(), Some(begun + TRIAL.first));
     }
 
     #[test]
@@ -293,6 +288,6 @@ mod tests {
         one.handle_try("web", &config(1), Ok(()), now);
         one.handle_change(|_| true, now);
         one.handle_lease("web", &config(1), "EACCES", now);
-        assert_eq!(one.poll_timeout(), Some(now + FIRST), "another machine, so to speak");
+        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first), "another machine, so to speak");
     }
 }

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{Alerts, Script};
+use leasehold_model::{Alerts, Backoff, Script};
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use nix::unistd::{Gid, Uid};
@@ -39,7 +39,7 @@ const REOPEN_AFTER: Duration = Duration::from_secs(5);
 
 /// The backoff before a reader is restarted. It doubles each time, and is reset once a reader has
 /// run for longer than the maximum.
-const RESTART_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const RESTART: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Limits concurrent starts of readers. Not shared with scripts, so that a hung script start delays
 /// no pipe.
@@ -218,7 +218,7 @@ pub(super) struct Fifo {
     reader: JoinSet<Ended>,
     read_from: Option<Instant>,
     started: Instant,
-    pause: Duration,
+    restarts: u32,
 }
 
 impl Fifo {
@@ -243,7 +243,7 @@ impl Fifo {
             reader: JoinSet::new(),
             read_from: None,
             started: Instant::now(),
-            pause: RESTART_AFTER.0,
+            restarts: 0,
         }
     }
 
@@ -382,16 +382,17 @@ impl Fifo {
     }
 
     fn handle_reader_end(&mut self, ended: Option<Ended>) {
-        if self.started.elapsed() > RESTART_AFTER.1 {
-            self.pause = RESTART_AFTER.0;
+        if self.started.elapsed() > RESTART.longest {
+            self.restarts = 0;
         }
+        let pause = RESTART.delay(self.restarts);
         tracing::warn!(
             "{}_script ended ({ended:?}): it is started anew in {:?}",
             self.settings.which.name(),
-            self.pause
+            pause
         );
-        self.read_from = Some(Instant::now() + self.pause);
-        self.pause = (self.pause * 2).min(RESTART_AFTER.1);
+        self.read_from = Some(Instant::now() + pause);
+        self.restarts += 1;
         // A new reader knows nothing, so the current states replace the backlog.
         self.backlog = self.states.lines();
     }

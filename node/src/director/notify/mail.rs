@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{Alerts, Global, SmtpServer};
+use leasehold_model::{Alerts, Backoff, Global, SmtpServer};
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::transport::smtp::extension::ClientId;
@@ -26,8 +26,7 @@ const STEPS: u32 = 8;
 const GIVE_UP_AFTER: Duration = Duration::from_secs(180);
 
 /// From one try to the next: twice as long each time.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// A mail and its way.
 pub(super) struct Mail {
@@ -151,8 +150,7 @@ fn write(
 /// from then on each mail is tried once, and a relay that does not answer gets none of the rest.
 pub(super) async fn run(mails: Arc<Queue<Mail>>) {
     while let Some(mail) = mails.pop().await {
-        let mut pause = FIRST_PAUSE;
-        loop {
+        for pause in RETRY.delays() {
             let Some(sent) = mails.in_time(deliver(&mail)).await else {
                 tracing::warn!("the mail `{}` is given up: no answer at the stop", mail.subject);
                 return;
@@ -166,7 +164,6 @@ pub(super) async fn run(mails: Arc<Queue<Mail>>) {
             }
             tracing::debug!(%error, "mail `{}` is tried again in {pause:?}", mail.subject);
             mails.rest(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }
 }

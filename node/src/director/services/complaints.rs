@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane::service::{self, Health, Key, Service};
-use leasehold_model::{GroupId, Overrides};
+use leasehold_model::{Backoff, GroupId, Overrides};
 use leasehold_raft::state::State;
 
 /// The first backoff before the services of a group that moved away are retried; each failed trial
 /// doubles it.
-const FIRST: Duration = Duration::from_secs(60);
-const LONGEST: Duration = Duration::from_secs(3600);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 /// A group's services as configured, regardless of the health of its real servers.
 type Asked = Vec<(Key, Service)>;
@@ -26,7 +25,7 @@ pub(crate) struct Complaints(BTreeMap<GroupId, Complaint>);
 struct Complaint {
     asked: Asked,
     why: String,
-    wait: Duration,
+    retries: u32,
     due: Instant,
 }
 
@@ -54,11 +53,11 @@ impl Complaints {
                 && (!served.contains(group) || failures.contains_key(group))
         });
         for (group, why) in failures {
-            let wait = self.0.remove(&group).map_or(FIRST, |before| {
-                if before.due <= now { (before.wait * 2).min(LONGEST) } else { before.wait }
-            });
+            let before = self.0.remove(&group);
+            let retries = before.map_or(0, |before| before.retries + u32::from(before.due <= now));
             let asked = asked.remove(&group).unwrap_or_default();
-            self.0.insert(group, Complaint { asked, why, wait, due: now + wait });
+            self.0
+                .insert(group, Complaint { asked, why, retries, due: now + RETRY.delay(retries) });
         }
     }
 
@@ -116,17 +115,17 @@ mod tests {
         let (now, mut one) = (Instant::now(), Complaints::default());
         one.handle_look(&state(1), &[WEB].into(), refused(), now);
         let elsewhere = [MAIL].into();
-        one.handle_look(&state(1), &elsewhere, BTreeMap::new(), now + LONGEST);
+        one.handle_look(&state(1), &elsewhere, BTreeMap::new(), now + RETRY.longest);
         assert!(complains(&one), "time ends none");
 
-        assert!(one.due(&elsewhere, now + FIRST / 2).is_empty());
-        assert!(one.due(&[WEB].into(), now + FIRST).is_empty(), "it is tried by clients");
-        let tried = now + FIRST;
+        assert!(one.due(&elsewhere, now + RETRY.first / 2).is_empty());
+        assert!(one.due(&[WEB].into(), now + RETRY.first).is_empty(), "it is tried by clients");
+        let tried = now + RETRY.first;
         assert_eq!(one.due(&elsewhere, tried), [WEB].into());
         one.handle_look(&state(1), &[WEB, MAIL].into(), refused(), tried);
-        assert!(one.due(&elsewhere, tried + FIRST).is_empty(), "the next wait is longer");
-        assert_eq!(one.due(&elsewhere, tried + FIRST * 2), [WEB].into());
-        one.handle_look(&state(1), &[WEB, MAIL].into(), BTreeMap::new(), tried + FIRST * 2);
+        assert!(one.due(&elsewhere, tried + RETRY.first).is_empty(), "the next wait is longer");
+        assert_eq!(one.due(&elsewhere, tried + RETRY.first * 2), [WEB].into());
+        one.handle_look(&state(1), &[WEB, MAIL].into(), BTreeMap::new(), tried + RETRY.first * 2);
         assert!(!complains(&one));
     }
 
