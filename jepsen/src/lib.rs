@@ -4,7 +4,6 @@ pub mod bench;
 pub mod check;
 pub mod history;
 pub mod nemesis;
-pub mod random;
 pub mod report;
 pub mod run;
 pub mod workload;

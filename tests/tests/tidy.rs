@@ -11,15 +11,16 @@ use toml::Table;
 /// A crate may use crates of a lower rank only; `only` narrows that further.
 struct Layer {
     name: &'static str,
-    rank: u8,
+    rank: i8,
     only: Option<&'static [&'static str]>,
 }
 
-const fn layer(rank: u8, name: &'static str) -> Layer {
+const fn layer(rank: i8, name: &'static str) -> Layer {
     Layer { name, rank, only: None }
 }
 
 const LAYERS: &[Layer] = &[
+    layer(-1, "leasehold-random"),
     layer(0, "base2histogram"),
     layer(0, "leasehold-model"),
     layer(0, "leasehold-fence"),
@@ -49,6 +50,7 @@ const LAYERS: &[Layer] = &[
             "leasehold-dataplane-core",
             "leasehold-node-config",
             "leasehold-raft",
+            "leasehold-random",
             "leasehold-sim",
         ]),
     },

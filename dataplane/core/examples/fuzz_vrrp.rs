@@ -15,8 +15,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use fuzzing::{Chance, mutate, outcomes, seeds};
+use fuzzing::{mutate, outcomes, seeds};
 use leasehold_dataplane_core::vrrp::Reason;
+use leasehold_random::Random;
 
 /// Packets between two looks at the clock.
 const BATCH: u64 = 1000;
@@ -45,12 +46,12 @@ fn main() {
             pool.push(input);
         }
     }
-    let (mut chance, mut packets) = (Chance::new(seed), 0_u64);
+    let (mut random, mut packets) = (Random::new(seed), 0_u64);
     let until = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < until {
         for _ in 0..BATCH {
-            let mut input = pool[chance.below(pool.len())].clone();
-            mutate(&mut chance, &mut input);
+            let mut input = pool[random.below(pool.len())].clone();
+            mutate(&mut random, &mut input);
             let outcomes = outcomes(&input);
             for outcome in &outcomes {
                 *counts.entry(name(*outcome)).or_default() += 1;

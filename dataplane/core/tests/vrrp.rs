@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use fuzzing::{Chance, mutate, outcomes, seeds};
+use fuzzing::{mutate, outcomes, seeds};
 use leasehold_dataplane_core::vrrp::Reason;
+use leasehold_random::Random;
 
 fn every_outcome() -> BTreeSet<Option<Reason>> {
     Reason::ALL.into_iter().map(Some).chain([None]).collect()
@@ -17,16 +18,16 @@ fn every_outcome() -> BTreeSet<Option<Reason>> {
 
 #[test]
 fn nonsense_is_turned_away_and_every_reason_is_met() {
-    let mut chance = Chance::new(4);
+    let mut random = Random::new(4);
     let seeds = seeds();
     let mut met = BTreeSet::new();
     for round in 0..250_000 {
         let mut input = if round % 10 == 0 {
-            (0..chance.below(120)).map(|_| chance.next() as u8).collect()
+            (0..random.below(120)).map(|_| random.word() as u8).collect()
         } else {
-            seeds[chance.below(seeds.len())].clone()
+            seeds[random.below(seeds.len())].clone()
         };
-        mutate(&mut chance, &mut input);
+        mutate(&mut random, &mut input);
         met.extend(outcomes(&input));
     }
     assert_eq!(met, every_outcome());

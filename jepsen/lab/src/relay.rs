@@ -14,6 +14,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use leasehold_random::Random;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, recv, send};
 
@@ -65,7 +66,7 @@ impl fmt::Display for Manners {
 #[derive(Debug)]
 struct Line {
     manners: Manners,
-    random: u64,
+    random: Random,
     /// When the last queued byte will have passed the rate limit.
     free_ns: u64,
     losing: bool,
@@ -74,12 +75,12 @@ struct Line {
 impl Line {
     fn new(manners: Manners, seed: u64) -> Line {
         // An odd number, as xorshift stays at zero for ever.
-        Line { manners, random: seed | 1, free_ns: 0, losing: false }
+        Line { manners, random: Random::new(seed), free_ns: 0, losing: false }
     }
 
     /// How often a frame is sent.
     fn copies(&mut self) -> usize {
-        1 + usize::from(self.roll(100) < self.manners.repeated_percent.into())
+        1 + usize::from(self.random.in_range(0, 100) < self.manners.repeated_percent.into())
     }
 
     /// When a frame of this length arrives; `None` where it is lost.
@@ -99,26 +100,23 @@ impl Line {
             through_ns = self.free_ns;
         }
         let jitter_ns = self.manners.jitter.as_nanos() as u64;
-        Some(through_ns + self.manners.delay.as_nanos() as u64 + self.roll(jitter_ns + 1))
+        Some(
+            through_ns
+                + self.manners.delay.as_nanos() as u64
+                + self.random.in_range(0, jitter_ns + 1),
+        )
     }
 
     /// Gilbert's loss model: the link switches at random between a good and a lossy state.
     fn loses(&mut self) -> bool {
-        let ends = self.losing && self.roll(self.manners.burst_frames.max(1).into()) == 0;
+        let ends =
+            self.losing && self.random.in_range(0, self.manners.burst_frames.max(1).into()) == 0;
         if ends {
             self.losing = false;
         } else if !self.losing && self.manners.burst_permille > 0 {
-            self.losing = self.roll(1000) < self.manners.burst_permille.into();
+            self.losing = self.random.in_range(0, 1000) < self.manners.burst_permille.into();
         }
         self.losing
-    }
-
-    /// A number below `bound`, which must not be zero.
-    fn roll(&mut self, bound: u64) -> u64 {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.random % bound
     }
 }
 

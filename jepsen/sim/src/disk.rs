@@ -8,9 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use leasehold_raft::store::{Engine, EngineError, Meta, Op};
+use leasehold_random::Random;
 use tokio::time::Sleep;
-
-use crate::random::Random;
 
 #[derive(Clone, Debug, Default)]
 struct Content {
@@ -90,7 +89,7 @@ impl Disk {
     fn delay(&self) -> Duration {
         let mut inner = self.lock();
         let (low, high) = inner.takes;
-        Duration::from_millis(inner.random.between(low, high + 1))
+        Duration::from_millis(inner.random.in_range(low, high + 1))
     }
 }
 

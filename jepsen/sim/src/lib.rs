@@ -10,7 +10,6 @@ mod nemesis;
 mod network;
 mod panics;
 mod plant;
-mod random;
 mod simulation;
 mod sys;
 mod trace;

@@ -2,8 +2,7 @@
 
 use leasehold_model::GroupId;
 use leasehold_raft::lease::Profile;
-
-use crate::random::Random;
+use leasehold_random::Random;
 
 /// One fault, or one thing that an operator does. Hosts are indices, spans are milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -109,55 +108,55 @@ impl Bounds {
     /// Draws the next fault.
     pub(crate) fn draw(&self, random: &mut Random) -> Fault {
         let hosts = self.hosts as u64;
-        let any = |random: &mut Random| usize::try_from(random.between(0, hosts)).unwrap_or(0);
+        let any = |random: &mut Random| usize::try_from(random.in_range(0, hosts)).unwrap_or(0);
         let host = any(random);
-        let down = random.between(200, 4_000);
-        match random.between(0, 33) {
+        let down = random.in_range(200, 4_000);
+        match random.in_range(0, 33) {
             0 | 1 => Fault::KillDaemon { host, down },
             2 => Fault::KillAll { host, down },
             3 => Fault::CutPower { host, down: down + 1_000 },
             4..=7 => {
-                let span = random.between(self.ttl_ms / 10, self.ttl_ms * 3);
+                let span = random.in_range(self.ttl_ms / 10, self.ttl_ms * 3);
                 Fault::Stop { host, span, guard_too: random.one_in(2) }
             }
             8 | 9 => Fault::Cut { from: host, to: any(random), both: random.one_in(2) },
             10..=12 => {
-                let way = random.between(0, 3);
+                let way = random.in_range(0, 3);
                 Fault::Isolate { host, inward: way != 1, outward: way != 0 }
             }
             13 => {
-                let size = usize::try_from(random.between(1, hosts)).unwrap_or(1);
+                let size = usize::try_from(random.in_range(1, hosts)).unwrap_or(1);
                 Fault::Halves { size }
             }
             14 => Fault::Degrade {
                 from: host,
                 to: any(random),
-                lost: random.between(0, 400_000),
-                doubled: random.between(0, 300_000),
-                late: random.between(1, self.ttl_ms / 2) * 1_000,
+                lost: random.in_range(0, 400_000),
+                doubled: random.in_range(0, 300_000),
+                late: random.in_range(1, self.ttl_ms / 2) * 1_000,
             },
             15 => {
-                let late = random.between(self.ttl_ms / 8, self.ttl_ms / 2) * 1_000;
+                let late = random.in_range(self.ttl_ms / 8, self.ttl_ms / 2) * 1_000;
                 Fault::Late { host, late }
             }
             16..=19 => Fault::HealNetwork,
             20 | 21 => {
-                let span = random.between(0, u64::try_from(self.rate).unwrap_or(0) * 2 + 1);
+                let span = random.in_range(0, u64::try_from(self.rate).unwrap_or(0) * 2 + 1);
                 Fault::Rate { host, faster: span.cast_signed() - self.rate }
             }
-            22 => Fault::SlowDisk { host, takes: random.between(5, self.ttl_ms * 2) },
+            22 => Fault::SlowDisk { host, takes: random.in_range(5, self.ttl_ms * 2) },
             23 if random.one_in(3) => Fault::FailDisk { host },
             23 | 24 => Fault::HealDisk { host },
             25 => Fault::Transfer,
             26 | 27 => Fault::Configure { host },
             28 => Fault::Drain { host, drained: random.one_in(2) },
-            29 => Fault::SlowKernel { host, takes: random.between(5, self.ttl_ms * 2) },
+            29 => Fault::SlowKernel { host, takes: random.in_range(5, self.ttl_ms * 2) },
             30 | 31 => {
-                let nth = usize::try_from(random.between(0, 4)).unwrap_or(0);
+                let nth = usize::try_from(random.in_range(0, 4)).unwrap_or(0);
                 Fault::Retime { host, profile: Profile::ALL[nth] }
             }
             _ => {
-                let number = u32::try_from(random.between(1, 4)).unwrap_or(1);
+                let number = u32::try_from(random.in_range(1, 4)).unwrap_or(1);
                 Fault::Pin { group: GroupId(number), host }
             }
         }

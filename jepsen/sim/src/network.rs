@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use http_body_util::{BodyExt, Full};
 use leasehold_model::NodeId;
 use leasehold_raft::network::{ChannelError, Channels, Way};
+use leasehold_random::Random;
 use prost::Message;
 use prost::bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::oneshot;
@@ -21,7 +22,6 @@ use tonic::body::Body;
 use tonic::transport::Endpoint;
 use tower::Service;
 
-use crate::random::Random;
 use crate::world::Shared;
 
 /// Heartbeats, votes and renewals fit, and a configuration does not.
@@ -174,13 +174,13 @@ impl Inner {
         let link = self.links.get(&ends).copied().unwrap_or_default();
         let shut = link.shut && matches!(packet, Packet::Call(_));
         let too_large = link.small_packets && bytes.len() > SMALL;
-        if link.cut || shut || too_large || self.random.in_a_million(link.lost) {
+        if link.cut || shut || too_large || self.random.in_range(0, 1_000_000) < link.lost {
             self.next += 1;
             return;
         }
-        let copies = if self.random.in_a_million(link.doubled) { 2 } else { 1 };
+        let copies = if self.random.in_range(0, 1_000_000) < link.doubled { 2 } else { 1 };
         for _ in 0..copies {
-            let late = self.random.between(link.delay.0, link.delay.1 + 1) * 1_000;
+            let late = self.random.in_range(link.delay.0, link.delay.1 + 1) * 1_000;
             self.under_way.insert((now + late, self.next), packet.clone());
             self.next += 1;
         }

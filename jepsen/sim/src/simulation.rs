@@ -9,6 +9,7 @@ use std::time::Duration;
 use leasehold_model::NodeId;
 use leasehold_proto::peer::{DaemonDiedRequest, LeaseName};
 use leasehold_raft::lease::{Profile, Timing};
+use leasehold_random::Random;
 use serde_json::json;
 
 use crate::clock::Clock;
@@ -19,7 +20,6 @@ use crate::nemesis::{Bounds, Fault};
 use crate::network::{Link, Network, Packet, framed};
 use crate::panics;
 use crate::plant::Plant;
-use crate::random::Random;
 use crate::sys;
 use crate::trace::Trace;
 use crate::world::{Shared, Violation};
@@ -125,7 +125,7 @@ impl Simulation {
     fn new(settings: Settings, scratch: &std::path::Path) -> Self {
         let hosts = settings.directors;
         let timing = Timing::profile(settings.profile);
-        let stream = |purpose| Random::new(settings.seed, purpose);
+        let stream = |purpose| Random::for_purpose(settings.seed, purpose);
         // Boots that lie far apart: no two clocks show nearly the same.
         let clocks = (1..=hosts as u64).map(|host| Clock::new(host * 1_000 * SECOND)).collect();
         let world = Shared::new(clocks, settings.plant, Trace::new(scratch));
@@ -278,7 +278,7 @@ impl Simulation {
         let mut world = self.site.world.lock();
         let leads = std::mem::take(&mut world.kernels[host].leads);
         if guarded {
-            let after = self.random.between(3, 30).min(down);
+            let after = self.random.in_range(3, 30).min(down);
             self.later.push((self.now + after * TICK, Later::Guard { host, leads }));
         }
     }
@@ -290,7 +290,7 @@ impl Simulation {
         }
         for index in 0..self.hosts.len() {
             if self.hosts[index].ended().is_some() {
-                let down = self.random.between(300, 2_000);
+                let down = self.random.in_range(300, 2_000);
                 self.hosts[index].disk.heal();
                 self.kill(index, down, true);
             }
@@ -315,7 +315,7 @@ impl Simulation {
                 } else if self.now >= next {
                     let fault = self.bounds.draw(&mut self.random);
                     self.strike(fault);
-                    let pause = self.random.between(20, 1_500) * TICK;
+                    let pause = self.random.in_range(20, 1_500) * TICK;
                     self.phase = Phase::Chaos { until, next: self.now + pause };
                 }
             }

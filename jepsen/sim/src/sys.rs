@@ -6,10 +6,12 @@
 
 use std::cell::Cell;
 
+use leasehold_random::Random;
+
 thread_local! {
     /// Nanoseconds since boot on the host whose turn it is.
     static NOW: Cell<Option<u64>> = const { Cell::new(None) };
-    static ENTROPY: Cell<Option<u64>> = const { Cell::new(None) };
+    static ENTROPY: Cell<Option<Random>> = const { Cell::new(None) };
 }
 
 /// What `CLOCK_REALTIME` shows when a host boots: a round instant of the year 2026.
@@ -22,7 +24,7 @@ pub(crate) fn set_now(nanos: u64) {
 
 /// From here on this thread's entropy follows from `seed`.
 pub(crate) fn set_entropy(seed: u64) {
-    ENTROPY.set(Some(seed));
+    ENTROPY.set(Some(Random::new(seed)));
 }
 
 #[expect(unsafe_code, reason = "the C library's function is replaced, with its signature")]
@@ -46,8 +48,8 @@ extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::timespec) ->
 #[expect(unsafe_code, reason = "the C library's function is replaced, with its signature")]
 #[unsafe(no_mangle)]
 extern "C" fn getrandom(out: *mut libc::c_void, length: usize, flags: libc::c_uint) -> isize {
-    let simulated = ENTROPY.try_with(Cell::get).ok().flatten();
-    let Some(mut state) = simulated else {
+    let simulated = ENTROPY.try_with(Cell::take).ok().flatten();
+    let Some(mut random) = simulated else {
         // SAFETY: the caller's own arguments, handed on to the call they were meant for.
         let read = unsafe { libc::syscall(libc::SYS_getrandom, out, length, flags) };
         return isize::try_from(read).unwrap_or(-1);
@@ -56,10 +58,10 @@ extern "C" fn getrandom(out: *mut libc::c_void, length: usize, flags: libc::c_ui
         // SAFETY: the caller gives `length` bytes to be filled, as this function's contract demands.
         let bytes = unsafe { std::slice::from_raw_parts_mut(out.cast::<u8>(), length) };
         for chunk in bytes.chunks_mut(8) {
-            let word = crate::random::step(&mut state).to_le_bytes();
+            let word = random.word().to_le_bytes();
             chunk.copy_from_slice(&word[..chunk.len()]);
         }
     }
-    ENTROPY.set(Some(state));
+    ENTROPY.set(Some(random));
     length.cast_signed()
 }

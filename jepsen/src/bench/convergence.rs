@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::site::LATER;
 use leasehold_lab::{LabError, Result, nanos, now_ns, until};
+use leasehold_random::Random;
 
 use std::path::PathBuf;
 
@@ -33,11 +34,11 @@ pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Resul
     let mut cluster = Cluster::start(&plan)?;
     let host = cluster.nodes()[0].host.clone();
     host.feed("ipvsadm", &["-R"], FOREIGN)?;
-    let mut random = now_ns() | 1;
+    let mut random = Random::new(now_ns() | 1);
     cluster.apply("toml", &config(0))?;
     wait(&cluster, 0)?;
     for round in 1..=rounds {
-        let killed_after = Duration::from_nanos(below(&mut random, WITHIN));
+        let killed_after = random.between(Duration::ZERO, WITHIN);
         let text = config(round);
         let begun = now_ns();
         std::thread::scope(|scope| {
@@ -60,14 +61,6 @@ pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Resul
         told(round, Round { killed_after, left, converged_after });
     }
     Ok(())
-}
-
-/// A random number of nanoseconds below `limit`. Xorshift is good enough for a benchmark.
-fn below(state: &mut u64, limit: Duration) -> u64 {
-    *state ^= *state << 13;
-    *state ^= *state >> 7;
-    *state ^= *state << 17;
-    *state % nanos(limit)
 }
 
 /// The ports and weights of a round. Each round replaces half of the ports and every weight.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::{LabError, Result};
+use leasehold_random::Random;
 
 /// What was tried and what was lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,13 +32,9 @@ pub fn run(
     let mut cluster = Cluster::start(&Plan::as_shipped(binary))?;
     let mut tally = Tally::default();
     let (mut number, mut revision) = (0_usize, 0_u64);
-    // A small generator suffices: what matters is that the instants differ.
-    let mut random = 0x2545_f491_4f6c_dd1d_u64;
+    let mut random = Random::new(1);
     for round in 0..rounds {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        let stop_at = 1 + usize::try_from(random).unwrap_or(0) % per_round;
+        let stop_at = 1 + random.below(per_round);
         let mut acknowledged = number;
         std::thread::scope(|scope| -> Result<()> {
             let cluster = &cluster;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold_lab::LabError;
 use leasehold_lab::disk::{Disk, Syncs, Unsynced};
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 
 pub(super) fn full(random: &mut Random, site: &Site) -> Box<dyn Package> {
     ill(Ill::Full, random, site)

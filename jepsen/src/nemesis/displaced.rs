@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use leasehold_lab::{AcceptingProgram, LabError};
+use leasehold_random::Random;
 
 use super::{Broken, FENCE_RESTORED_WITHIN, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 
 pub(super) fn program_ahead(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let target = Target::Holder(random.below(site.instances));

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use leasehold_lab::LabError;
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 
 pub(super) fn address_removed(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(AddressRemoved { instance: random.below(site.instances) })

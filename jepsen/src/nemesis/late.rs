@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use leasehold_lab::relay::{Manners, Relay};
 use leasehold_lab::{Host, LabError, Signal};
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 
 pub(super) fn answers(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let late = random.between(site.ttl / 8, site.ttl / 3);

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_lab::{LabError, Process};
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 
 pub(super) fn cpu_starved(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let percent = 3 + random.below(22);

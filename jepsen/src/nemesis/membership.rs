@@ -1,10 +1,10 @@
 //! Faults that remove and rejoin, or demote and promote, a member of a healthy cluster.
 
 use leasehold_lab::LabError;
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, F, Outcome, Process, Voters};
-use crate::random::Random;
 
 /// How often a member tries to come back.
 const TRIES_MAX: usize = 5;

@@ -24,9 +24,9 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use leasehold_lab::{LabError, nanos};
+use leasehold_random::Random;
 
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 
 use self::process::Part;
 pub use active::{Active, Noted};

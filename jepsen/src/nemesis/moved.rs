@@ -7,10 +7,10 @@
 use std::time::{Duration, Instant};
 
 use leasehold_lab::LabError;
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World, network};
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 use crate::workload::document::{Change, Order};
 
 /// How often to poll whether the address has reached the source instance.

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold_lab::relay::{Manners, Relay};
 use leasehold_lab::{End, Host, LabError};
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome, Way};
-use crate::random::Random;
 
 pub(super) fn link_flap(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let end = if random.chance(50) { End::Bridge } else { End::Host };

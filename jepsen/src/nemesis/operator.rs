@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use leasehold_lab::LabError;
 use leasehold_lab::cluster::{Desk, Errand};
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Command, Effect, F, Outcome, Recorder};
-use crate::random::Random;
 use crate::workload::document::{Change, Order};
 
 /// The longest that `undrain` is waited for; what is not done then is asked again at the end.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use leasehold_lab::{LabError, Process, Signal};
+use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
-use crate::random::Random;
 
 /// How long a daemon may take to end in good order before the next is stopped all the same.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(5);

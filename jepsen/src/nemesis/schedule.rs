@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use leasehold_random::Random;
+
 use super::{Kind, Package, Site};
-use crate::random::Random;
 
 /// Faults that overlap, and the quiet before them.
 #[derive(Debug)]

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Desk};
 use leasehold_lab::{Host, LabError, until};
+use leasehold_random::Random;
 use serde_json::Value;
 
 use super::Site;
 use crate::history::Recorder;
-use crate::random::Random;
 use crate::workload::document::Orders;
 
 /// A member that does not answer within this time is not asked.

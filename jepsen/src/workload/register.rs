@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use leasehold_lab::LabError;
 use leasehold_proto::control::{ApplyRequest, ExportRequest};
+use leasehold_random::Random;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tonic::Status;
@@ -16,7 +17,6 @@ use tonic::Status;
 use super::client::{Ended, connect, proves};
 use super::document::{Document, Layout, Orders, Values};
 use crate::history::{Cas, F, Process, Read, Recorder, Refused, Version, Write};
-use crate::random::Random;
 
 /// Longer than a member waits for a leader to be elected.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);

@@ -16,9 +16,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use leasehold_raft::store::take_damage_behind_panic;
+use leasehold_random::Random;
 use promises::Promises;
 use tempfile::TempDir;
-use trace::{Dice, Event};
+use trace::Event;
 
 const KILLS: u64 = 40;
 
@@ -37,9 +38,9 @@ fn writer(dir: &Path, steps: usize, seed: u64) -> Command {
 fn write_as_child(orders: &str) {
     let dir = PathBuf::from(std::env::var_os("CRASH_STORE").unwrap());
     let (steps, seed) = orders.split_once(' ').unwrap();
-    let (steps, dice) = (steps.parse().unwrap(), Dice(seed.parse().unwrap()));
+    let (steps, random) = (steps.parse().unwrap(), Random::new(seed.parse().unwrap()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(writer::write(&dir, steps, dice));
+    runtime.block_on(writer::write(&dir, steps, random));
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -48,10 +49,10 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// Kills the writer after it said so many lines, wherever it has got to by then; returns all it
 /// said.
-fn kill_later(mut child: Child, dice: &mut Dice) -> String {
+fn kill_later(mut child: Child, random: &mut Random) -> String {
     let mut said = String::new();
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
-    for _ in 0..10 + dice.roll(300) {
+    for _ in 0..10 + random.below(300) {
         stdout.read_line(&mut said).unwrap();
     }
     child.kill().unwrap();
@@ -69,7 +70,7 @@ fn promises_are_kept_through_kill_9() {
     let mut promises = Promises::default();
     for seed in 0..KILLS {
         let child = writer(dir.path(), usize::MAX, seed).spawn().unwrap();
-        promises.hear(&kill_later(child, &mut Dice(seed)));
+        promises.hear(&kill_later(child, &mut Random::new(seed)));
         block_on(promises.check(dir.path())).unwrap_or_else(|lost| panic!("kill {seed}: {lost}"));
     }
     assert!(promises.terms.len() > 100, "{} entries prove little", promises.terms.len());
@@ -124,10 +125,10 @@ fn promises_are_kept_through_power_cuts() {
     for trace_seed in 0..3 {
         let (root, events) = record(60, trace_seed);
         for seed in 0..power_cuts() / 3 {
-            let mut dice = Dice(seed);
-            let until = dice.roll(events.len() + 1);
+            let mut random = Random::new(seed);
+            let until = random.below(events.len() + 1);
             let disk = TempDir::new().unwrap();
-            trace::power_cut(&events[..until], &root, disk.path(), &mut dice);
+            trace::power_cut(&events[..until], &root, disk.path(), &mut random);
             block_on(heard(&events[..until]).check(disk.path())).unwrap_or_else(|lost| {
                 let total = events.len();
                 panic!("trace {trace_seed}, seed {seed}, event {until}/{total}: {lost}");
@@ -146,10 +147,10 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
     let honest = events.split_off(begun.unwrap());
     events.extend(honest.into_iter().filter(|event| !matches!(event, Event::SyncEnd { .. })));
     let broken = (0..20).filter(|seed| {
-        let mut dice = Dice(*seed);
-        let until = events.len() / 2 + dice.roll(events.len() / 2);
+        let mut random = Random::new(*seed);
+        let until = events.len() / 2 + random.below(events.len() / 2);
         let disk = TempDir::new().unwrap();
-        trace::power_cut(&events[..until], &root, disk.path(), &mut dice);
+        trace::power_cut(&events[..until], &root, disk.path(), &mut random);
         let check = || block_on(heard(&events[..until]).check(disk.path())).is_err();
         // The storage engine panics on some of these disks, which the daemon reports as damage.
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).unwrap_or_else(|_| {

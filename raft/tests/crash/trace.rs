@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use leasehold_random::Random;
+
 const SECTOR: usize = 512;
 
 #[derive(Debug)]
@@ -54,21 +56,6 @@ pub(crate) fn read(file: &Path) -> Vec<Event> {
         });
     }
     events
-}
-
-/// A generator whose numbers depend on the seed alone.
-pub(crate) struct Dice(pub(crate) u64);
-
-impl Dice {
-    /// Less than `sides`.
-    pub(crate) fn roll(&mut self, sides: usize) -> usize {
-        // SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) % sides.max(1) as u64) as usize
-    }
 }
 
 /// What a disk does with what was not synced.
@@ -120,14 +107,14 @@ struct Disk {
 }
 
 /// Builds in `into` what is left of `root` when power fails after `events`.
-pub(crate) fn power_cut(events: &[Event], root: &Path, into: &Path, dice: &mut Dice) {
+pub(crate) fn power_cut(events: &[Event], root: &Path, into: &Path, random: &mut Random) {
     let mut disk = Disk::default();
     for event in events {
         disk.take(event);
     }
     let later = disk.namings.len() - disk.durable_namings;
-    let kept = disk.durable_namings + dice.roll(later + 1);
-    let fate = [Fate::Lost, Fate::Kept, Fate::Mixed, Fate::Mixed][dice.roll(4)];
+    let kept = disk.durable_namings + random.below(later + 1);
+    let fate = [Fate::Lost, Fate::Kept, Fate::Mixed, Fate::Mixed][random.below(4)];
     let place = |path: &Path| into.join(path.strip_prefix(root).unwrap());
     std::fs::create_dir_all(into).unwrap();
     let mut names = BTreeMap::new();
@@ -144,7 +131,7 @@ pub(crate) fn power_cut(events: &[Event], root: &Path, into: &Path, dice: &mut D
         }
     }
     for (path, inode) in names {
-        std::fs::write(place(&path), disk.inodes[inode].after(fate, dice)).unwrap();
+        std::fs::write(place(&path), disk.inodes[inode].after(fate, random)).unwrap();
     }
 }
 
@@ -212,7 +199,7 @@ impl Disk {
 }
 
 impl Inode {
-    fn after(&self, fate: Fate, dice: &mut Dice) -> Vec<u8> {
+    fn after(&self, fate: Fate, random: &mut Random) -> Vec<u8> {
         let mut content = Vec::new();
         for (number, change) in self.changes.iter().enumerate() {
             let durable = number < self.durable;
@@ -223,7 +210,7 @@ impl Inode {
                     content.resize(*length, 0);
                 }
                 (Change::Truncate(length), false, Fate::Mixed) => {
-                    if dice.roll(2) == 0 {
+                    if random.below(2) == 0 {
                         content.resize(*length, 0);
                     }
                 }
@@ -233,7 +220,7 @@ impl Inode {
                 }
                 (Change::Write { offset, data }, false, Fate::Mixed) => {
                     for (sector, part) in data.chunks(SECTOR).enumerate() {
-                        if dice.roll(2) == 0 {
+                        if random.below(2) == 0 {
                             write(&mut content, offset + sector * SECTOR, part);
                         }
                     }

@@ -5,12 +5,11 @@ use std::path::Path;
 use leasehold_raft::state::{Command, Entry as StateEntry};
 use leasehold_raft::store::{Opened, open};
 use leasehold_raft::{CommittedLeaderId, Entry, LogId, Proposal, TypeConfig, Vote};
+use leasehold_random::Random;
 use openraft::EntryPayload;
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
-
-use crate::trace::Dice;
 
 pub(crate) fn id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId { term }, index)
@@ -18,7 +17,7 @@ pub(crate) fn id(term: u64, index: u64) -> LogId {
 
 /// The one entry that may stand at this place in this term. Most are short, some take pages.
 pub(crate) fn entry(term: u64, index: u64) -> Entry {
-    let length = [30, 200, 200, 5000, 30, 20_000][Dice(term << 32 | index).roll(6)];
+    let length = [30, 200, 200, 5000, 30, 20_000][Random::new(term << 32 | index).below(6)];
     let hash = format!("{term}-{index}-").repeat(length / 5);
     let role = leasehold_raft::model::Role::Witness;
     let command = Command::AddToken { hash, role, expires_unix_ms: 0 };
@@ -29,25 +28,25 @@ pub(crate) fn entry(term: u64, index: u64) -> Entry {
     }
 }
 
-/// Writes `steps` times, each time something else, as `dice` fall.
-pub(crate) async fn write(dir: &Path, steps: usize, mut dice: Dice) {
+/// Writes `steps` times, each time something else, as `random` fall.
+pub(crate) async fn write(dir: &Path, steps: usize, mut random: Random) {
     let mut opened = open(dir).unwrap();
     let vote = opened.log.get_log_reader().await.read_vote().await.unwrap();
     let mut term = vote.map_or(0, |vote| vote.leader_id.term) + 1;
     elect(&mut opened, term).await;
     for _ in 0..steps {
-        match dice.roll(12) {
+        match random.below(12) {
             0 => {
                 term += 1;
                 elect(&mut opened, term).await;
             }
             1 => {
-                cut(&mut opened, &mut dice).await;
+                cut(&mut opened, &mut random).await;
                 term += 1;
                 elect(&mut opened, term).await;
             }
             2 => purge(&mut opened).await,
-            _ => append(&mut opened, term, &mut dice).await,
+            _ => append(&mut opened, term, &mut random).await,
         }
     }
 }
@@ -58,15 +57,15 @@ async fn elect(opened: &mut Opened, term: u64) {
 }
 
 /// Several appends at once, so that some share a barrier.
-async fn append(opened: &mut Opened, term: u64, dice: &mut Dice) {
+async fn append(opened: &mut Opened, term: u64, random: &mut Random) {
     let mut next = next_index(opened).await;
     let mut waiting = Vec::new();
-    for _ in 0..=dice.roll(3) {
-        let end = next + 1 + dice.roll(5) as u64;
+    for _ in 0..=random.below(3) {
+        let end = next + 1 + random.below(5) as u64;
         let (done, durable) = TypeConfig::oneshot();
         let entries: Vec<Entry> = (next..end).map(|index| entry(term, index)).collect();
         opened.log.append(entries, IOFlushed::signal(done)).await.unwrap();
-        if dice.roll(2) == 0 {
+        if random.below(2) == 0 {
             // Others may have made them durable already.
             opened.log.save_committed(Some(id(term, end - 1))).await.unwrap();
         }
@@ -79,11 +78,11 @@ async fn append(opened: &mut Opened, term: u64, dice: &mut Dice) {
     }
 }
 
-async fn cut(opened: &mut Opened, dice: &mut Dice) {
+async fn cut(opened: &mut Opened, random: &mut Random) {
     let applied = opened.state_machine.applied_state().await.unwrap().0.map_or(0, |id| id.index);
     let committed = opened.log.read_committed().await.unwrap().map_or(0, |id| id.index);
     let end = next_index(opened).await.saturating_sub(1);
-    let keep = end.saturating_sub(dice.roll(8) as u64).max(applied).max(committed);
+    let keep = end.saturating_sub(random.below(8) as u64).max(applied).max(committed);
     let kept = opened.log.get_log_reader().await.try_get_log_entries(keep..=keep).await.unwrap();
     let Some(last) = kept.first() else { return };
     println!("\ncut {keep}");

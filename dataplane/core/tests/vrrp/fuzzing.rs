@@ -8,29 +8,10 @@ use leasehold_dataplane_core::vrrp::{
     Advert, Audience, Auth, Envelope, Expected, GROUP4, GROUP6, Heard, Malformed, Reading, Reason,
     Received, VrrpVersion, decode, encode, judge,
 };
+use leasehold_random::Random;
 
 const SECRET: [u8; 8] = *b"secret\0\0";
 const SOURCE6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
-
-/// Numbers by chance that are the same for the same seed (splitmix64).
-pub(crate) struct Chance(u64);
-
-impl Chance {
-    pub(crate) const fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    pub(crate) fn below(&mut self, end: usize) -> usize {
-        usize::try_from(self.next() % end.max(1) as u64).expect("below a usize")
-    }
-}
 
 /// A packet as it is kept in the corpus: a byte that says how it came (6: by IPv6, to the
 /// group; anything else: by IPv4), a hop limit for IPv6, and its bytes.
@@ -104,27 +85,27 @@ fn seed(instance: Expected, ahead: u32) -> Vec<u8> {
 
 /// Changes a packet in a few places; now and then puts lengths and checksums right again, so
 /// that what lies behind those checks is reached.
-pub(crate) fn mutate(chance: &mut Chance, input: &mut Vec<u8>) {
+pub(crate) fn mutate(random: &mut Random, input: &mut Vec<u8>) {
     const TELLING: [u8; 12] = [0, 1, 2, 3, 4, 6, 0x21, 0x31, 51, 112, 254, 255];
-    for _ in 0..=chance.below(4) {
-        let at = chance.below(input.len());
-        match chance.below(8) {
-            0 | 1 => flip(input, at, 1 << chance.below(8)),
-            2 => set(input, at, TELLING[chance.below(TELLING.len())]),
-            3 => set(input, at, chance.next() as u8),
+    for _ in 0..=random.below(4) {
+        let at = random.below(input.len());
+        match random.below(8) {
+            0 | 1 => flip(input, at, 1 << random.below(8)),
+            2 => set(input, at, TELLING[random.below(TELLING.len())]),
+            3 => set(input, at, random.word() as u8),
             4 => input.truncate(at),
-            5 => input.extend((0..chance.below(40)).map(|_| chance.next() as u8)),
+            5 => input.extend((0..random.below(40)).map(|_| random.word() as u8)),
             // The length of keepalived's trailer, with its first byte.
             6 => input.extend((0..28).map(|nth| u8::from(nth == 0))),
             _ => {
                 let piece: Vec<u8> =
-                    input.iter().skip(at).take(chance.below(24)).copied().collect();
-                let to = chance.below(input.len());
+                    input.iter().skip(at).take(random.below(24)).copied().collect();
+                let to = random.below(input.len());
                 input.splice(to..to, piece);
             }
         }
     }
-    if chance.below(3) > 0 {
+    if random.below(3) > 0 {
         mend(input);
     }
 }

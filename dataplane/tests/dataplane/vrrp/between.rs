@@ -11,6 +11,7 @@ use leasehold_dataplane::vrrp::wire::{
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError, source_of};
 use leasehold_lab::{Host, until};
 use leasehold_model::Family;
+use leasehold_random::Random;
 use tokio::time::timeout;
 
 use super::dissect::is_advert;
@@ -252,15 +253,11 @@ fn nonsense_pushes_nothing_out() {
     let sender = Client::new(wire.one.namespace(), "eth0");
     let head =
         [&[0x01, 0, 0x5e, 0, 0, 0x12][..], &sender.mac.0, &[0x08, 0], &packet[..20]].concat();
-    let mut noise: u64 = 1;
+    let mut random = Random::new(1);
     let mut nonsense = || {
-        let mut payload = [0; 12];
-        for byte in &mut payload {
-            noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            *byte = (noise >> 56) as u8;
-        }
+        let mut payload = [(); 12].map(|()| random.word() as u8);
         // Half of it looks as if it were ours.
-        if noise >> 63 == 0 {
+        if random.one_in(2) {
             payload[..2].copy_from_slice(&[0x31, 51]);
         }
         [&head[..], &payload].concat()

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::time::SystemTime;
 
+use leasehold_random::Random;
 use nix::errno::Errno;
 
 pub(super) type Ino = u64;
@@ -216,7 +217,7 @@ impl Image {
 
     /// Cuts the power. Every process with an open file must be dead.
     pub(super) fn cut(&mut self, unsynced: Unsynced) {
-        let mut dice = Dice(unsynced);
+        let mut dice = Dice::new(unsynced);
         for node in self.nodes.values_mut() {
             node.opened = 0;
             match &mut node.body {
@@ -353,18 +354,18 @@ impl Change {
 }
 
 /// Decides at random which unsynced changes reached the disk.
-struct Dice(Unsynced);
+struct Dice(Option<Random>);
 
 impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
-        match &mut self.0 {
-            Unsynced::Lost => 0,
-            Unsynced::Torn(state) => {
-                // A linear generator's upper bits are good enough to choose by.
-                *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                (*state >> 33) as usize % sides.max(1)
-            }
+    fn new(unsynced: Unsynced) -> Self {
+        match unsynced {
+            Unsynced::Lost => Self(None),
+            Unsynced::Torn(seed) => Self(Some(Random::new(seed))),
         }
+    }
+
+    fn roll(&mut self, sides: usize) -> usize {
+        self.0.as_mut().map_or(0, |random| random.below(sides))
     }
 
     fn keeps(&mut self) -> bool {

@@ -53,9 +53,9 @@ impl Simulation {
 
     pub(super) fn draw_handicap(&mut self) {
         let hosts = self.hosts.len();
-        let any = usize::try_from(self.random.between(0, hosts as u64)).unwrap_or(0);
+        let any = usize::try_from(self.random.in_range(0, hosts as u64)).unwrap_or(0);
         let leader = self.hosts.iter().position(Host::site_leads).unwrap_or(any);
-        self.handicap = match self.random.between(0, 7) {
+        self.handicap = match self.random.in_range(0, 7) {
             0 => Some(Handicap::Firewall(any)),
             1 => Some(Handicap::Firewall(leader)),
             2 => Some(Handicap::HungDisk(any)),
@@ -100,7 +100,7 @@ impl Simulation {
             }
             self.heals += 1;
             self.hosts.iter().for_each(|host| host.disk.heal());
-            let until = self.now + self.random.between(5, 40) * SECOND;
+            let until = self.now + self.random.in_range(5, 40) * SECOND;
             self.phase = Phase::Chaos { until, next: self.now + SECOND };
         } else if took > HEALS_WITHIN * ttl.max(SECOND) {
             let (seconds, handicap) = (took / SECOND, self.handicap);

@@ -19,8 +19,9 @@ use std::time::Duration;
 
 use leasehold_node_config::keepalived::{self, Included, Includes, Source};
 use leasehold_node_config::{Diagnostic, document};
+use leasehold_random::Random;
 use measure::{Records, Watchdog, peak, spent};
-use mutate::{Chance, Texts};
+use mutate::Texts;
 
 /// The CPU time allowed for one input in an unoptimized build.
 const MOST_TIME: Duration = Duration::from_secs(8);
@@ -116,7 +117,7 @@ fn no_mutation_breaks_a_parser() {
     let long = number("FUZZ_SECONDS");
     let limit = Duration::from_secs(long.unwrap_or(4));
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("fuzz-{seed}"));
-    let mut chance = Chance::new(seed);
+    let mut random = Random::new(seed);
     let (begun, mut executions) = (spent(), [0u64; 2]);
     let mut records = Records::new(folder.clone(), long.is_some());
     let watchdog = Watchdog::new(folder.clone(), MOST_TIME * 2);
@@ -124,7 +125,7 @@ fn no_mutation_breaks_a_parser() {
     while spent() - begun < limit {
         let round: u64 = executions.iter().sum();
         let toml = round % 4 == 3;
-        let text = texts.mutated(&mut chance, toml);
+        let text = texts.mutated(&mut random, toml);
         watchdog.begins(toml, &text);
         let Outcome { panicked, took, memory } = measured(&texts, &text, toml);
         executions[usize::from(toml)] += 1;

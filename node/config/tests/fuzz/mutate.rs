@@ -5,36 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use leasehold_node_config::keepalived;
-
-/// A xorshift generator: the same seed, the same inputs.
-pub(super) struct Chance(u64);
-
-impl Chance {
-    pub(super) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    /// A number below `most`, or 0 if `most` is 0.
-    pub(super) fn below(&mut self, most: usize) -> usize {
-        let most = u64::try_from(most).unwrap_or(u64::MAX).max(1);
-        usize::try_from(self.next() % most).unwrap_or(0)
-    }
-
-    fn one<'t>(&mut self, of: &[&'t str]) -> &'t str {
-        of[self.below(of.len())]
-    }
-
-    fn text<'t>(&mut self, of: &'t [String]) -> &'t str {
-        &of[self.below(of.len())]
-    }
-}
+use leasehold_random::Random;
 
 /// Fragments that expand enormously, leave something unclosed, or are special to a parser.
 const BOMBS: [&str; 24] = [
@@ -98,62 +69,62 @@ impl Texts {
     }
 
     /// One of the texts, changed in a few places.
-    pub(super) fn mutated(&self, chance: &mut Chance, toml: bool) -> String {
+    pub(super) fn mutated(&self, random: &mut Random, toml: bool) -> String {
         let texts = if toml { &self.toml } else { &self.conf };
-        let mut text = part(chance.text(texts), chance);
-        for _ in 0..=chance.below(6) {
-            text = self.change(text, texts, chance);
+        let mut text = part(&texts[random.below(texts.len())], random);
+        for _ in 0..=random.below(6) {
+            text = self.change(text, texts, random);
         }
         // The parsers take `&str`; the CLI also replaces invalid UTF-8 first.
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    fn change(&self, mut text: Vec<u8>, texts: &[String], chance: &mut Chance) -> Vec<u8> {
-        let at = chance.below(text.len());
-        let end = (at + chance.below(40)).min(text.len());
-        match chance.below(12) {
+    fn change(&self, mut text: Vec<u8>, texts: &[String], random: &mut Random) -> Vec<u8> {
+        let at = random.below(text.len());
+        let end = (at + random.below(40)).min(text.len());
+        match random.below(12) {
             0 if !text.is_empty() => {
-                text[at] = u8::try_from(chance.below(256)).unwrap_or(b'{');
+                text[at] = u8::try_from(random.below(256)).unwrap_or(b'{');
             }
             1 => drop(text.drain(at..end)),
             2 => {
-                let copy = text[at..end].repeat(1 + chance.below(5));
+                let copy = text[at..end].repeat(1 + random.below(5));
                 text.splice(at..at, copy);
             }
-            3 => insert(&mut text, at, chance.one(&BOMBS)),
+            3 => insert(&mut text, at, random.pick(&BOMBS)),
             4 => {
                 let start = line(&text, at);
-                insert(&mut text, start, chance.one(&BOMBS));
+                insert(&mut text, start, random.pick(&BOMBS));
             }
             5 => {
-                let word = format!("\n{} {} ", chance.one(&self.words), chance.one(&VALUES));
+                let word = format!("\n{} {} ", random.pick(&self.words), random.pick(&VALUES));
                 let start = line(&text, at);
                 insert(&mut text, start, &word);
             }
-            6 => replace_word(&mut text, at, chance.one(&VALUES)),
-            7 => replace_word(&mut text, at, chance.one(&self.words)),
+            6 => replace_word(&mut text, at, random.pick(&VALUES)),
+            7 => replace_word(&mut text, at, random.pick(&self.words)),
             8 => {
-                let other = part(chance.text(texts), chance);
+                let other = part(&texts[random.below(texts.len())], random);
                 text.splice(at..end, other);
             }
-            9 => swap_lines(&mut text, at, chance),
+            9 => swap_lines(&mut text, at, random),
             10 => {
                 let brace = [b'{', b'}', b'\n', b'[', b'=', b'"', b'#'];
-                text.insert(at, brace[chance.below(brace.len())]);
+                text.insert(at, brace[random.below(brace.len())]);
             }
-            _ => insert(&mut text, at, &"a {\n".repeat(1 << chance.below(12))),
+            _ => insert(&mut text, at, &"a {\n".repeat(1 << random.below(12))),
         }
         text
     }
 }
 
 /// Usually cuts a long text down to a run of lines, to keep most rounds fast.
-fn part(text: &str, chance: &mut Chance) -> Vec<u8> {
+fn part(text: &str, random: &mut Random) -> Vec<u8> {
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
-    if lines.len() < 150 || chance.below(50) == 0 {
+    if lines.len() < 150 || random.below(50) == 0 {
         return text.as_bytes().to_vec();
     }
-    let start = chance.below(lines.len() - 100);
+    let start = random.below(lines.len() - 100);
     lines[start..start + 100].concat().into_bytes()
 }
 
@@ -191,8 +162,8 @@ fn replace_word(text: &mut Vec<u8>, at: usize, with: &str) {
     text.splice(start..end, with.bytes());
 }
 
-fn swap_lines(text: &mut Vec<u8>, at: usize, chance: &mut Chance) {
-    let other = line(text, chance.below(text.len()));
+fn swap_lines(text: &mut Vec<u8>, at: usize, random: &mut Random) {
+    let other = line(text, random.below(text.len()));
     let start = line(text, at);
     let end =
         text[start..].iter().position(|byte| *byte == b'\n').map_or(text.len(), |i| start + i + 1);

@@ -6,24 +6,14 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use leasehold_random::Random;
+
 use super::*;
 
 const SERVERS: usize = 20;
 const EACH: usize = 10;
 const SECOND: u64 = 1_000_000_000;
 const DAY: u64 = 86_400 * SECOND;
-
-/// Numbers that look random and are the same each time (Marsaglia's xorshift).
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, below: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % below
-    }
-}
 
 /// One simulated real server, and the reference model of its events.
 struct Target {
@@ -42,19 +32,19 @@ struct Target {
 }
 
 impl Target {
-    fn answer(&mut self, now: u64, dice: &mut Dice) -> Answer {
+    fn answer(&mut self, now: u64, random: &mut Random) -> Answer {
         while now >= self.turns_at {
             self.answers = !self.answers;
             let steadiness = if self.answers { self.steadiness } else { 10 * SECOND };
-            self.turns_at += SECOND + dice.roll(2 * steadiness);
+            self.turns_at += SECOND + random.in_range(0, 2 * steadiness);
         }
-        if dice.roll(200) == 0 {
+        if random.in_range(0, 200) == 0 {
             return Answer::Unknown;
         }
         if !self.answers {
             return Answer::Failed;
         }
-        let weight = u16::try_from(dice.roll(3000) / 1000).expect("small");
+        let weight = u16::try_from(random.in_range(0, 3000) / 1000).expect("small");
         if self.steadiness > 300 * SECOND {
             Answer::Passed(Effect::Set(weight))
         } else {
@@ -125,7 +115,7 @@ struct Day {
 }
 
 impl Day {
-    fn new(dice: &mut Dice) -> Self {
+    fn new(random: &mut Random) -> Self {
         let config = day_config();
         let mut health = Health::default();
         let overrides = Overrides::new();
@@ -137,12 +127,13 @@ impl Day {
                 &real.checks[0],
                 false,
                 Verdict::Up,
-                dice.roll(u64::MAX),
+                random.word(),
                 seconds(0),
             ),
             answers: true,
-            turns_at: dice.roll(60 * SECOND),
-            steadiness: [20, 60, 400, 3600][usize::try_from(dice.roll(4)).expect("small")] * SECOND,
+            turns_at: random.in_range(0, 60 * SECOND),
+            steadiness: [20, 60, 400, 3600][usize::try_from(random.in_range(0, 4)).expect("small")]
+                * SECOND,
             up: true,
             run: 0,
             falls: Vec::new(),
@@ -191,11 +182,11 @@ impl Day {
         }
     }
 
-    fn ask(&mut self, index: usize, dice: &mut Dice, now: u64) {
+    fn ask(&mut self, index: usize, random: &mut Random, now: u64) {
         let server = &self.config.virtual_servers[index / EACH];
         let real = &server.real_servers[index % EACH];
         let target = &mut self.targets[index];
-        let answer = target.answer(now, dice);
+        let answer = target.answer(now, random);
         match answer {
             Answer::Passed(_) => target.account(true, &real.checks[0], server.damping, now),
             Answer::Failed => target.account(false, &real.checks[0], server.damping, now),
@@ -241,8 +232,8 @@ impl Day {
 
 #[test]
 fn a_day_of_flapping_is_told_in_full_and_leaves_nothing_behind() {
-    let mut dice = Dice(0x1ea5_e401);
-    let mut day = Day::new(&mut dice);
+    let mut random = Random::new(0x1ea5_e401);
+    let mut day = Day::new(&mut random);
     let mut due: BinaryHeap<Reverse<(BootNanos, usize)>> = BinaryHeap::new();
     let next = |target: &Target| target.checker.poll_timeout().expect("none is suspended");
     due.extend(day.targets.iter().enumerate().map(|(index, one)| Reverse((next(one), index))));
@@ -260,7 +251,7 @@ fn a_day_of_flapping_is_told_in_full_and_leaves_nothing_behind() {
         if at.0 >= DAY {
             break;
         }
-        day.ask(index, &mut dice, at.0);
+        day.ask(index, &mut random, at.0);
         *first = Reverse((next(&day.targets[index]), index));
         asked += 1;
         if at.0 / (3600 * SECOND) > hours {

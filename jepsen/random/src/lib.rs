@@ -1,4 +1,5 @@
-//! Numbers that follow from a seed alone: the same seed, the same run of choices.
+//! The random generator of all tests. A seed gives the same numbers in every version, which no
+//! library promises, so a failed run can be repeated from its seed.
 
 use std::time::Duration;
 
@@ -12,6 +13,14 @@ impl Random {
         Random(seed)
     }
 
+    /// A separate stream for each purpose, so that an extra draw in one stream changes no other.
+    #[must_use]
+    pub fn for_purpose(seed: u64, purpose: u64) -> Random {
+        let mut random = Random(seed ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
+        random.word();
+        random
+    }
+
     pub fn word(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -20,11 +29,20 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Below `bound`; zero where that is zero.
+    /// From `low` up to but not including `high`; `low` if that range is empty.
+    pub fn in_range(&mut self, low: u64, high: u64) -> u64 {
+        // The bias of the remainder is negligible beside 2^64.
+        low + self.word() % high.saturating_sub(low).max(1)
+    }
+
+    /// Below `bound`; zero if `bound` is zero.
     pub fn below(&mut self, bound: usize) -> usize {
-        let bound = u64::try_from(bound).unwrap_or(u64::MAX).max(1);
-        // The bias of a remainder is nothing beside 2^64.
-        usize::try_from(self.word() % bound).unwrap_or(0)
+        self.in_range(0, bound as u64) as usize
+    }
+
+    /// True once in `cases` times.
+    pub fn one_in(&mut self, cases: u64) -> bool {
+        self.in_range(0, cases) == 0
     }
 
     /// From `least` to `most`, in microseconds.
