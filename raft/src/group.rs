@@ -27,11 +27,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use leasehold_model::NodeId;
 use leasehold_raft_core::lease::Timing;
 use leasehold_raft_core::state::State;
 use openraft::error::{InitializeError, RaftError};
-use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
@@ -48,19 +48,12 @@ use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
 use crate::network::{Caller, Channels, Inbox, RaftService, Served};
+use crate::store::Opened;
 use crate::types::Peer;
 use engine::Frame;
 
-/// The stores a group runs on.
-#[derive(Debug)]
-pub struct Stores<LS, SM> {
-    pub log: LS,
-    pub state_machine: SM,
-    /// Published by the state machine after each batch it applied.
-    pub state: watch::Receiver<Arc<State>>,
-    /// The index up to which the log has grown too large, and is to give way to a snapshot.
-    pub compact: watch::Receiver<u64>,
-}
+/// openraft on the product's store. It is not generic, so that this crate alone compiles it.
+pub(crate) type Raft = openraft::Raft<TypeConfig, lent::Lent>;
 
 /// A single-node election waits only for the disk, which may be slow on a busy machine.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
@@ -101,25 +94,20 @@ impl NotLeader {
 }
 
 /// A handle on the group; clones share it.
-pub struct Group<SM: RaftStateMachine<TypeConfig>> {
-    inner: Arc<Inner<SM>>,
+#[derive(Clone)]
+pub struct Group {
+    inner: Arc<Inner>,
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Clone for Group<SM> {
-    fn clone(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner) }
-    }
-}
-
-impl<SM: RaftStateMachine<TypeConfig>> std::fmt::Debug for Group<SM> {
+impl std::fmt::Debug for Group {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Group").field("settings", &self.engine().settings).finish_non_exhaustive()
     }
 }
 
-struct Inner<SM: RaftStateMachine<TypeConfig>> {
+struct Inner {
     node: NodeId,
-    engines: watch::Receiver<Arc<Engine<SM>>>,
+    engines: watch::Receiver<Arc<Engine>>,
     state: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
     removed: watch::Receiver<bool>,
@@ -130,30 +118,36 @@ struct Inner<SM: RaftStateMachine<TypeConfig>> {
     replacing: OnceLock<AbortHandle>,
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Drop for Inner<SM> {
+impl Drop for Inner {
     fn drop(&mut self) {
         self.end_tasks();
     }
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Inner<SM> {
+impl Inner {
     fn end_tasks(&self) {
         self.replacing.get().into_iter().for_each(AbortHandle::abort);
         self.engines.borrow().end_tasks();
     }
 }
 
-impl<SM> Group<SM>
-where
-    SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>,
-{
-    /// Starts Raft from the stores in the data directory.
-    pub async fn start<LS: RaftLogStorage<TypeConfig> + Clone>(
+impl Group {
+    /// Starts Raft on an opened store.
+    pub fn start(
         settings: GroupSettings,
-        stores: impl Into<Stores<LS, SM>>,
+        store: Opened,
+        channels: Arc<dyn Channels>,
+    ) -> BoxFuture<'static, Result<Self, GroupError>> {
+        // Every caller would compile the body of an `async fn` again, and with it all of openraft.
+        Box::pin(Self::start_on(settings, store, channels))
+    }
+
+    async fn start_on(
+        settings: GroupSettings,
+        Opened { log, state_machine, state }: Opened,
         channels: Arc<dyn Channels>,
     ) -> Result<Self, GroupError> {
-        let Stores { log, state_machine, state, compact } = stores.into();
+        let compact = state_machine.compactions();
         let mut frame = Frame {
             log,
             compact,
@@ -187,7 +181,7 @@ where
     /// The gRPC service for the peers' openraft. `caller` identifies the member behind a
     /// connection. Without it senders are not verified, which is only for tests.
     #[must_use]
-    pub fn raft_service(&self, caller: Option<Caller>) -> RaftService<SM> {
+    pub fn raft_service(&self, caller: Option<Caller>) -> RaftService {
         let inner = &self.inner;
         Served {
             me: inner.node,
@@ -199,9 +193,7 @@ where
         }
         .into_service()
     }
-}
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
     /// Makes this node the only voter of a new cluster, and waits until it leads it.
     pub async fn found(&self) -> Result<(), GroupError> {
         let engine = self.engine();
@@ -244,7 +236,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
         self.inner.engines.borrow().settings.timing
     }
 
-    fn engine(&self) -> Arc<Engine<SM>> {
+    fn engine(&self) -> Arc<Engine> {
         self.inner.engines.borrow().clone()
     }
 

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use leasehold_model::{Backoff, NodeId};
 use leasehold_node_core::leader::{Reply, Settled};
-use leasehold_raft::group::{ProposeError, Proposed};
+use leasehold_raft::group::{Group, ProposeError, Proposed};
 use leasehold_raft::state::{Command, Outcome, State};
 use tokio::time::Instant;
-
-use crate::Group;
 
 /// Up to so many changes are logged one by one; of a larger batch, only the size.
 const LOGGED_EACH: usize = 8;

@@ -12,12 +12,12 @@ use leasehold_node_core::leader::{
 };
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::clock::{boot_now, unix_ms};
+use leasehold_raft::group::Group;
 use leasehold_raft::lease::{LastAcknowledged, Timing, takeover};
 use leasehold_raft::state::News;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::Group;
 use crate::commit::commit;
 
 pub use handle::Handle;

@@ -12,6 +12,3 @@ mod to_leader;
 
 pub use service::{LeaseService, calling_node};
 pub use to_leader::{ToLeader, lease_name};
-
-/// Consensus on the product's store.
-pub type Group = leasehold_raft::group::Group<leasehold_raft::store::StateMachine>;

@@ -10,12 +10,13 @@ use leasehold_proto::peer::{
     LeaseName, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
     RenewResponse,
 };
+use leasehold_raft::group::Group;
 use leasehold_raft::identity::Caller;
 use leasehold_raft::state::{Cause, Command, News, Outcome};
 use leasehold_raft::store::Probe;
 use tonic::{Extensions, Request, Response, Status};
 
-use crate::{Group, governor, lease_name};
+use crate::{governor, lease_name};
 
 /// A guard's report waits so long for a leader to be elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);

@@ -8,13 +8,12 @@ use leasehold_node_core::leader::{Leases, Renewal};
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{LeaseName, ProposeRequest, RenewRequest};
 use leasehold_raft::clock::boot_now;
-use leasehold_raft::group::Leadership;
+use leasehold_raft::group::{Group, Leadership};
 use leasehold_raft::network::{Channels, Connections, Way, tuned};
 use leasehold_raft::state::{Cause, Command};
 use tokio::sync::watch;
 use tonic::transport::Endpoint;
 
-use crate::Group;
 use crate::governor::Handle;
 use crate::service::pair;
 

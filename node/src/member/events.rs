@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use leasehold_node_core::events::{Lapses, NoQuorum, Outbox, QuorumWatch, Voters, tell};
 use leasehold_node_core::member::OpenLeases;
-use leasehold_node_lease::{Group, governor};
+use leasehold_node_lease::governor;
 use leasehold_raft::clock::{boot_now, unix_ms};
+use leasehold_raft::group::Group;
 use leasehold_raft::state::{Command, EVENTS, Event, News, What};
 use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
-use leasehold_node_lease::Group;
-use leasehold_raft::group::GroupError;
+use leasehold_raft::group::{Group, GroupError};
 use leasehold_raft::identity::Settings;
 use leasehold_raft::state::{Command, FORMAT, Outcome};
 

@@ -10,9 +10,8 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::membership::{Standing, Step, Steps, Wait};
-use leasehold_node_lease::Group;
 use leasehold_raft::Peer;
-use leasehold_raft::group::{Members, MembershipError};
+use leasehold_raft::group::{Group, Members, MembershipError};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::State;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_proto::peer::LastAcknowledgedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
-use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::VoteOf;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
@@ -66,7 +65,7 @@ impl Acknowledged {
     }
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// For `Lease.LastAcknowledged`: how long ago this node last acknowledged a leader older
     /// than the one whose vote this is. It answers only once its own vote, on disk, is of that
     /// leader's term or a later one: from then on it can acknowledge no older leader.

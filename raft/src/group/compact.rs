@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use leasehold_model::Backoff;
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::Fatal;
-use openraft::storage::RaftStateMachine;
-use openraft::{Instant as _, Raft};
 use tokio::sync::watch;
 
+use super::Raft;
 use crate::TypeConfig;
 
 /// Time for the snapshot to be written, and for members that lag a little to fetch the entries.
@@ -18,8 +18,8 @@ const SNAPSHOT_RETRY: Backoff = Backoff::new(PAUSE, Duration::from_secs(64));
 const WAITS: usize = 30;
 
 /// `due` is the index up to which the state machine wants the log gone.
-pub(super) async fn run<SM: RaftStateMachine<TypeConfig>>(
-    raft: Raft<TypeConfig, SM>,
+pub(super) async fn run(
+    raft: Raft,
     mut due: watch::Receiver<u64>,
 ) -> Result<(), Fatal<TypeConfig>> {
     let covered = || raft.data_metrics().borrow_watched().snapshot.map(|id| id.index);
@@ -40,10 +40,7 @@ pub(super) async fn run<SM: RaftStateMachine<TypeConfig>>(
 }
 
 /// Whether this node leads a member that answers, and lacks the entry at `index`.
-fn is_being_fetched<SM: RaftStateMachine<TypeConfig>>(
-    raft: &Raft<TypeConfig, SM>,
-    index: u64,
-) -> bool {
+fn is_being_fetched(raft: &Raft, index: u64) -> bool {
     let metrics = raft.data_metrics().borrow_watched().clone();
     let heard = |node| metrics.heartbeat.as_ref()?.get(node).copied()?;
     metrics.replication.iter().flatten().any(|(node, matched)| {

@@ -9,16 +9,14 @@ use std::collections::BTreeSet;
 use leasehold_model::NodeId;
 use leasehold_proto::peer::ProbeDiskRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
-use openraft::storage::RaftStateMachine;
 use tokio::task::JoinSet;
 
 use super::Group;
 use super::members::is_quorum;
-use crate::TypeConfig;
 use crate::network::Lane;
 use crate::store::Probe;
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// Whether the leader and a majority of the voters sync a write in half the time after which
     /// the log counts as stalled. `own` probes this node's disk.
     pub async fn disks_are_quick(&self, own: &Probe) -> bool {

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
-use openraft::storage::RaftStateMachine;
-use openraft::{Raft, ServerState};
 use tokio::sync::watch;
 
-use super::Group;
 use super::members::voter_sets;
-use crate::TypeConfig;
+use super::{Group, Raft};
 use crate::clock::boot_now;
 
 /// Who leads, as one node sees it.
@@ -60,19 +58,16 @@ pub enum ElectionError {
 }
 
 /// Publishes who leads now, and returns the task that keeps doing so.
-pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
-    raft: &Raft<TypeConfig, SM>,
+pub(super) fn watch(
+    raft: &Raft,
     me: NodeId,
     send: watch::Sender<Leadership>,
-) -> impl Future<Output = ()> + Send + 'static + use<SM> {
+) -> impl Future<Output = ()> + Send + 'static + use<> {
     send.send_replace(observe(raft, me));
     follow(raft.clone(), me, send)
 }
 
-fn observe<SM: RaftStateMachine<TypeConfig>>(
-    raft: &Raft<TypeConfig, SM>,
-    me: NodeId,
-) -> Leadership {
+fn observe(raft: &Raft, me: NodeId) -> Leadership {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let leader = metrics.current_leader;
@@ -89,11 +84,7 @@ fn observe<SM: RaftStateMachine<TypeConfig>>(
     }
 }
 
-async fn follow<SM: RaftStateMachine<TypeConfig>>(
-    raft: Raft<TypeConfig, SM>,
-    me: NodeId,
-    send: watch::Sender<Leadership>,
-) {
+async fn follow(raft: Raft, me: NodeId, send: watch::Sender<Leadership>) {
     let mut metrics = raft.server_metrics();
     loop {
         metrics.borrow_and_update();
@@ -112,7 +103,7 @@ async fn follow<SM: RaftStateMachine<TypeConfig>>(
     }
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// Becomes a candidate at once, as if the leader had handed its leadership over: voters do
     /// not wait out the leader's silence. For when the leader's own guard says it is dead. It
     /// needs an up-to-date log to win; where it fails, another node may be asked to stand.

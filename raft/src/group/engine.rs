@@ -8,10 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::Fatal;
-use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
+use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::VoteOf;
 use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
@@ -21,15 +20,17 @@ use super::heartbeat::{self, LastRound};
 use super::lent::Lent;
 use super::round::Round;
 use super::{
-    Group, GroupError, GroupSettings, Inner, Leadership, Reach, compact, election, progress, reach,
+    Group, GroupError, GroupSettings, Inner, Leadership, Raft, Reach, compact, election, progress,
+    reach,
 };
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::confirm::Confirmer;
 use crate::network::{Channels, Network, Pace, Peers};
+use crate::store::{LogStore, StateMachine};
 
-pub(crate) struct Engine<SM: RaftStateMachine<TypeConfig>> {
-    pub(crate) raft: Raft<TypeConfig, Lent<SM>>,
+pub(crate) struct Engine {
+    pub(crate) raft: Raft,
     /// Until then this node votes only in a leadership transfer: after a restart openraft forgets
     /// that it has just acknowledged a leader, and would help to depose it.
     pub(crate) votes_from: Instant,
@@ -44,8 +45,8 @@ pub(crate) struct Engine<SM: RaftStateMachine<TypeConfig>> {
 }
 
 /// What all engines of a group share.
-pub(super) struct Frame<LS> {
-    pub(super) log: LS,
+pub(super) struct Frame {
+    pub(super) log: LogStore,
     pub(super) compact: watch::Receiver<u64>,
     pub(super) channels: Arc<dyn Channels>,
     pub(super) leadership: watch::Sender<Leadership>,
@@ -54,7 +55,7 @@ pub(super) struct Frame<LS> {
     pub(super) reach: Arc<Reach>,
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Engine<SM> {
+impl Engine {
     pub(super) fn end_tasks(&self) {
         self.tasks.iter().for_each(AbortHandle::abort);
     }
@@ -67,13 +68,13 @@ impl<SM: RaftStateMachine<TypeConfig>> Engine<SM> {
     }
 }
 
-impl<LS: RaftLogStorage<TypeConfig> + Clone> Frame<LS> {
+impl Frame {
     /// Starts an engine. The receiver gets `machine` back once that has stopped.
-    pub(super) async fn start<SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>>(
+    pub(super) async fn start(
         &mut self,
         settings: GroupSettings,
-        machine: SM,
-    ) -> Result<(Arc<Engine<SM>>, oneshot::Receiver<SM>), GroupError> {
+        machine: StateMachine,
+    ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), GroupError> {
         let (config, timing) = (Arc::new(settings.config()?), settings.timing);
         let vote_at_start = self.vote().await?;
         let votes_from = match &vote_at_start {
@@ -128,11 +129,11 @@ impl<LS: RaftLogStorage<TypeConfig> + Clone> Frame<LS> {
 
     /// Replaces the engine whenever the log has another timing. If that fails, `engines` is
     /// dropped, and [`Group::fatal`] resolves.
-    pub(super) async fn follow_timing<SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>>(
+    pub(super) async fn follow_timing(
         mut self,
-        group: Weak<Inner<SM>>,
-        engines: watch::Sender<Arc<Engine<SM>>>,
-        mut returned: oneshot::Receiver<SM>,
+        group: Weak<Inner>,
+        engines: watch::Sender<Arc<Engine>>,
+        mut returned: oneshot::Receiver<StateMachine>,
     ) -> Option<()> {
         let mut state = group.upgrade()?.state.clone();
         loop {
@@ -170,11 +171,11 @@ impl<LS: RaftLogStorage<TypeConfig> + Clone> Frame<LS> {
         }
     }
 
-    async fn restart<SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>>(
+    async fn restart(
         &mut self,
         settings: GroupSettings,
-        machine: SM,
-    ) -> Result<(Arc<Engine<SM>>, oneshot::Receiver<SM>), GroupError> {
+        machine: StateMachine,
+    ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), GroupError> {
         // openraft takes the log that it starts with for durable, but the old engine may have left
         // appends in the queue. Writes complete in order, so one more write waits for them.
         if let Some(vote) = self.vote().await? {
@@ -188,7 +189,7 @@ impl<LS: RaftLogStorage<TypeConfig> + Clone> Frame<LS> {
     }
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// A leader lets its followers restart first, and then has one of them lead.
     async fn make_way(&self, pause: Duration) {
         if !self.leadership().borrow().is_leader {

@@ -4,13 +4,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use openraft::Raft;
-use openraft::storage::RaftStateMachine;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Leadership;
-use crate::TypeConfig;
+use super::{Leadership, Raft};
 
 /// When this node last began a round to its followers.
 #[derive(Clone, Debug)]
@@ -31,8 +28,8 @@ impl LastRound {
 }
 
 /// Ends when consensus does.
-pub(super) async fn run<SM: RaftStateMachine<TypeConfig>>(
-    raft: Raft<TypeConfig, SM>,
+pub(super) async fn run(
+    raft: Raft,
     mut leadership: watch::Receiver<Leadership>,
     last: LastRound,
     every: Duration,

@@ -9,22 +9,23 @@ use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMe
 use tokio::sync::oneshot;
 
 use crate::TypeConfig as C;
+use crate::store::StateMachine;
 
 /// Empty only during `drop`.
-pub(crate) struct Lent<SM>(Option<(SM, oneshot::Sender<SM>)>);
+pub(crate) struct Lent(Option<(StateMachine, oneshot::Sender<StateMachine>)>);
 
-impl<SM> Lent<SM> {
-    pub(super) fn new(machine: SM) -> (Self, oneshot::Receiver<SM>) {
+impl Lent {
+    pub(super) fn new(machine: StateMachine) -> (Self, oneshot::Receiver<StateMachine>) {
         let (owner, returned) = oneshot::channel();
         (Self(Some((machine, owner))), returned)
     }
 
-    fn machine(&mut self) -> &mut SM {
+    fn machine(&mut self) -> &mut StateMachine {
         &mut self.0.as_mut().expect("only `drop` takes it").0
     }
 }
 
-impl<SM> Drop for Lent<SM> {
+impl Drop for Lent {
     fn drop(&mut self) {
         if let Some((machine, owner)) = self.0.take() {
             // The owner is gone if the group has stopped for good.
@@ -33,9 +34,9 @@ impl<SM> Drop for Lent<SM> {
     }
 }
 
-impl<SM: RaftStateMachine<C>> RaftStateMachine<C> for Lent<SM> {
-    type SnapshotData = SM::SnapshotData;
-    type SnapshotBuilder = SM::SnapshotBuilder;
+impl RaftStateMachine<C> for Lent {
+    type SnapshotData = Vec<u8>;
+    type SnapshotBuilder = <StateMachine as RaftStateMachine<C>>::SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<C>>, StoredMembershipOf<C>)> {
         self.machine().applied_state().await

@@ -7,7 +7,6 @@ use leasehold_model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use openraft::storage::RaftStateMachine;
 use openraft::{ChangeMembers, Membership};
 
 use super::Group;
@@ -55,7 +54,7 @@ pub(super) fn voter_sets(membership: &Membership<u64, Peer>) -> Vec<BTreeSet<Nod
     sets.map(|set| set.iter().copied().map(NodeId).collect()).collect()
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     #[must_use]
     pub fn members(&self) -> Members {
         let metrics = self.engine().raft.server_metrics();

@@ -10,10 +10,8 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_raft_core::hearing::{Contact, Hearing};
-use openraft::storage::RaftStateMachine;
 
 use super::Group;
-use crate::TypeConfig;
 use crate::clock::boot_now;
 
 /// How long a node that members could not reach is passed over when leadership moves to spread
@@ -21,7 +19,7 @@ use crate::clock::boot_now;
 /// leads.
 const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// Runs as long as the node does.
     pub async fn stay_reachable(self) {
         loop {

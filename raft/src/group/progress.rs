@@ -9,13 +9,11 @@ use std::future::Future;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::storage::RaftStateMachine;
-use openraft::{Instant as _, Raft, ServerState};
+use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::GroupSettings;
-use crate::TypeConfig;
+use super::{GroupSettings, Raft};
 
 /// Where the oldest entry is held up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,19 +61,15 @@ impl Oldest {
 }
 
 /// Whether the log is stalled, and the task that finds out.
-pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
-    raft: &Raft<TypeConfig, SM>,
+pub(super) fn watch(
+    raft: &Raft,
     settings: &GroupSettings,
-) -> (watch::Receiver<Option<Stall>>, impl Future<Output = ()> + Send + 'static + use<SM>) {
+) -> (watch::Receiver<Option<Stall>>, impl Future<Output = ()> + Send + 'static + use<>) {
     let (stalled, seen) = watch::channel(None);
     (seen, follow(raft.clone(), settings.timing.election_max, stalled))
 }
 
-async fn follow<SM: RaftStateMachine<TypeConfig>>(
-    raft: Raft<TypeConfig, SM>,
-    limit: Duration,
-    stalled: watch::Sender<Option<Stall>>,
-) {
+async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall>>) {
     let mut metrics = raft.data_metrics();
     let mut written = raft.watch_log_progress();
     let mut oldest = Oldest::default();
@@ -122,7 +116,7 @@ async fn follow<SM: RaftStateMachine<TypeConfig>>(
 }
 
 /// The term that this node leads in.
-fn leads<SM: RaftStateMachine<TypeConfig>>(raft: &Raft<TypeConfig, SM>) -> Option<u64> {
+fn leads(raft: &Raft) -> Option<u64> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let leads = metrics.state == ServerState::Leader && metrics.current_leader == Some(metrics.id);
@@ -138,11 +132,7 @@ async fn at(instant: Option<Instant>) {
 
 /// Transfers leadership to the voter with the longest log, unless no quorum answers: then the
 /// network is at fault, no voter could take over, and openraft's own quorum check handles it.
-async fn step_down<SM: RaftStateMachine<TypeConfig>>(
-    raft: &Raft<TypeConfig, SM>,
-    recent: Duration,
-    why: Stall,
-) {
+async fn step_down(raft: &Raft, recent: Duration, why: Stall) {
     let metrics = raft.metrics().borrow_watched().clone();
     if metrics.current_leader != Some(metrics.id) {
         return;

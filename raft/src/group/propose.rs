@@ -9,7 +9,6 @@ use leasehold_raft_core::state::{Command, Entry, Outcome};
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResponse;
-use openraft::storage::RaftStateMachine;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
@@ -80,7 +79,7 @@ enum Attempt {
     Again(String),
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// Has the leader commit `command`, wherever it is, and gives the outcome of applying it
     /// there. Attempts that certainly had no effect are repeated while there is time.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {

@@ -19,13 +19,12 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::VoteOf;
-use openraft::{Instant as _, Raft, ServerState};
+use openraft::{Instant as _, ServerState};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use super::{Group, GroupSettings, status};
+use super::{Group, GroupSettings, Raft, status};
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
@@ -77,14 +76,14 @@ impl Reach {
 }
 
 /// The task that asks the peers. It sets `removed` if they say that this node was removed.
-pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
-    raft: &Raft<TypeConfig, SM>,
+pub(super) fn watch(
+    raft: &Raft,
     settings: &GroupSettings,
     peers: &Arc<Peers>,
     acks: &Arc<Acks>,
     reach: &Arc<Reach>,
     removed: watch::Sender<bool>,
-) -> impl Future<Output = ()> + Send + 'static + use<SM> {
+) -> impl Future<Output = ()> + Send + 'static + use<> {
     let asker = Asker {
         raft: raft.clone(),
         me: settings.node,
@@ -103,8 +102,8 @@ pub(super) fn watch<SM: RaftStateMachine<TypeConfig>>(
     }
 }
 
-struct Asker<SM: RaftStateMachine<TypeConfig>> {
-    raft: Raft<TypeConfig, SM>,
+struct Asker {
+    raft: Raft,
     me: NodeId,
     peers: Arc<Peers>,
     acks: Arc<Acks>,
@@ -113,7 +112,7 @@ struct Asker<SM: RaftStateMachine<TypeConfig>> {
     patience: Duration,
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
+impl Asker {
     /// Ends when this node has been removed.
     async fn run(&self) {
         loop {
@@ -190,7 +189,7 @@ impl<SM: RaftStateMachine<TypeConfig>> Asker<SM> {
     }
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// Becomes true when a peer reports that this node was removed. That is final, because ids are
     /// never reused.
     #[must_use]

@@ -4,15 +4,13 @@ use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId};
 use leasehold_raft_core::state::{CHANGES, Command, Note, Outcome, State, Then, is_small};
-use openraft::storage::RaftStateMachine;
 use tonic::Status;
 
 use super::{Group, ProposeError, Proposed};
-use crate::TypeConfig;
 use crate::blocking::blocking;
 use crate::network::{Lane, Pace, Parcel};
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     /// Puts `next` in force if this node leads and the revision of `base` still is. Calls must not
     /// overlap, and each must [confirm](Self::confirm) before it reads `base`.
     /// Between entries it gives up unless `is_wanted`.

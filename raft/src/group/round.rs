@@ -4,39 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
+use openraft::LinearizerOption;
 use openraft::error::{LinearizableReadError, RaftError};
-use openraft::storage::RaftStateMachine;
-use openraft::{LinearizerOption, Raft};
 use tokio::sync::watch;
 
 use super::heartbeat::LastRound;
-use super::{NotLeader, progress, status};
-use crate::TypeConfig;
+use super::{NotLeader, Raft, progress, status};
 use crate::ack::Acks;
 use crate::clock::boot_now;
 
 /// One proof of leadership.
-pub(super) struct Round<SM: RaftStateMachine<TypeConfig>> {
-    pub(super) raft: Raft<TypeConfig, SM>,
+#[derive(Clone)]
+pub(super) struct Round {
+    pub(super) raft: Raft,
     pub(super) acks: Arc<Acks>,
     pub(super) stalled: watch::Receiver<Option<progress::Stall>>,
     pub(super) limit: Duration,
     pub(super) last: LastRound,
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Clone for Round<SM> {
-    fn clone(&self) -> Self {
-        Self {
-            raft: self.raft.clone(),
-            acks: Arc::clone(&self.acks),
-            stalled: self.stalled.clone(),
-            limit: self.limit,
-            last: self.last.clone(),
-        }
-    }
-}
-
-impl<SM: RaftStateMachine<TypeConfig>> Round<SM> {
+impl Round {
     pub(super) async fn run(&self) -> Result<(), NotLeader> {
         self.check_progress()?;
         // A leader counts itself in its quorum: that is an acknowledgement too. The term may lag

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::storage::RaftStateMachine;
-use openraft::{Instant as _, Raft};
 
-use super::Group;
-use crate::TypeConfig;
+use super::{Group, Raft};
 use crate::clock::boot_now;
 
 /// Where this node's copy of the log stands.
@@ -23,7 +21,7 @@ pub struct Status {
     pub millis_since_quorum_ack: Option<u64>,
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
+impl Group {
     #[must_use]
     pub fn status(&self) -> Status {
         let metrics = self.engine().raft.metrics();
@@ -67,15 +65,15 @@ impl<SM: RaftStateMachine<TypeConfig>> Group<SM> {
 }
 
 /// Whether this node is a quorum by itself.
-pub(super) fn votes_alone<SM: RaftStateMachine<TypeConfig>>(raft: &Raft<TypeConfig, SM>) -> bool {
+pub(super) fn votes_alone(raft: &Raft) -> bool {
     raft.voter_ids().all(|voter| voter == *raft.node_id())
 }
 
-pub(super) fn term<SM: RaftStateMachine<TypeConfig>>(raft: &Raft<TypeConfig, SM>) -> u64 {
+pub(super) fn term(raft: &Raft) -> u64 {
     raft.server_metrics().borrow_watched().vote.leader_id.term
 }
 
-pub(super) async fn died<SM: RaftStateMachine<TypeConfig>>(raft: &Raft<TypeConfig, SM>) -> String {
+pub(super) async fn died(raft: &Raft) -> String {
     let mut metrics = raft.metrics();
     loop {
         if let Err(fatal) = &metrics.borrow_watched().running_state {

@@ -10,7 +10,6 @@ use openraft::Snapshot;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
-use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::VoteOf;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,7 +29,7 @@ use crate::group::{Engine, Reach};
 pub type Caller = Arc<dyn Fn(&Extensions) -> Result<NodeId, Status> + Send + Sync>;
 
 /// The gRPC service `Raft`, to be added to the node's server.
-pub type RaftService<SM> = RaftServer<Served<SM>>;
+pub type RaftService = RaftServer<Served>;
 
 /// The idle time after which the server sends a keepalive ping.
 const QUIET: Duration = Duration::from_secs(10);
@@ -49,32 +48,29 @@ pub fn server_builder() -> Server {
 }
 
 /// What [`RaftService`] serves.
-pub struct Served<SM: RaftStateMachine<TypeConfig>> {
+pub struct Served {
     pub(crate) me: NodeId,
-    pub(crate) engines: watch::Receiver<Arc<Engine<SM>>>,
+    pub(crate) engines: watch::Receiver<Arc<Engine>>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) reach: Arc<Reach>,
     pub(crate) caller: Option<Caller>,
 }
 
-impl<SM: RaftStateMachine<TypeConfig>> std::fmt::Debug for Served<SM> {
+impl std::fmt::Debug for Served {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Served").field("me", &self.me).finish_non_exhaustive()
     }
 }
 
-impl<SM> Served<SM>
-where
-    SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>,
-{
-    pub(crate) fn into_service(self) -> RaftService<SM> {
+impl Served {
+    pub(crate) fn into_service(self) -> RaftService {
         RaftServer::new(self)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT)
     }
 
-    fn engine(&self) -> Arc<Engine<SM>> {
+    fn engine(&self) -> Arc<Engine> {
         self.engines.borrow().clone()
     }
 
@@ -130,10 +126,7 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 }
 
 #[tonic::async_trait]
-impl<SM> RaftRpc for Served<SM>
-where
-    SM: RaftStateMachine<TypeConfig, SnapshotData = Vec<u8>>,
-{
+impl RaftRpc for Served {
     async fn upload(&self, request: Request<Piece>) -> Result<Response<Received>, Status> {
         if let Some(caller) = &self.caller {
             caller(request.extensions())?;

@@ -69,7 +69,7 @@ impl StateMachine {
     }
 
     /// See [`Stores::compact`](crate::group::Stores::compact).
-    pub(super) fn compactions(&self) -> watch::Receiver<u64> {
+    pub(crate) fn compactions(&self) -> watch::Receiver<u64> {
         self.compact.subscribe()
     }
 

@@ -19,7 +19,6 @@ use super::machine::StateMachine;
 use super::mark::Mark;
 use super::redb::RedbEngine;
 use super::snapshot::{Content, SnapshotFile};
-use crate::group::Stores;
 use crate::{Entry, LogId, SnapshotMeta};
 
 pub(super) const SUBDIRECTORY: &str = "raft";
@@ -34,13 +33,6 @@ pub struct Opened {
     pub state_machine: StateMachine,
     /// The applied state. Until openraft has started: that of the last snapshot.
     pub state: watch::Receiver<Arc<State>>,
-}
-
-impl From<Opened> for Stores<LogStore, StateMachine> {
-    fn from(opened: Opened) -> Self {
-        let Opened { log, state_machine, state } = opened;
-        Self { log, compact: state_machine.compactions(), state_machine, state }
-    }
 }
 
 /// Opens the store of this data directory; makes one where there is none.

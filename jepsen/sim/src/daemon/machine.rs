@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Eligibility, Zoned};
 use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Settings};
+use leasehold_node_lease::ToLeader;
 use leasehold_node_lease::holding::{self, Host, Inputs};
-use leasehold_node_lease::{Group, ToLeader};
 use leasehold_raft::clock::boot_now;
+use leasehold_raft::group::Group;
 use leasehold_raft::lease::Closed;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_lease::{Group, LeaseService, ToLeader, calling_node, governor};
+use leasehold_node_lease::{LeaseService, ToLeader, calling_node, governor};
 use leasehold_proto::peer::lease_server::LeaseServer;
-use leasehold_raft::group::GroupSettings;
+use leasehold_raft::group::{Group, GroupSettings};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::{Channels, RaftService};
-use leasehold_raft::store::{self, StateMachine};
+use leasehold_raft::store::{self};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -27,7 +27,7 @@ use crate::world::Shared;
 /// The services of one run of the daemon, to which the network delivers calls.
 #[derive(Clone)]
 pub(crate) struct Services {
-    pub(crate) raft: RaftService<StateMachine>,
+    pub(crate) raft: RaftService,
     pub(crate) lease: LeaseServer<LeaseService>,
 }
 

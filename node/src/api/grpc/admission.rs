@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_model::NodeId;
-use leasehold_node_lease::Group;
 use leasehold_proto::peer::admission_server::Admission;
 use leasehold_proto::peer::{JoinRequest, JoinResponse};
+use leasehold_raft::group::Group;
 use leasehold_raft::identity::{
     Caller, Identity, KnownPeer, Refusals, SigningRequest, Token, answer_join, caller,
     check_address, check_name,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{GroupId, NodeId, Revision, Role};
-use leasehold_node_lease::Group;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::control_server::Control;
@@ -19,7 +18,7 @@ use leasehold_proto::control::{
     WatchRequest,
 };
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::group::Proposed;
+use leasehold_raft::group::{Group, Proposed};
 use leasehold_raft::identity::{Fingerprint, Token};
 use leasehold_raft::lease::Profile;
 use leasehold_raft::network::Way;

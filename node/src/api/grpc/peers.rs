@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use leasehold_model::NodeId;
-use leasehold_node_lease::Group;
 use leasehold_proto::control::control_client::ControlClient;
+use leasehold_raft::group::Group;
 use leasehold_raft::network::{Channels, Connections, Way, tuned};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_model::NodeId;
-use leasehold_node_lease::Group;
 use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
+use leasehold_raft::group::Group;
 use leasehold_raft::identity::{Caller, Gate, Identity, counts};
 use leasehold_raft::network::server_builder;
 use leasehold_raft::state::State;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_node_lease::Group;
 use leasehold_raft::clock::unix_ms;
+use leasehold_raft::group::Group;
 use leasehold_raft::latency::{APPLY, BOUNDS_US, COMMIT};
 
 use super::Sources;

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
 use super::links::{Plain, Wires};
-use super::store::{Machine, Memory};
+use super::store::Disk;
 use crate::group::{Group, GroupSettings};
 use crate::network::server_builder;
 use crate::types::Peer;
@@ -29,15 +29,15 @@ use crate::types::Peer;
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct Node {
-    pub(super) group: Group<Machine>,
-    pub(super) disk: Memory,
+    pub(super) group: Group,
+    pub(super) disk: Disk,
     pub(super) peer: Peer,
     server: JoinHandle<()>,
 }
 
 impl Node {
     /// Ends the node at once, as a crash does: nothing is said to anyone.
-    pub(super) fn kill(self) -> Memory {
+    pub(super) fn kill(self) -> Disk {
         self.server.abort();
         self.group.inner.end_tasks();
         let raft = self.group.engine().raft.clone();
@@ -55,7 +55,7 @@ impl Cluster {
     /// A cluster of `voters` nodes, numbered from 1, in which node 1 leads.
     pub(super) async fn of(voters: u64) -> Self {
         let mut cluster = Self { wires: Arc::default(), nodes: BTreeMap::new() };
-        cluster.start(1, Memory::new()).await;
+        cluster.start(1, Disk::new()).await;
         cluster.group(1).found().await.unwrap();
         for id in 2..=voters {
             cluster.join(id).await;
@@ -66,12 +66,12 @@ impl Cluster {
 
     /// Starts a node and makes it a learner.
     pub(super) async fn join(&mut self, id: u64) {
-        self.start(id, Memory::new()).await;
+        self.start(id, Disk::new()).await;
         let peer = self.nodes[&NodeId(id)].peer.clone();
         self.leader().add_learner(NodeId(id), peer).await.unwrap();
     }
 
-    pub(super) async fn start(&mut self, id: u64, disk: Memory) {
+    pub(super) async fn start(&mut self, id: u64, disk: Disk) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let settings = GroupSettings {
@@ -97,12 +97,12 @@ impl Cluster {
         self.nodes.insert(NodeId(id), Node { group, disk, peer, server });
     }
 
-    pub(super) fn group(&self, id: u64) -> &Group<Machine> {
+    pub(super) fn group(&self, id: u64) -> &Group {
         &self.nodes[&NodeId(id)].group
     }
 
     /// The node that most recently came to lead.
-    pub(super) fn leader(&self) -> &Group<Machine> {
+    pub(super) fn leader(&self) -> &Group {
         self.nodes
             .values()
             .map(|node| &node.group)
@@ -111,7 +111,7 @@ impl Cluster {
             .expect("someone leads")
     }
 
-    pub(super) fn kill(&mut self, id: u64) -> Memory {
+    pub(super) fn kill(&mut self, id: u64) -> Disk {
         self.nodes.remove(&NodeId(id)).unwrap().kill()
     }
 
@@ -154,7 +154,7 @@ pub(super) fn is_done(outcome: &Outcome) -> bool {
 }
 
 /// What a daemon answers on behalf of its group.
-struct Answers(Group<Machine>);
+struct Answers(Group);
 
 #[tonic::async_trait]
 impl Lease for Answers {

@@ -62,12 +62,17 @@ async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
     let mut cluster = Cluster::of(1).await;
     cluster.join(2).await;
     cluster.wires.isolate(NodeId(2), [NodeId(1)]);
+    let was_read = cluster.nodes[&NodeId(1)].disk.watch_snapshot_reads();
     let last = outgrow_the_log(&cluster).await;
-    let mut reads = cluster.nodes[&NodeId(1)].disk.snapshot_reads();
-    let first = *within(reads.wait_for(|reads| *reads > 0)).await.unwrap();
+    within(async {
+        while !was_read() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
     // Sleeps for as long as several attempts take to fail.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(*reads.borrow(), first);
+    assert!(!was_read());
     cluster.wires.heal();
     cluster.applied(last).await;
 }
