@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane::ipvs::Ipvs;
 use leasehold_dataplane::service::{Drains, Health, Table, amend, desired};
-use leasehold_dataplane::{Balancer, Wishes};
+use leasehold_dataplane::{Balancer, DesiredServices};
 use leasehold_model::{
     BootNanos, Config, Dataplane, Forward, GroupId, Instance, Overrides, Protocol, RealServer,
     Scheduler, Scope, Service, Vip, VirtualServer,
@@ -93,7 +93,7 @@ fn wanted(config: &Config) -> Table {
 
 fn put(balancer: &mut Balancer, table: &Table, what: &str) {
     let owned = BTreeSet::new();
-    let wishes = Wishes {
+    let wishes = DesiredServices {
         table,
         owned: &owned,
         sync: None,

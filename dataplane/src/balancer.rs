@@ -34,7 +34,7 @@ pub enum Balancer {
 
 /// The desired state for one reconcile pass.
 #[derive(Debug)]
-pub struct Wishes<'a> {
+pub struct DesiredServices<'a> {
     pub table: &'a Table,
     /// Services that we own, and remove if `table` lacks them.
     pub owned: &'a BTreeSet<Key>,
@@ -160,7 +160,7 @@ impl Balancer {
     /// Where the kernel can't be talked to. What it refuses is among the failures.
     pub fn put(
         &mut self,
-        wishes: &Wishes<'_>,
+        wishes: &DesiredServices<'_>,
         drains: &mut Drains,
         now: BootNanos,
     ) -> Result<Done, BalancerError> {

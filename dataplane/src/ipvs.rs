@@ -17,7 +17,7 @@ use leasehold_model::{
     TunnelKind,
 };
 
-use crate::balancer::{Done, Failures, Wishes};
+use crate::balancer::{DesiredServices, Done, Failures};
 use crate::run::{LIMIT, run};
 
 /// IPVS of this network namespace.
@@ -51,7 +51,7 @@ impl Ipvs {
     /// Adds and mends; see [`crate::Balancer::put`].
     pub(crate) fn put(
         &mut self,
-        wishes: &Wishes<'_>,
+        wishes: &DesiredServices<'_>,
         drains: &mut Drains,
         now: BootNanos,
     ) -> Result<Done, Error> {

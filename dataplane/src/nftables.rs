@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::service::{Key, Service, Table, refused, ruleset, unservable};
 
-use crate::balancer::{Done, Failures, Wishes};
+use crate::balancer::{DesiredServices, Done, Failures};
 use crate::run::{LIMIT, run};
 
 const PROGRAM: &str = "nft";
@@ -58,7 +58,7 @@ impl Nftables {
     }
 
     /// Adds and mends; what is to go stays until [`Nftables::retire`].
-    pub(crate) fn put(&mut self, wishes: &Wishes<'_>) -> Result<Done, NftError> {
+    pub(crate) fn put(&mut self, wishes: &DesiredServices<'_>) -> Result<Done, NftError> {
         let mut both = self.applied.as_ref().map(|(table, _)| table.clone()).unwrap_or_default();
         both.extend(wishes.table.iter().map(|(key, service)| (*key, service.clone())));
         self.serve(both)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::group::NotLeader;
+use crate::node::NotLeader;
 
 /// Waiters that may queue; beyond it a caller waits for room.
 const WAITERS: usize = 4096;

@@ -1,15 +1,15 @@
 //! Consensus: the pure protocol of `core`, wired to openraft, tonic and redb.
 
-pub use leasehold_raft_core::{hearing, lease, model, state};
+pub use leasehold_raft_core::{lease, model, reachability, state};
 
 mod ack;
 mod blocking;
 pub mod clock;
 mod confirm;
-pub mod group;
 pub mod identity;
 pub mod latency;
 pub mod network;
+pub mod node;
 pub mod store;
 mod types;
 

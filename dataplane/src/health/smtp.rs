@@ -19,7 +19,7 @@ use super::{CheckError, Target, awake, is_local, tcp};
 /// A part of the conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    Greeting,
+    Hello,
     Helo,
     Quit,
 }
@@ -28,7 +28,7 @@ impl Step {
     /// The status that is wanted. Absent: any.
     fn wanted(self) -> Option<u16> {
         match self {
-            Self::Greeting => Some(220),
+            Self::Hello => Some(220),
             Self::Helo => Some(250),
             Self::Quit => None,
         }
@@ -38,7 +38,7 @@ impl Step {
 impl fmt::Display for Step {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str(match self {
-            Self::Greeting => "greeting",
+            Self::Hello => "greeting",
             Self::Helo => "reply to HELO",
             Self::Quit => "reply to QUIT",
         })
@@ -97,7 +97,7 @@ impl Hosts {
 
     async fn converse(&self, host: &Target) -> Result<(), CheckError> {
         let mut talk = Talk { host, stream: tcp::connect(host).await? };
-        talk.step(Step::Greeting, "").await?;
+        talk.step(Step::Hello, "").await?;
         talk.step(Step::Helo, &self.helo).await?;
         talk.step(Step::Quit, "QUIT\r\n").await
     }

@@ -15,7 +15,7 @@ pub use transmit::{Manner, Transmitter};
 use std::io;
 use std::net::IpAddr;
 
-use leasehold_dataplane_core::vrrp::Unspeakable;
+use leasehold_dataplane_core::vrrp::EncodeError;
 use nix::net::if_::if_nametoindex;
 
 /// Why an advert was not sent, or none can be heard.
@@ -28,7 +28,7 @@ pub enum VrrpError {
     NoInterface { name: String },
 
     #[error("this advert cannot be sent: {0}")]
-    Unspeakable(#[from] Unspeakable),
+    EncodeError(#[from] EncodeError),
 
     #[error("cannot send an advert to {destination} by {interface}: {source}")]
     Send { interface: String, destination: IpAddr, source: io::Error },

@@ -13,7 +13,7 @@ use leasehold_dataplane::ipvs::{Ipvs, key};
 use leasehold_dataplane::service::{
     Drains, Key, Server, Service, Settings, Stickiness, Sync, Table,
 };
-use leasehold_dataplane::{Balancer, Done, Journal, Wishes, clear, returning};
+use leasehold_dataplane::{Balancer, DesiredServices, Done, Journal, clear, returning};
 use leasehold_ipvs::{Client, Connection, Kind, SyncSender, Synced};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, LabError, Lan, Result, until};
@@ -95,7 +95,7 @@ impl Pass {
     }
 
     fn put(&self, balancer: &mut Balancer) -> Result<Done> {
-        let wishes = Wishes {
+        let wishes = DesiredServices {
             table: &self.table,
             owned: &self.owned,
             sync: self.sync.as_ref(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{Drains, Health, Table, desired, ruleset};
-use leasehold_dataplane::{Balancer, Failures, Wishes};
+use leasehold_dataplane::{Balancer, DesiredServices, Failures};
 use leasehold_model::{
     Config, Dataplane, GroupId, Instance, Overrides, Persistence, Protocol, RealServer, Scheduler,
     Scope, Service, Vip, VirtualServer,
@@ -93,7 +93,7 @@ fn the_kernel_takes_every_form() {
 
 fn put(balancer: &mut Balancer, table: &Table) -> Failures {
     let owned = table.keys().copied().collect();
-    let wishes = Wishes {
+    let wishes = DesiredServices {
         table,
         owned: &owned,
         sync: None,

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 
 use http_body_util::{BodyExt, Full};
 use leasehold_model::NodeId;
-use leasehold_raft::network::{ChannelError, Channels, Way};
+use leasehold_raft::network::{ChannelError, Channels, Transport};
 use leasehold_random::Random;
 use prost::Message;
 use prost::bytes::{BufMut, Bytes, BytesMut};
@@ -211,9 +211,9 @@ impl Channels for Wires {
         })
     }
 
-    fn connect(&self, _node: NodeId, endpoint: Endpoint) -> Way {
+    fn connect(&self, _node: NodeId, endpoint: Endpoint) -> Transport {
         let to = host_of(&endpoint.uri().to_string());
-        Way::new(Wire { life: self.life, to, network: self.network.clone() })
+        Transport::new(Wire { life: self.life, to, network: self.network.clone() })
     }
 }
 

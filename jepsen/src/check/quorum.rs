@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{Judged, Run, Span, Violation, ms, spans};
-use crate::history::{F, Kind, Nanos, Op, Setup, Way};
+use crate::history::{Direction, F, Kind, Nanos, Op, Setup};
 
 pub(super) fn judge(run: &Run) -> Judged {
     let setup = &run.setup;
@@ -138,9 +138,14 @@ fn without_quorum(
 
 /// Whether some voter can lead a majority and answer `holder`: packets must pass both ways, since
 /// a renewal has an answer, and a connection acknowledges.
-fn can_renew(holder: &str, voters: &[String], down: &BTreeSet<&str>, cut: &BTreeSet<&Way>) -> bool {
+fn can_renew(
+    holder: &str,
+    voters: &[String],
+    down: &BTreeSet<&str>,
+    cut: &BTreeSet<&Direction>,
+) -> bool {
     let open = |one: &str, other: &str| {
-        let (there, back) = (Way::new(one, other), Way::new(other, one));
+        let (there, back) = (Direction::new(one, other), Direction::new(other, one));
         one == other || !(cut.contains(&there) || cut.contains(&back))
     };
     let alive = |node: &str| !down.contains(node);

@@ -29,7 +29,7 @@ pub struct Fault {
 pub struct Effect {
     /// The directed paths on which all packets are dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub cut: Vec<Way>,
+    pub cut: Vec<Direction>,
     /// Nodes whose daemon does not run: killed and kept down, or stopped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down: Vec<String>,
@@ -50,7 +50,7 @@ pub struct Effect {
 
 /// Packets from one to the other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Way {
+pub struct Direction {
     pub from: String,
     pub to: String,
 }
@@ -117,8 +117,8 @@ impl Effect {
         let mut cut = Vec::new();
         for from in one {
             for to in other {
-                cut.push(Way::new(from, to));
-                cut.push(Way::new(to, from));
+                cut.push(Direction::new(from, to));
+                cut.push(Direction::new(to, from));
             }
         }
         Effect { cut, ..Effect::default() }
@@ -127,7 +127,7 @@ impl Effect {
     /// No packet passes from the one side to the other; back they do.
     #[must_use]
     pub fn one_way(from: &[&str], to: &[&str]) -> Effect {
-        let ways = from.iter().flat_map(|from| to.iter().map(move |to| Way::new(from, to)));
+        let ways = from.iter().flat_map(|from| to.iter().map(move |to| Direction::new(from, to)));
         Effect { cut: ways.collect(), ..Effect::default() }
     }
 
@@ -138,10 +138,10 @@ impl Effect {
     }
 }
 
-impl Way {
+impl Direction {
     #[must_use]
-    pub fn new(from: &str, to: &str) -> Way {
-        Way { from: from.to_owned(), to: to.to_owned() }
+    pub fn new(from: &str, to: &str) -> Direction {
+        Direction { from: from.to_owned(), to: to.to_owned() }
     }
 }
 

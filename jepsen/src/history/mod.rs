@@ -25,7 +25,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 pub use edn::to_edn;
-pub use fault::{Effect, Fault, Outcome, Way};
+pub use fault::{Direction, Effect, Fault, Outcome};
 pub use folder::{Folder, FolderError};
 pub use lines::{LineError, from_lines, to_lines};
 pub use observations::{Observations, Source, Told, Word};

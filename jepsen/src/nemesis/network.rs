@@ -7,7 +7,7 @@ use leasehold_lab::{End, Host, LabError};
 use leasehold_random::Random;
 
 use super::{Broken, Package, Site, Skipped, Target, World};
-use crate::history::{Effect, Outcome, Way};
+use crate::history::{Direction, Effect, Outcome};
 
 pub(super) fn link_flap(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let end = if random.chance(50) { End::Bridge } else { End::Host };
@@ -195,7 +195,7 @@ impl Package for Partition {
 }
 
 fn cut(world: &World, ways: &[(usize, usize)]) -> Effect {
-    let way = |(from, to): &(usize, usize)| Way::new(&world.name(*from), &world.name(*to));
+    let way = |(from, to): &(usize, usize)| Direction::new(&world.name(*from), &world.name(*to));
     Effect { cut: ways.iter().map(way).collect(), ..Effect::default() }
 }
 

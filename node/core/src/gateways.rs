@@ -1,14 +1,14 @@
 //! Whether the gateways that instances track answer this director.
 //!
 //! Each gateway is probed once a round. A director can't tell a dead gateway from a dead link, so it
-//! only reports a [`Lack`]. The leader moves the VIP if the gateway answers another director.
+//! only reports a [`ConnectivityFault`]. The leader moves the VIP if the gateway answers another director.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_model::{Config, Instance, Lack};
+use leasehold_model::{Config, ConnectivityFault, Instance};
 
-use crate::greetings::Steady;
+use crate::hello::Steady;
 use crate::placement::networks;
 
 /// Whether each gateway answers, by interface and address.
@@ -40,8 +40,8 @@ impl Gateways {
 
     /// What `director` lacks for the instances none of whose gateways answers.
     #[must_use]
-    pub fn lacks(&self, config: &Config, director: &str) -> Vec<Lack> {
-        let mut lacks: Vec<Lack> = Vec::new();
+    pub fn lacks(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
+        let mut lacks: Vec<ConnectivityFault> = Vec::new();
         for instance in config.instances.values() {
             let is_silent = |one| self.0.get(&one).is_some_and(|one| !one.is);
             let mut all = tracked(instance, director).peekable();
@@ -57,7 +57,7 @@ impl Gateways {
             };
             let here = networks(instance, director).filter(|(name, ..)| *name == interface);
             for (_, network, _) in here {
-                let lack = Lack::new(
+                let lack = ConnectivityFault::new(
                     interface,
                     network,
                     true,
@@ -82,7 +82,7 @@ fn tracked(instance: &Instance, director: &str) -> impl Iterator<Item = (String,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::greetings::ROUNDS;
+    use crate::hello::ROUNDS;
     use leasehold_node_config::document;
 
     const CONFIG: &str = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\

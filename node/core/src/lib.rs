@@ -6,7 +6,7 @@
 pub mod displacements;
 pub mod events;
 pub mod gateways;
-pub mod greetings;
+pub mod hello;
 pub mod leader;
 pub mod member;
 pub mod membership;

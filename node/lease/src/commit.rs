@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_model::{Backoff, NodeId};
 use leasehold_node_core::leader::{Reply, Settled};
-use leasehold_raft::group::{Group, ProposeError, Proposed};
+use leasehold_raft::node::{ProposeError, Proposed, RaftNode};
 use leasehold_raft::state::{Command, Outcome, State};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 pub(crate) async fn commit(
-    group: Group,
+    group: RaftNode,
     term: u64,
     command: Command,
     patience: Duration,
@@ -60,7 +60,7 @@ fn log(state: &State, change: &Command) {
     }
 }
 
-fn leads(group: &Group, term: u64) -> bool {
+fn leads(group: &RaftNode, term: u64) -> bool {
     group.leadership().borrow().own_term() == Some(term)
 }
 
@@ -68,7 +68,7 @@ fn leads(group: &Group, term: u64) -> bool {
 /// it did not lead. A decision of this term stays valid while its group is blocked, so the proposal
 /// is retried, rather than dropped or decided again in a busy loop.
 async fn propose_in(
-    group: &Group,
+    group: &RaftNode,
     term: u64,
     command: Command,
     patience: Duration,

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
-use leasehold_node_core::events::Chronicler;
+use leasehold_node_core::events::EventRecorder;
 use leasehold_node_core::leader::{
     Contact, Leader, LeaderCommand, Leases, Notice, Renewal, Reply, Reports, Settled,
 };
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::group::Group;
 use leasehold_raft::lease::{LastAcknowledged, Timing, takeover};
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::News;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -52,7 +52,7 @@ struct Takeover {
 
 /// Starts the governor. It idles while this node does not lead.
 #[must_use]
-pub fn spawn(group: Group) -> Handle {
+pub fn spawn(group: RaftNode) -> Handle {
     let timing = group.timing();
     let (events, queue) = mpsc::channel(QUEUE);
     let (published, reports) = watch::channel(Arc::default());
@@ -60,8 +60,8 @@ pub fn spawn(group: Group) -> Handle {
     let news = broadcast::Sender::new(NEWS);
     let governor = Governor {
         leader,
-        chronicler: Chronicler::new(timing),
-        group,
+        chronicler: EventRecorder::new(timing),
+        raft: group,
         published,
         news: news.clone(),
         waiting: BTreeMap::new(),
@@ -74,8 +74,8 @@ pub fn spawn(group: Group) -> Handle {
 
 struct Governor {
     leader: Leader,
-    chronicler: Chronicler,
-    group: Group,
+    chronicler: EventRecorder,
+    raft: RaftNode,
     published: watch::Sender<Arc<Reports>>,
     news: broadcast::Sender<News>,
     /// The reply channel of each pending request.
@@ -87,7 +87,7 @@ struct Governor {
 impl Governor {
     /// Ends when consensus does.
     async fn run(mut self, mut queue: mpsc::Receiver<Event>) -> Option<()> {
-        let (mut leadership, mut state) = (self.group.leadership(), self.group.state());
+        let (mut leadership, mut state) = (self.raft.leadership(), self.raft.state());
         leadership.mark_changed();
         loop {
             let pause = self.leader.poll_timeout().since(boot_now());
@@ -119,13 +119,13 @@ impl Governor {
         match event {
             Event::Leadership(term) => {
                 self.chronicler.handle_leadership(term, &self.published.borrow(), now, unix_ms());
-                self.leader.handle_inherited(self.group.status().last_log.unwrap_or(0));
+                self.leader.handle_inherited(self.raft.status().last_log.unwrap_or(0));
                 self.leader.handle_leadership(term, now);
             }
             Event::Renew(from, renewal, answer) => {
                 let contact = Contact {
-                    answers: self.group.reaches(from, self.group.timing().ttl),
-                    votes: self.group.members().voters.contains_key(&from),
+                    answers: self.raft.reaches(from, self.raft.timing().ttl),
+                    votes: self.raft.members().voters.contains_key(&from),
                 };
                 let request = self.enlist(from, answer);
                 self.leader.handle_renew(request, from, renewal, contact, now);
@@ -173,7 +173,7 @@ impl Governor {
     }
 
     fn carry_out(&mut self, command: LeaderCommand) {
-        let (group, timing) = (self.group.clone(), self.group.timing());
+        let (group, timing) = (self.raft.clone(), self.raft.timing());
         match command {
             LeaderCommand::Confirm { round } => {
                 self.tasks
@@ -214,7 +214,7 @@ impl Governor {
     }
 }
 
-fn transfer(group: Group, to: NodeId, why: &'static str) {
+fn transfer(group: RaftNode, to: NodeId, why: &'static str) {
     tracing::info!(to = %group.state().borrow().name_of(to), why, "handing leadership over");
     tokio::spawn(async move {
         if let Err(error) = group.transfer_leadership(to).await {
@@ -223,7 +223,7 @@ fn transfer(group: Group, to: NodeId, why: &'static str) {
     });
 }
 
-async fn takeover_bound(group: Group, timing: Timing) -> Option<Takeover> {
+async fn takeover_bound(group: RaftNode, timing: Timing) -> Option<Takeover> {
     let begun = boot_now();
     loop {
         let asked = group.ask_last_acknowledged().await.ok()?;

@@ -7,7 +7,7 @@ use leasehold_model::{BootNanos, Cause, Eligibility, GroupId};
 use leasehold_node_core::leader::{Leases, Renewal};
 use leasehold_node_core::member::{KernelCommand, Member, MemberCommand};
 use leasehold_raft::clock::boot_now;
-use leasehold_raft::group::Leadership;
+use leasehold_raft::node::Leadership;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

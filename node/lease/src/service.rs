@@ -10,8 +10,8 @@ use leasehold_proto::peer::{
     LeaseName, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
     RenewResponse,
 };
-use leasehold_raft::group::Group;
 use leasehold_raft::identity::Caller;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Cause, Command, News, Outcome};
 use leasehold_raft::store::Probe;
 use tonic::{Extensions, Request, Response, Status};
@@ -22,7 +22,7 @@ use crate::{governor, lease_name};
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 
 pub struct LeaseService {
-    pub group: Group,
+    pub raft: RaftNode,
     pub governor: governor::Handle,
     /// Absent in the simulation, whose disks are no files.
     pub disk: Option<Probe>,
@@ -39,7 +39,7 @@ impl Lease for LeaseService {
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a node renews its own leases only"));
         }
-        self.group.note_call(from, request.hears.iter().copied().map(NodeId).collect());
+        self.raft.note_call(from, request.hears.iter().copied().map(NodeId).collect());
         let renewal = Renewal {
             leases: request.leases.iter().map(pair).collect(),
             programmed: request.programmed_index,
@@ -72,7 +72,7 @@ impl Lease for LeaseService {
                 }
             }
         } else {
-            let proposed = self.group.propose_local(command).await;
+            let proposed = self.raft.propose_local(command).await;
             let proposed = proposed.map_err(Status::from)?;
             (proposed.outcome, proposed.index)
         };
@@ -86,7 +86,7 @@ impl Lease for LeaseService {
         request: Request<LastAcknowledgedRequest>,
     ) -> Result<Response<LastAcknowledgedResponse>, Status> {
         calling_node(request.extensions())?;
-        let ago = self.group.last_acknowledged(&request.into_inner().vote)?;
+        let ago = self.raft.last_acknowledged(&request.into_inner().vote)?;
         let ago_nanos = u64::try_from(ago.as_nanos()).unwrap_or(u64::MAX);
         Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
     }
@@ -111,14 +111,14 @@ impl Lease for LeaseService {
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a guard speaks for its own daemon only"));
         }
-        let member = self.group.state().borrow().name_of(from);
+        let member = self.raft.state().borrow().name_of(from);
         tracing::warn!(%member, leases = request.released.len(), "a guard ended its daemon");
-        let mut leadership = self.group.leadership();
-        let died = |leadership: &leasehold_raft::group::Leadership| {
+        let mut leadership = self.raft.leadership();
+        let died = |leadership: &leasehold_raft::node::Leadership| {
             leadership.leader.is_some_and(|leader| leader != from)
         };
         if request.stand_for_election && !died(&leadership.borrow()) {
-            let group = self.group.clone();
+            let group = self.raft.clone();
             tokio::spawn(async move {
                 if let Err(error) = group.stand_for_election().await {
                     tracing::info!(%error, "not elected in the dead leader's place");

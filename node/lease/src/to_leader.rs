@@ -8,8 +8,8 @@ use leasehold_node_core::leader::{Leases, Renewal};
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{LeaseName, ProposeRequest, RenewRequest};
 use leasehold_raft::clock::boot_now;
-use leasehold_raft::group::{Group, Leadership};
-use leasehold_raft::network::{Channels, Connections, Way, tuned};
+use leasehold_raft::network::{Channels, Connections, Transport, tuned};
+use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Cause, Command};
 use tokio::sync::watch;
 use tonic::transport::Endpoint;
@@ -24,17 +24,17 @@ pub struct ToLeader {
     governor: Handle,
     connections: Arc<Connections>,
     leadership: watch::Receiver<Leadership>,
-    group: Group,
+    raft: RaftNode,
 }
 
 impl ToLeader {
-    pub fn new(governor: Handle, group: &Group, channels: Arc<dyn Channels>) -> Self {
+    pub fn new(governor: Handle, group: &RaftNode, channels: Arc<dyn Channels>) -> Self {
         Self {
             node: group.node(),
             governor,
             connections: Arc::new(Connections::new(channels, tuned_for_reports)),
             leadership: group.leadership(),
-            group: group.clone(),
+            raft: group.clone(),
         }
     }
 
@@ -54,9 +54,9 @@ impl ToLeader {
             return self.governor.renew(self.node, renewal).await;
         }
         let Renewal { leases, programmed, mut eligibility } = renewal;
-        eligibility.silent_peers = self.group.silent_peers();
-        eligibility.avoids_leading = self.group.avoids_leading();
-        let hears = self.group.asked_for_leader(boot_now().before(self.limit()));
+        eligibility.silent_peers = self.raft.silent_peers();
+        eligibility.avoids_leading = self.raft.avoids_leading();
+        let hears = self.raft.asked_for_leader(boot_now().before(self.limit()));
         let request = RenewRequest {
             node: self.node.0,
             leases: leases.into_iter().map(lease_name).collect(),
@@ -66,7 +66,7 @@ impl ToLeader {
         };
         let mut client = LeaseClient::new(self.channel(&leader)?);
         let answer = client.renew(request).await.ok()?.into_inner();
-        self.group.note_answer();
+        self.raft.note_answer();
         Some(answer.good.iter().map(pair).collect())
     }
 
@@ -91,13 +91,13 @@ impl ToLeader {
 
     /// An answer that comes later than this is of no use: another renewal was sent meanwhile.
     fn limit(&self) -> Duration {
-        self.group.timing().ttl
+        self.raft.timing().ttl
     }
 
-    fn channel(&self, leader: &Leadership) -> Option<Way> {
+    fn channel(&self, leader: &Leadership) -> Option<Transport> {
         let (node, address) = (leader.leader?, leader.leader_address.as_ref()?);
         self.connections.forget(|peer| peer != node);
-        self.connections.to(node, address, self.group.silence()).ok()
+        self.connections.to(node, address, self.raft.silence()).ok()
     }
 }
 

@@ -10,9 +10,9 @@ use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{LeaseService, ToLeader, governor};
-use leasehold_raft::group::Group;
 use leasehold_raft::identity::{Directory, Refusals, Settings};
 use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use leasehold_raft::store::Probe;
 use tokio::net::{TcpListener, UnixListener};
@@ -32,7 +32,7 @@ use crate::api::grpc::status::View;
 use crate::api::grpc::watch::{WATCHERS, Watching};
 use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
-use crate::director::health::sight;
+use crate::director::health::summary;
 use crate::director::services::VirtualServers;
 use crate::director::{
     connectivity, guard, handover, health, kernel, lease, notify, services, tracking, vrrp,
@@ -61,14 +61,14 @@ pub(super) struct Parts {
     pub(super) fencing: Fencing,
     pub(super) fence: Option<(Fence, Gate)>,
     pub(super) watchdog: Option<PathBuf>,
-    pub(super) group: Group,
+    pub(super) raft: RaftNode,
     pub(super) listener: TcpListener,
     pub(super) socket: UnixListener,
     pub(super) http: Option<Http>,
 }
 
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
-    let Parts { dialer, directory, timing, group, .. } = parts;
+    let Parts { dialer, directory, timing, raft: group, .. } = parts;
     let settings = directory.settings().clone();
     tokio::spawn(membership::follow(group.clone()));
     tokio::spawn(introduction::run(group.clone(), settings.clone(), settings.incarnation));
@@ -85,7 +85,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         orders,
         settings,
         timing,
-        group: group.clone(),
+        raft: group.clone(),
         dialer: dialer.clone(),
     };
     let (node, eligibility) = (group.node(), daemon.channels.eligibility.writer());
@@ -118,7 +118,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     Ok(Running {
         address,
         node,
-        group,
+        raft: group,
         eligibility,
         orders,
         guard,
@@ -137,7 +137,7 @@ struct Daemon {
     timing: Timing,
     /// Where the fence is pinned, if this node has one.
     pin_dir: Option<PathBuf>,
-    group: Group,
+    raft: RaftNode,
     governor: governor::Handle,
     dialer: Arc<Dialer>,
     channels: Channels,
@@ -155,7 +155,7 @@ impl Daemon {
         guard: GuardPipe,
         orders: mpsc::Receiver<Order>,
     ) -> anyhow::Result<Thread> {
-        let Self { channels, group, governor, dialer, timing, .. } = self;
+        let Self { channels, raft: group, governor, dialer, timing, .. } = self;
         let Settings { node, name, incarnation, .. } = self.settings.clone();
         let machine = lease::Machine {
             settings: member::Settings { node, name, incarnation, timing: *timing, fencing },
@@ -196,7 +196,7 @@ impl Daemon {
             pin_dir: self.pin_dir.clone(),
             timing: self.timing,
             sources: self.dialer.sources.clone(),
-            state: self.group.state(),
+            state: self.raft.state(),
             desired: channels.desired.reader(),
             open: self.pin_dir.is_none().then(|| channels.open.reader()),
             services_ready: channels.services_ready.reader(),
@@ -225,7 +225,7 @@ impl Daemon {
             node: settings.node,
             name: settings.name.clone(),
             state: self.state.clone(),
-            leadership: self.group.leadership(),
+            leadership: self.raft.leadership(),
             open: channels.open.reader(),
             claims: channels.claims.reader(),
             eligibility: channels.eligibility.writer(),
@@ -269,14 +269,14 @@ impl Daemon {
     /// Starts the threads that check real servers and report those that fail.
     fn start_checks(&self, server_changes: notify::ServerChangeSender) -> anyhow::Result<()> {
         let channels = &self.channels;
-        let inputs = sight::Inputs {
+        let inputs = summary::Inputs {
             state: self.state.clone(),
             health: channels.health.reader(),
             reasons: channels.reasons.reader(),
             down: channels.down.writer(),
             eligibility: channels.eligibility.writer(),
         };
-        thread::spawn("sight", move || sight::run(inputs))?;
+        thread::spawn("sight", move || summary::run(inputs))?;
         let inputs = health::Inputs {
             node: self.settings.node,
             sources: self.dialer.sources.clone(),
@@ -310,8 +310,8 @@ impl Daemon {
     }
 
     fn recorder(&self) -> events::Recorder {
-        let Self { reporter, group, disk, .. } = self;
-        events::Recorder { reporter: reporter.clone(), group: group.clone(), disk: disk.clone() }
+        let Self { reporter, raft: group, disk, .. } = self;
+        events::Recorder { reporter: reporter.clone(), raft: group.clone(), disk: disk.clone() }
     }
 
     fn start_events(&self, operators: &Handle) {
@@ -356,7 +356,7 @@ impl Daemon {
             name: self.settings.name.clone(),
             incarnation: self.settings.incarnation,
             is_director: self.settings.role == Role::Director,
-            group: self.group.clone(),
+            raft: self.raft.clone(),
             governor: self.governor.clone(),
             address,
             open: channels.open.reader(),
@@ -378,12 +378,12 @@ impl Daemon {
         view: View,
         unfit: BTreeMap<Profile, String>,
     ) -> (ControlService, watch::Sender<bool>) {
-        let Self { group, dialer, .. } = self;
+        let Self { raft: group, dialer, .. } = self;
         let (ending, ends) = watch::channel(false);
         let seats = Arc::new(Semaphore::new(WATCHERS));
         let control = ControlService {
             watching: Watching { state: group.state(), ending: ends, seats },
-            group: group.clone(),
+            raft: group.clone(),
             view,
             ca: dialer.identity.ca_fingerprint(),
             peers: Peers::new(dialer.clone(), group.clone()),
@@ -405,20 +405,20 @@ impl Daemon {
         operators: &Handle,
     ) -> Serving {
         let Self { dialer, .. } = self;
-        let (group, governor) = (self.group.clone(), self.governor.clone());
+        let (group, governor) = (self.raft.clone(), self.governor.clone());
         let identity = dialer.identity.clone();
         let services = Services {
             state: group.state(),
-            lease: LeaseService { group: group.clone(), governor, disk: Some(self.disk.clone()) },
+            lease: LeaseService { raft: group.clone(), governor, disk: Some(self.disk.clone()) },
             admission: AdmissionService {
-                group: group.clone(),
+                raft: group.clone(),
                 identity: identity.clone(),
                 refusals: Refusals::default(),
                 at_once: Semaphore::new(AT_ONCE),
             },
             control: control.clone(),
             operators: operators.clone(),
-            group: group.clone(),
+            raft: group.clone(),
         };
         let (stop, stopped) = watch::channel(false);
         let wait = |mut stopped: watch::Receiver<bool>| async move {

@@ -12,7 +12,7 @@ use leasehold_node_core::other_clusters::Clearance;
 use tokio::sync::watch;
 
 use crate::director::adverts::Farewell;
-use crate::director::health::sight::Reasons;
+use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
 use crate::director::notify::Tallies;
 use crate::director::services::Loads;

@@ -10,11 +10,11 @@ use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Sources, links};
-use leasehold_model::{Eligibility, OtherClusters, Role, Ways};
+use leasehold_model::{Connectivity, Eligibility, OtherClusters, Role};
 use leasehold_node_core::member::Fencing;
-use leasehold_raft::group::{Group, GroupSettings};
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::node::{RaftNode, RaftSettings};
 use leasehold_raft::store;
 use tokio::runtime::Handle;
 
@@ -88,8 +88,8 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     // Loading it has parsed the kernel's type information, which takes tens of megabytes.
     crate::support::sys::trim();
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
-    let group = Group::start(
-        GroupSettings {
+    let group = RaftNode::start(
+        RaftSettings {
             node: directory.settings().node,
             name: directory.settings().name.clone(),
             address: directory.settings().listen.clone(),
@@ -109,7 +109,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         fencing,
         fence,
         watchdog,
-        group,
+        raft: group,
         listener,
         socket,
         http: settings.http,
@@ -125,7 +125,7 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
             // Read now, or the leader would conclude that all this director's links are down.
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
             without_neighbours: links::without_neighbours(),
-            ways: Some(Ways { looking: true, ..Ways::default() }),
+            ways: Some(Connectivity { looking: true, ..Connectivity::default() }),
             other_clusters: Some(OtherClusters::default()),
             ..Eligibility::default()
         },

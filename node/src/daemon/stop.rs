@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow};
 use leasehold_model::{Eligibility, NodeId};
 use leasehold_node_core::member::ANNOUNCED_WITHIN;
 use leasehold_node_lease::holding::Order;
-use leasehold_raft::group::Group;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Cause, State};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -30,7 +30,7 @@ const FAREWELL_WITHIN: Duration = Duration::from_millis(500);
 pub(crate) struct Running {
     pub(super) address: address::Handle,
     pub(super) node: NodeId,
-    pub(super) group: Group,
+    pub(super) raft: RaftNode,
     pub(super) eligibility: watch::Sender<Eligibility>,
     pub(super) orders: mpsc::Sender<Order>,
     pub(super) guard: Child,
@@ -64,7 +64,7 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
             _ = child_ended.recv() => check_guard(&mut running.guard)?,
-            why = running.group.fatal() => die(&format!("consensus stopped: {why}")),
+            why = running.raft.fatal() => die(&format!("consensus stopped: {why}")),
             ended = &mut running.serving.peers => return ended.context("the peer service")?,
             ended = &mut running.serving.local => return ended.context("the control service")?,
         }
@@ -87,7 +87,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     let Running {
         address,
         node,
-        group,
+        raft: group,
         eligibility,
         orders,
         lease,

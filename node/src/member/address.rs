@@ -14,8 +14,8 @@ use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::peer::ProposeRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
-use leasehold_raft::group::Group;
 use leasehold_raft::identity::{Directory, Error, Identity, Settings};
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, FORMAT, Outcome, State};
 use serde_json::Value;
 use tokio::net::TcpListener;
@@ -86,7 +86,7 @@ impl Handle {
 /// Starts the keeper. The receiver yields every listener for peers, beginning with `first`.
 pub(crate) fn spawn(
     directory: Directory,
-    group: Group,
+    group: RaftNode,
     dialer: Arc<Dialer>,
     first: TcpListener,
 ) -> anyhow::Result<(Handle, mpsc::Receiver<TcpListener>)> {
@@ -107,7 +107,7 @@ pub(crate) fn spawn(
     let keeper = Keeper {
         directory,
         dialer,
-        group,
+        raft: group,
         more,
         node,
         name,
@@ -168,7 +168,7 @@ fn recorded(state: &State, node: NodeId) -> Option<String> {
 struct Keeper {
     directory: Arc<Mutex<Directory>>,
     dialer: Arc<Dialer>,
-    group: Group,
+    raft: RaftNode,
     more: mpsc::Sender<TcpListener>,
     node: NodeId,
     name: String,
@@ -204,7 +204,7 @@ impl Keeper {
 
     /// Reconciles the listen address with the log. Returns a notice if an operator has to act.
     async fn look(&mut self) -> anyhow::Result<Option<String>> {
-        let state = self.group.state().borrow().clone();
+        let state = self.raft.state().borrow().clone();
         let peers = self.peers(&state);
         let notice = self.notice(&state, &peers).await?;
         let Some(recorded) = self.record(&state, &peers).await else { return Ok(notice) };
@@ -261,8 +261,8 @@ impl Keeper {
     /// This node's address as the cluster records it. The local log is current only while a leader
     /// reaches this node; otherwise, as after a change of address, the peers are asked.
     async fn record(&self, state: &State, peers: &[(NodeId, String)]) -> Option<String> {
-        let committed = self.group.status().committed;
-        if self.group.has_leader() && committed.is_some_and(|index| state.applied >= index) {
+        let committed = self.raft.status().committed;
+        if self.raft.has_leader() && committed.is_some_and(|index| state.applied >= index) {
             return recorded(state, self.node);
         }
         for (peer, address) in peers {
@@ -285,15 +285,15 @@ impl Keeper {
     }
 
     async fn connect(&self, peer: NodeId, address: &str) -> anyhow::Result<Channel> {
-        self.dialer.open(peer, address, self.group.silence()).await
+        self.dialer.open(peer, address, self.raft.silence()).await
     }
 
     /// Has the leader record where this node listens. The leader is not known here, so each peer is
     /// tried in turn; followers refuse.
     async fn tell(&self, peers: &[(NodeId, String)]) -> anyhow::Result<()> {
         let command = Command::Address { node: self.node, address: self.listens.clone() };
-        if self.group.leadership().borrow().is_leader {
-            return accepted(self.group.propose_local(command).await?.outcome);
+        if self.raft.leadership().borrow().is_leader {
+            return accepted(self.raft.propose_local(command).await?.outcome);
         }
         // `Started` first: the log may list this node with a format too old for `command`.
         let started =

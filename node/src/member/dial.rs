@@ -13,7 +13,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::plan::{Bound, SourceTable};
 use leasehold_model::NodeId;
 use leasehold_raft::identity::Identity;
-use leasehold_raft::network::{ChannelError, Channels, Way, over};
+use leasehold_raft::network::{ChannelError, Channels, Transport, over};
 use tokio::net::{TcpStream, lookup_host};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
@@ -49,7 +49,7 @@ impl Channels for Dialer {
         Channels::place(&*self.identity, node, address)
     }
 
-    fn connect(&self, _: NodeId, endpoint: Endpoint) -> Way {
+    fn connect(&self, _: NodeId, endpoint: Endpoint) -> Transport {
         // The endpoint's limit is meant for TCP. Around a connector, tonic would apply it to TLS too.
         let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
         let sources = self.sources.clone();

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_model::Eligibility;
-use leasehold_raft::store::Room;
+use leasehold_raft::store::DiskReserve;
 use tokio::sync::watch;
 
 use crate::support::thread;
@@ -13,7 +13,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A thread of its own: a disk that stalls holds up nobody else.
 pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
-    let room = Room::open(store)?;
+    let room = DiskReserve::open(store)?;
     thread::spawn("room", move || async move {
         loop {
             let full = room.keep().unwrap_or_else(|error| Some(format!("the Raft log: {error}")));

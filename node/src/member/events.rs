@@ -7,7 +7,7 @@ use leasehold_node_core::events::{Lapses, NoQuorum, Outbox, QuorumWatch, Voters,
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::group::Group;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, EVENTS, Event, News, What};
 use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;
@@ -30,7 +30,7 @@ pub(crate) struct Reporter {
 #[derive(Clone)]
 pub(crate) struct Recorder {
     pub(crate) reporter: Reporter,
-    pub(crate) group: Group,
+    pub(crate) raft: RaftNode,
     pub(crate) disk: Probe,
 }
 
@@ -64,7 +64,7 @@ impl Reporter {
 impl Recorder {
     /// Records that this member stops, and what else is waiting, if that is quick.
     pub(crate) async fn farewell(&self) {
-        if self.group.state().borrow().members.contains_key(&self.group.node()) {
+        if self.raft.state().borrow().members.contains_key(&self.raft.node()) {
             self.reporter.report(|node| What::MemberLost { node, stopped: true });
             let _ = tokio::time::timeout(FAREWELL_WITHIN, self.record(false)).await;
         }
@@ -80,7 +80,7 @@ impl Recorder {
 
     /// Proposes the oldest news, unless the disks are slow. What is not recorded stays in the outbox.
     async fn record(&self, has_full_disk: bool) {
-        let Self { reporter: Reporter { node, outbox }, group, disk } = self;
+        let Self { reporter: Reporter { node, outbox }, raft: group, disk } = self;
         let is_read = group.state().borrow().format_read() >= EVENTS;
         let news = outbox.borrow().next_entry(has_full_disk);
         if news.is_empty() || !is_read || !group.has_leader() || !group.disks_are_quick(disk).await
@@ -100,7 +100,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
     // Subscribed now, so that nothing is missed until the task runs.
     let news = governor.news();
     async move {
-        let Recorder { reporter, group, .. } = &recorder;
+        let Recorder { reporter, raft: group, .. } = &recorder;
         tokio::join!(
             recorder.run(&governor),
             collect(news, reporter),
@@ -120,7 +120,11 @@ async fn collect(mut news: broadcast::Receiver<News>, reporter: &Reporter) {
     }
 }
 
-async fn watch_leases(group: &Group, mut open: watch::Receiver<OpenLeases>, reporter: &Reporter) {
+async fn watch_leases(
+    group: &RaftNode,
+    mut open: watch::Receiver<OpenLeases>,
+    reporter: &Reporter,
+) {
     let mut lapses = Lapses::default();
     while open.changed().await.is_ok() {
         let epochs = {
@@ -141,7 +145,7 @@ async fn watch_leases(group: &Group, mut open: watch::Receiver<OpenLeases>, repo
 
 /// Polls four times per ttl, because no event signals a leader's silence.
 async fn watch_quorum(
-    group: &Group,
+    group: &RaftNode,
     reporter: &Reporter,
     no_quorum: &watch::Sender<Option<NoQuorum>>,
 ) {
@@ -166,7 +170,7 @@ async fn watch_quorum(
     }
 }
 
-fn voters(group: &Group) -> Voters {
+fn voters(group: &RaftNode) -> Voters {
     let (voters, silent) = (group.members().voters, group.silent_peers());
     let silent = voters.iter().filter(|(node, _)| silent.contains(node));
     Voters { voters: voters.len(), silent: silent.map(|(_, peer)| peer.name.clone()).collect() }

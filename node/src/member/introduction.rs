@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
-use leasehold_raft::group::{Group, GroupError};
 use leasehold_raft::identity::Settings;
+use leasehold_raft::node::{RaftNode, StartError};
 use leasehold_raft::state::{Command, FORMAT, Outcome};
 
 use crate::support::thread;
@@ -14,18 +14,18 @@ use crate::support::thread;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until the daemon ends.
-pub(crate) async fn run(group: Group, settings: Settings, incarnation: u64) {
+pub(crate) async fn run(group: RaftNode, settings: Settings, incarnation: u64) {
     let node = settings.node;
     introduce(&group, settings, incarnation).await;
     repeat(&group, Command::Started { node, incarnation, format: FORMAT }).await;
 }
 
 /// Founds the cluster if this is its first node, and records this start in the log.
-async fn introduce(group: &Group, settings: Settings, incarnation: u64) {
+async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
     if settings.node == NodeId(1) {
         match group.found().await {
             // Founded by an earlier start.
-            Ok(()) | Err(GroupError::Founded) => {}
+            Ok(()) | Err(StartError::Founded) => {}
             Err(error) => thread::die(&format!("founding the cluster: {error}")),
         }
     }
@@ -70,7 +70,7 @@ async fn introduce(group: &Group, settings: Settings, incarnation: u64) {
 /// A member running the first release applies `started` but drops its format number. So during a
 /// rolling upgrade, `started` is proposed again whenever a member restarts or the leader changes,
 /// until all members are known to read the latest format.
-async fn repeat(group: &Group, started: Command) {
+async fn repeat(group: &RaftNode, started: Command) {
     let (mut state, mut leadership) = (group.state(), group.leadership());
     let mut known = None;
     let mut complete = true;

@@ -11,8 +11,8 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::membership::{Standing, Step, Steps, Wait};
 use leasehold_raft::Peer;
-use leasehold_raft::group::{Group, Members, MembershipError};
 use leasehold_raft::lease::Timing;
+use leasehold_raft::node::{Members, MembershipError, RaftNode};
 use leasehold_raft::state::State;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ pub(crate) fn settled(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
 
-pub(crate) async fn follow(group: Group) {
+pub(crate) async fn follow(group: RaftNode) {
     let mut state = group.state();
     let mut leadership = group.leadership();
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
@@ -73,7 +73,7 @@ fn wanted(state: &State) -> BTreeMap<NodeId, bool> {
 }
 
 /// The membership as this leader sees it. `silence`: after that a member counts as gone.
-pub(crate) fn standing(group: &Group, silence: Duration) -> Standing {
+pub(crate) fn standing(group: &RaftNode, silence: Duration) -> Standing {
     let Members { voters, learners, voter_sets } = group.members();
     let all = voters.keys().chain(learners.keys()).copied();
     Standing {
@@ -85,7 +85,7 @@ pub(crate) fn standing(group: &Group, silence: Duration) -> Standing {
 }
 
 /// Logs each long-blocked step once. `waiting`: since when it is blocked; `None` once logged.
-fn tell(group: &Group, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
+fn tell(group: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
     let now = boot_now();
     waiting.retain(|step, _| steps.waiting.iter().any(|(one, _)| one == step));
     let state = group.state().borrow().clone();
@@ -113,7 +113,7 @@ fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> Strin
 
 /// Why `node` can't lose its vote now, if so: without it, the voters that answered `within` that
 /// time would be no majority.
-pub(crate) fn needs(group: &Group, within: Duration, node: NodeId) -> Option<String> {
+pub(crate) fn needs(group: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
     let missing = standing(group, within).misses(node)?;
     let state = group.state().borrow().clone();
     let name = |node: &NodeId| state.name_of(*node);
@@ -128,7 +128,7 @@ pub(crate) fn needs(group: &Group, within: Duration, node: NodeId) -> Option<Str
 }
 
 /// True where the step was taken.
-async fn take(group: &Group, step: Step) -> bool {
+async fn take(group: &RaftNode, step: Step) -> bool {
     let state = group.state().borrow().clone();
     let member = state.name_of(step.node().unwrap_or_else(|| group.node()));
     let result = match step {

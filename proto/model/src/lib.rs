@@ -7,7 +7,7 @@ mod cause;
 mod change;
 mod check;
 mod config;
-mod entrance;
+mod connectivity;
 mod id;
 mod load;
 mod member;
@@ -15,12 +15,12 @@ mod notify;
 mod overriding;
 pub mod pairs;
 mod route;
+mod service_match;
 mod sorted;
 mod time;
 mod track;
 mod virtual_server;
 mod vrrp;
-mod ways;
 mod zoned;
 
 pub use backoff::Backoff;
@@ -31,13 +31,14 @@ pub use check::{
     RecordType, SmtpCheck, SmtpHost, Sni, Source, TlsCheck, Trust, UdpCheck, UdpReply, Url,
 };
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
-pub use entrance::{Entrance, Homes};
+pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
 pub use member::{Down, Eligibility, Foreigner, OtherClusters, Role};
 pub use notify::{Alerts, Notify, SmtpServer};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use route::{Network, Route, RouteKind, Rule};
+pub use service_match::{ServiceMatch, VipIndex};
 pub use sorted::{Difference, Keyed, Sorted};
 pub use time::BootNanos;
 pub use track::{ParamMatch, SyncGroup, TrackFile, TrackProcess, TrackScript, Tracking, Weight};
@@ -47,5 +48,4 @@ pub use virtual_server::{
     VirtualServer, VirtualServerGroup,
 };
 pub use vrrp::{Adverts, ForeignMaster, Garp, OWNER, Vmac, VrrpVersion};
-pub use ways::{Hearing, Lack, Ways};
 pub use zoned::{Zoned, zone_of};

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::connectivity::Connectivity;
 use crate::id::{NodeId, Revision};
 use crate::overriding::RealName;
 use crate::pairs;
-use crate::ways::Ways;
 
 /// What a member may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -131,7 +131,7 @@ pub struct Eligibility {
     pub down: Option<Down>,
     /// Whether the director can reach clients. `None` from witnesses and older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ways: Option<Ways>,
+    pub ways: Option<Connectivity>,
     /// `None` if no other cluster is heard on any link, and from witnesses and older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_clusters: Option<OtherClusters>,

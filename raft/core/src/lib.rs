@@ -6,6 +6,6 @@
 
 pub use leasehold_model as model;
 
-pub mod hearing;
 pub mod lease;
+pub mod reachability;
 pub mod state;

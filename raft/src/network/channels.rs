@@ -17,7 +17,7 @@ use tower::util::BoxCloneSyncService;
 
 /// A transport for requests to one peer. It is boxed, so that a whole cluster can run in one
 /// process without sockets.
-pub type Way = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
+pub type Transport = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 /// Provides the endpoint of a peer: its address, and the credentials for mutual authentication.
 pub trait Channels: Send + Sync + 'static {
@@ -31,16 +31,16 @@ pub trait Channels: Send + Sync + 'static {
     }
 
     /// Makes a transport that connects on first use, and again after a failure.
-    fn connect(&self, node: NodeId, endpoint: Endpoint) -> Way {
+    fn connect(&self, node: NodeId, endpoint: Endpoint) -> Transport {
         let _ = node;
         over(endpoint.connect_lazy())
     }
 }
 
-/// Wraps a tonic channel as a `Way`.
+/// Wraps a tonic channel as a `Transport`.
 #[must_use]
-pub fn over(channel: Channel) -> Way {
-    Way::new(channel.map_err(|error| Status::from_error(Box::new(error))))
+pub fn over(channel: Channel) -> Transport {
+    Transport::new(channel.map_err(|error| Status::from_error(Box::new(error))))
 }
 
 /// No channel to a peer can be made at all.
@@ -57,7 +57,7 @@ pub struct ChannelError {
 pub struct Connections {
     channels: Arc<dyn Channels>,
     tune: fn(Endpoint, Duration) -> Endpoint,
-    open: Mutex<BTreeMap<NodeId, (String, Duration, Way)>>,
+    open: Mutex<BTreeMap<NodeId, (String, Duration, Transport)>>,
 }
 
 impl Connections {
@@ -67,7 +67,12 @@ impl Connections {
     }
 
     /// The connection to `node`. A new one runs on the caller's runtime, and is tuned with `silence`.
-    pub fn to(&self, node: NodeId, address: &str, silence: Duration) -> Result<Way, ChannelError> {
+    pub fn to(
+        &self,
+        node: NodeId,
+        address: &str,
+        silence: Duration,
+    ) -> Result<Transport, ChannelError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let address = self.channels.place(node, address);
         if let Some((at, tuned_with, way)) = open.get(&node)
@@ -121,7 +126,7 @@ impl Peers {
         node: NodeId,
         address: &str,
         lane: Lane,
-    ) -> Result<Way, ChannelError> {
+    ) -> Result<Transport, ChannelError> {
         let _entered = self.runtime.enter();
         self.lanes[lane as usize].to(node, address, self.silence)
     }

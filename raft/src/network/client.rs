@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Response, Status};
 
 use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
-use super::{Lane, Pace, Parcel, Peers, Way};
+use super::{ChunkedUpload, Lane, Pace, Peers, Transport};
 use crate::types::Peer;
 use crate::{Entry, TypeConfig};
 
@@ -84,12 +84,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    fn way(&self, lane: Lane) -> Result<Way, RpcError> {
+    fn way(&self, lane: Lane) -> Result<Transport, RpcError> {
         let way = self.peers.channel(self.target, &self.address, lane);
         way.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    fn service(&self, lane: Lane) -> Result<RaftClient<Way>, RpcError> {
+    fn service(&self, lane: Lane) -> Result<RaftClient<Transport>, RpcError> {
         Ok(RaftClient::new(self.way(lane)?)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT))
@@ -105,7 +105,7 @@ impl Client {
             return Ok(self.message(payload));
         }
         let failed = |status| self.refusal(action, self.append_limit, &status);
-        let (parcel, payload) = Parcel::of(payload, 0).await.map_err(failed)?;
+        let (parcel, payload) = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
         let upload = parcel.upload(self.way(self.lane)?, self.pace, self.append_limit);
         Ok(match upload.await.map_err(failed)? {
             None => self.message(payload),

@@ -23,7 +23,7 @@ use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_LIMIT, SnapshotHead};
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
-use crate::group::{Engine, Reach};
+use crate::node::{Engine, LeaderDiscovery};
 
 /// Returns the member that a connection belongs to, or the reason to refuse it.
 pub type Caller = Arc<dyn Fn(&Extensions) -> Result<NodeId, Status> + Send + Sync>;
@@ -53,7 +53,7 @@ pub struct Served {
     pub(crate) engines: watch::Receiver<Arc<Engine>>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) inbox: Arc<Inbox>,
-    pub(crate) reach: Arc<Reach>,
+    pub(crate) reach: Arc<LeaderDiscovery>,
     pub(crate) caller: Option<Caller>,
 }
 

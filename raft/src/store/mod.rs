@@ -11,6 +11,7 @@
 //! A store that is damaged is reported and left alone. Starting empty instead would let a member
 //! vote twice in one term and forget what it acknowledged.
 
+mod disk_reserve;
 mod engine;
 mod error;
 mod frame;
@@ -22,7 +23,6 @@ mod panics;
 mod probe;
 mod recover;
 mod redb;
-mod room;
 mod snapshot;
 mod synced;
 mod writer;
@@ -30,6 +30,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub use self::disk_reserve::DiskReserve;
 pub use self::engine::{Engine, Meta, Op};
 pub use self::error::{EngineError, StoreError};
 pub use self::log::{LogReader, LogStore};
@@ -39,4 +40,3 @@ pub use self::panics::take_damage_behind_panic;
 pub use self::probe::Probe;
 pub use self::recover::{Survey, last_state, survey, transplant};
 pub use self::redb::RedbEngine;
-pub use self::room::Room;

@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use redb::StorageBackend;
 use redb::backends::{FileBackend, InMemoryBackend};
 
+use super::disk_reserve;
 use super::error::EngineError;
 use super::open::remove;
-use super::room;
 
 const NAME: &str = "synced";
 /// Equal in length, so that either overwrites the other completely.
@@ -74,7 +74,7 @@ impl Held {
         let from = OpenOptions::new().read(true).write(true).open(&self.path)?;
         // Lock the log too, against versions that do not lock the note.
         lock(&from)?;
-        room::give_back(&from)?;
+        disk_reserve::give_back(&from)?;
         let mut to = File::create(unfinished)?;
         let owner = from.metadata()?;
         fchown(&to, Some(owner.uid()), Some(owner.gid()))?;
@@ -90,7 +90,7 @@ impl Held {
         remove(&self.path.with_added_extension("new"))?;
         self.say(NO)?;
         let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        room::give_back(&file)?;
+        disk_reserve::give_back(&file)?;
         Watched::new(file, self)
     }
 
@@ -178,8 +178,8 @@ impl Watched {
 impl StorageBackend for Watched {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.watch(self.file.set_len(len))?;
-        // A shorter file has lost what was reserved for it. Where there is no room, `Room` says so.
-        let _ = room::reserve(&self.reserved);
+        // A shorter file has lost what was reserved for it. Where there is no room, `DiskReserve` says so.
+        let _ = disk_reserve::reserve(&self.reserved);
         Ok(())
     }
 

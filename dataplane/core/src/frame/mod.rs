@@ -5,7 +5,7 @@
 
 mod arp;
 mod ethernet;
-mod greeting;
+mod hello;
 mod infiniband;
 mod nd;
 #[cfg(test)]
@@ -13,7 +13,7 @@ mod tests;
 
 pub use arp::{Arp, ArpOperation};
 pub use ethernet::{Ethernet, Mac, Tag};
-pub use greeting::{Greeting, MARK, MARK_AT, mark_of};
+pub use hello::{Hello, MARK, MARK_AT, mark_of};
 pub use infiniband::Infiniband;
 pub use nd::{Advertisement, Nd, Solicitation};
 

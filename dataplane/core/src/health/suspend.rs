@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, Entrance, GroupId, VirtualServer};
+use leasehold_model::{Config, GroupId, ServiceMatch, VirtualServer};
 
 use super::Name;
 
@@ -42,8 +42,8 @@ pub fn suspended(
         let mut here = 0;
         for (entrance, home) in homes.of_server(server) {
             match entrance {
-                Entrance::Fwmark { .. } => continue,
-                Entrance::Address { .. } => addresses += 1,
+                ServiceMatch::Fwmark { .. } => continue,
+                ServiceMatch::Address { .. } => addresses += 1,
             }
             let group = home.and_then(|name| groups.get(name));
             here += usize::from(group.is_some_and(|group| open.contains(group)));

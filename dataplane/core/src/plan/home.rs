@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use leasehold_model::{Family, Network, RouteKind, Scope};
 
 use super::route::MAIN;
-use super::way::beside;
-use super::{Binding, Bound, KernelRoute, Way, scope_number};
+use super::route_lookup::beside;
+use super::{Binding, Bound, KernelRoute, RouteLookup, scope_number};
 
 /// Higher than any other route's metric, so that another program's route takes precedence.
 const METRIC: u32 = 0xffff_ff00;
@@ -33,7 +33,7 @@ impl Home {
     /// Whether clients there get no answer, `way` being the route to the neighbour. A default
     /// route leads away from a network that is on the link.
     #[must_use]
-    pub fn is_lost(&self, way: Option<Way>) -> bool {
+    pub fn is_lost(&self, way: Option<RouteLookup>) -> bool {
         way.is_none_or(|way| way.ours || way.prefix < self.network.prefix)
     }
 
@@ -153,7 +153,8 @@ mod tests {
     fn the_route_is_lost_where_there_is_none_but_ours_or_the_default_one() {
         let actual = [bound("192.0.2.1", 24, "eth0")];
         let home = homes(&[vip("192.0.2.100", 24)], &actual).remove(0);
-        let lost = |prefix, ours| home.is_lost(Some(Way { prefix, interface: Some(2), ours }));
+        let lost =
+            |prefix, ours| home.is_lost(Some(RouteLookup { prefix, interface: Some(2), ours }));
         assert!(home.is_lost(None) && lost(0, false) && lost(24, true));
         assert!(!lost(24, false));
     }

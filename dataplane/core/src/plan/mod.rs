@@ -8,15 +8,15 @@ mod announce;
 mod home;
 mod macvlan;
 mod route;
+mod route_lookup;
 mod source;
 #[cfg(test)]
 mod tests;
-mod way;
 
 pub use address::{AddressOp, Binding, Bound, ahead_of_own, diff, lent, missing, scope_number};
 pub use announce::{Announced, Announcements};
 pub use home::{Home, homes};
 pub use macvlan::Macvlan;
 pub use route::{KernelRoute, KernelRule, Routing, RoutingOps, routing_diff};
+pub use route_lookup::{ClientRoutes, RouteLookup, Shortfall, beside, elsewhere};
 pub use source::{SourceChoice, SourceTable};
-pub use way::{Shortfall, Way, Ways, beside, elsewhere};

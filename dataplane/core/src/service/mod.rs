@@ -16,7 +16,7 @@ mod tests;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use leasehold_model::{Entrance, Family, Forward, GroupId, Protocol, SchedulerFlags};
+use leasehold_model::{Family, Forward, GroupId, Protocol, SchedulerFlags, ServiceMatch};
 
 pub use crate::health::{Finding, Findings, Health, Name, Verdict};
 pub use desired::{Table, desired};
@@ -95,10 +95,10 @@ pub struct ExistingServer {
 
 impl Key {
     #[must_use]
-    pub fn new(at: Entrance, protocol: Protocol) -> Self {
+    pub fn new(at: ServiceMatch, protocol: Protocol) -> Self {
         match at {
-            Entrance::Address { address, port } => Self::Address { protocol, address, port },
-            Entrance::Fwmark { mark, family } => Self::Fwmark { mark, family },
+            ServiceMatch::Address { address, port } => Self::Address { protocol, address, port },
+            ServiceMatch::Fwmark { mark, family } => Self::Fwmark { mark, family },
         }
     }
 

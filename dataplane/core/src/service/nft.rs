@@ -108,7 +108,7 @@ pub fn ruleset(name: &str, table: &Table) -> String {
     if served().next().is_none() {
         return text;
     }
-    let mut entrances = Entrances::default();
+    let mut entrances = VerdictMaps::default();
     let mut chains = String::new();
     for (index, (key, service)) in served().enumerate() {
         let Key::Address { protocol, address, port } = *key else { continue };
@@ -229,14 +229,14 @@ fn dealt(weights: &[u32]) -> Vec<(String, usize)> {
 
 /// The elements of the verdict maps from protocol, address and port to a service's chain.
 #[derive(Default)]
-struct Entrances {
+struct VerdictMaps {
     v4: Vec<String>,
     v4_all: Vec<String>,
     v6: Vec<String>,
     v6_all: Vec<String>,
 }
 
-impl Entrances {
+impl VerdictMaps {
     fn add(&mut self, protocol: Protocol, address: IpAddr, port: u16, index: usize) {
         let protocol = protocol.name();
         let (list, element) = match (address, port) {

@@ -29,7 +29,7 @@ pub struct Envelope {
 
 /// Why an advert cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unspeakable {
+pub enum EncodeError {
     #[error("the addresses and both ends of an advert must be of one family")]
     MixedFamilies,
     #[error("VRRP version 2 knows no IPv6: set version 3")]
@@ -53,7 +53,7 @@ pub enum Unspeakable {
 ///
 /// # Errors
 /// Where the version has no form for what the advert says.
-pub fn encode(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, Unspeakable> {
+pub fn encode(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError> {
     let payload = payload(advert, envelope)?;
     match (envelope.source, envelope.destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
@@ -61,28 +61,28 @@ pub fn encode(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, Unspeakab
         }
         (IpAddr::V6(_), IpAddr::V6(_)) => Ok(payload),
         (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {
-            Err(Unspeakable::MixedFamilies)
+            Err(EncodeError::MixedFamilies)
         }
     }
 }
 
-fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, Unspeakable> {
+fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError> {
     let (v4, version) = (envelope.source.is_ipv4(), advert.version);
     let one_family = |address: &IpAddr| address.is_ipv4() == v4;
     if !advert.addresses.iter().chain([&envelope.destination]).all(one_family) {
-        return Err(Unspeakable::MixedFamilies);
+        return Err(EncodeError::MixedFamilies);
     }
     match version {
-        VrrpVersion::V2 if !v4 => return Err(Unspeakable::Ipv6InV2),
-        VrrpVersion::V3 if advert.auth != Auth::None => return Err(Unspeakable::AuthInV3),
-        VrrpVersion::V3 if advert.addresses.is_empty() => return Err(Unspeakable::NoAddress),
+        VrrpVersion::V2 if !v4 => return Err(EncodeError::Ipv6InV2),
+        VrrpVersion::V3 if advert.auth != Auth::None => return Err(EncodeError::AuthInV3),
+        VrrpVersion::V3 if advert.addresses.is_empty() => return Err(EncodeError::NoAddress),
         VrrpVersion::V2 | VrrpVersion::V3 => {}
     }
     if advert.vrid == 0 {
-        return Err(Unspeakable::Vrid);
+        return Err(EncodeError::Vrid);
     }
     let count = advert.addresses.len();
-    let count = u8::try_from(count).map_err(|_| Unspeakable::TooMany(count))?;
+    let count = u8::try_from(count).map_err(|_| EncodeError::TooMany(count))?;
     let mut bytes = vec![number(version) << 4 | 1, advert.vrid, advert.priority, count];
     bytes.extend(interval(advert)?);
     bytes.extend([0, 0]);
@@ -111,9 +111,9 @@ fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, Unspeakable>
 }
 
 /// The two bytes before the checksum.
-fn interval(advert: &Advert) -> Result<[u8; 2], Unspeakable> {
+fn interval(advert: &Advert) -> Result<[u8; 2], EncodeError> {
     let ms = advert.interval_ms;
-    let unspeakable = Unspeakable::Interval(ms);
+    let unspeakable = EncodeError::Interval(ms);
     let units = |unit: u32| {
         if ms > 0 && ms.is_multiple_of(unit) { Ok(ms / unit) } else { Err(unspeakable) }
     };

@@ -16,7 +16,7 @@ mod timer;
 
 pub use ah::Sequence;
 pub use decode::{AhFault, Malformed, Opened, Reading, Received, decode, open};
-pub use encode::{Envelope, Unspeakable, encode};
+pub use encode::{EncodeError, Envelope, encode};
 pub use judge::{Audience, Expected, Heard, Reason, judge};
 pub use router::{Command, Counters, Foreign, Router, Settings, Standing};
 pub use timer::{DOWN_ADVERTS, master_down, master_down_after, skew};

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use leasehold_model::{Config, GroupId, NodeId, Role};
 use leasehold_raft::Peer;
-use leasehold_raft::group::Proposed;
 use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::node::Proposed;
 use leasehold_raft::state::{Choice, Command, FORMAT, Note, Outcome, Part, State};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::{Group, Parts};
+use super::{Parts, RaftNode};
 use crate::network::address_of;
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ pub(crate) struct Ledger {
     pub(crate) acknowledged: BTreeMap<u64, u64>,
 }
 
-pub(super) async fn run(parts: Parts, group: Group, mut errands: mpsc::Receiver<Errand>) {
+pub(super) async fn run(parts: Parts, group: RaftNode, mut errands: mpsc::Receiver<Errand>) {
     if parts.founds {
         while let Err(why) = form(&parts, &group).await {
             parts.world.lock().note(parts.host(), "forming_failed", &json!(why));
@@ -59,7 +59,7 @@ pub(super) async fn run(parts: Parts, group: Group, mut errands: mpsc::Receiver<
 }
 
 /// Tells the log of this start, which ends the leases of earlier ones.
-async fn introduce(parts: Parts, group: Group) {
+async fn introduce(parts: Parts, group: RaftNode) {
     let (node, incarnation) = (parts.node, parts.life.1);
     loop {
         let known = group.state().borrow().members.get(&node).map(|one| one.incarnation);
@@ -78,12 +78,12 @@ async fn introduce(parts: Parts, group: Group) {
     }
 }
 
-async fn propose(group: &Group, command: Command) -> Result<Proposed, String> {
+async fn propose(group: &RaftNode, command: Command) -> Result<Proposed, String> {
     group.propose(command).await.map_err(|error| error.to_string())
 }
 
 /// Founds the cluster, admits every other host and makes it a voter.
-async fn form(parts: &Parts, group: &Group) -> Result<(), String> {
+async fn form(parts: &Parts, group: &RaftNode) -> Result<(), String> {
     if group.state().borrow().cluster.is_empty() {
         // Founded before, where an earlier attempt came so far.
         drop(group.found().await);
@@ -110,7 +110,7 @@ async fn form(parts: &Parts, group: &Group) -> Result<(), String> {
     Ok(())
 }
 
-async fn admit(group: &Group, name: String, address: String) -> Result<NodeId, String> {
+async fn admit(group: &RaftNode, name: String, address: String) -> Result<NodeId, String> {
     let hash = format!("token-{name}");
     let (role, expires_unix_ms) = (Role::Director, u64::MAX);
     propose(group, Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await?;
@@ -121,7 +121,7 @@ async fn admit(group: &Group, name: String, address: String) -> Result<NodeId, S
     Ok(node)
 }
 
-async fn carry_out(parts: Parts, group: Group, errand: Errand) {
+async fn carry_out(parts: Parts, group: RaftNode, errand: Errand) {
     let node = |host: usize| parts.ledger.lock().ok()?.nodes.get(&host).copied();
     let result = match errand {
         Errand::RestoreAddress if !changes(&group.state().borrow()).is_multiple_of(4) => return,
@@ -169,7 +169,7 @@ pub(crate) fn changes(state: &State) -> u64 {
 }
 
 /// Proposes each change as an entry of its own, so that faults and other writers come between them.
-async fn in_parts(group: &Group, base: &State, config: &Config) -> Result<Proposed, String> {
+async fn in_parts(group: &RaftNode, base: &State, config: &Config) -> Result<Proposed, String> {
     let mut last: Option<Proposed> = None;
     for part in base.parts(config, Note::default(), 1) {
         let follows = last.map(|last| last.index);
@@ -179,7 +179,7 @@ async fn in_parts(group: &Group, base: &State, config: &Config) -> Result<Propos
 }
 
 /// Counts up, and moves an address between groups on the way.
-async fn configure(parts: &Parts, group: &Group) -> Result<(), String> {
+async fn configure(parts: &Parts, group: &RaftNode) -> Result<(), String> {
     let state = group.state().borrow().clone();
     let number = changes(&state) + 1;
     let floor = highest(parts);

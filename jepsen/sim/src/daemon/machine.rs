@@ -10,8 +10,8 @@ use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Setti
 use leasehold_node_lease::ToLeader;
 use leasehold_node_lease::holding::{self, Host, Inputs};
 use leasehold_raft::clock::boot_now;
-use leasehold_raft::group::Group;
 use leasehold_raft::lease::Closed;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
@@ -25,7 +25,7 @@ struct Machine {
     desired: watch::Sender<Desired>,
 }
 
-pub(super) async fn run(parts: Parts, group: Group, to_leader: ToLeader) {
+pub(super) async fn run(parts: Parts, group: RaftNode, to_leader: ToLeader) {
     let settings = Settings {
         node: parts.node,
         name: format!("host-{}", parts.host()),

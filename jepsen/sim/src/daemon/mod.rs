@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex};
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_lease::{LeaseService, ToLeader, calling_node, governor};
 use leasehold_proto::peer::lease_server::LeaseServer;
-use leasehold_raft::group::{Group, GroupSettings};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::{Channels, RaftService};
+use leasehold_raft::node::{RaftNode, RaftSettings};
 use leasehold_raft::store::{self};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -72,7 +72,7 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
     let opened = store::open_on(Box::new(parts.disk.clone()), &parts.dir);
     let (opened, writer) = opened.map_err(|error| error.to_string())?;
     tokio::spawn(Paced::new(writer, parts.disk.clone()));
-    let settings = GroupSettings {
+    let settings = RaftSettings {
         node: parts.node,
         name: format!("host-{}", parts.host()),
         address: address_of(parts.host()),
@@ -80,13 +80,13 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
     };
     let wires: Arc<dyn Channels> =
         Arc::new(Wires { life: parts.life, network: parts.network.clone() });
-    let group = Group::start(settings, opened, wires.clone());
+    let group = RaftNode::start(settings, opened, wires.clone());
     let group = group.await.map_err(|error| error.to_string())?;
     let governor = governor::spawn(group.clone());
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
         raft: group.raft_service(Some(Arc::new(calling_node))),
         lease: LeaseServer::new(LeaseService {
-            group: group.clone(),
+            raft: group.clone(),
             governor: governor.clone(),
             disk: None,
         }),
@@ -102,7 +102,7 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
 }
 
 /// Writes changes of leadership into the trace.
-async fn note_leadership(parts: Parts, group: Group, governor: governor::Handle) {
+async fn note_leadership(parts: Parts, group: RaftNode, governor: governor::Handle) {
     let (mut leadership, mut noted) = (group.leadership(), None);
     while leadership.changed().await.is_ok() {
         let term = leadership.borrow_and_update().own_term();

@@ -51,7 +51,7 @@ pub(super) struct Case {
 
 /// How a fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Injection {
     /// The server keeps running, and misbehaves.
     Behave(Behaviour),
     /// The server stops.
@@ -186,20 +186,20 @@ impl Case {
     }
 
     /// How the fault comes about.
-    pub(super) fn way(self) -> Way {
+    pub(super) fn way(self) -> Injection {
         match self.fault {
-            Fault::Refused if self.checker == Checker::Ssl => Way::Filter("refused"),
-            Fault::Refused => Way::End,
-            Fault::BlackHole => Way::Filter("dropped"),
-            Fault::NoTls => Way::Filter("no_tls"),
-            Fault::Error if self.checker == Checker::Misc => Way::Script,
-            Fault::Hang => Way::Script,
-            Fault::SlowAccept => Way::Behave(Behaviour::Deaf),
-            Fault::SlowBody => Way::Behave(Behaviour::Stalling),
-            Fault::Trickle => Way::Behave(Behaviour::Trickling),
-            Fault::Error => Way::Behave(Behaviour::Refusing),
-            Fault::OtherAnswer => Way::Behave(Behaviour::Other),
-            Fault::ResetMidBody => Way::Behave(Behaviour::Resetting),
+            Fault::Refused if self.checker == Checker::Ssl => Injection::Filter("refused"),
+            Fault::Refused => Injection::End,
+            Fault::BlackHole => Injection::Filter("dropped"),
+            Fault::NoTls => Injection::Filter("no_tls"),
+            Fault::Error if self.checker == Checker::Misc => Injection::Script,
+            Fault::Hang => Injection::Script,
+            Fault::SlowAccept => Injection::Behave(Behaviour::Deaf),
+            Fault::SlowBody => Injection::Behave(Behaviour::Stalling),
+            Fault::Trickle => Injection::Behave(Behaviour::Trickling),
+            Fault::Error => Injection::Behave(Behaviour::Refusing),
+            Fault::OtherAnswer => Injection::Behave(Behaviour::Other),
+            Fault::ResetMidBody => Injection::Behave(Behaviour::Resetting),
         }
     }
 

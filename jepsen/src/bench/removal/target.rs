@@ -8,7 +8,7 @@ use leasehold_lab::peers::faulty::{Behaviour, Faulty, Protocol};
 use leasehold_lab::peers::nginx::TlsFront;
 use leasehold_lab::{Host, LabError, Lan, Result};
 
-use super::case::{Case, Checker, Fault, HTTP, HTTPS, NO_TLS, Way};
+use super::case::{Case, Checker, Fault, HTTP, HTTPS, Injection, NO_TLS};
 
 const REAL_SERVERS: &str = "10.200.0.0/24";
 
@@ -63,20 +63,20 @@ impl Target {
     pub(super) fn inflict(&mut self, nth: usize) -> Result<()> {
         let case = self.servers[nth].case;
         match case.way() {
-            Way::Behave(behaviour) => self.server(nth)?.behave(behaviour),
-            Way::End => self.server(nth)?.stop(),
-            Way::Script => self.scripts.set(case, true),
-            Way::Filter(set) => self.filter("add", set, case.address()),
+            Injection::Behave(behaviour) => self.server(nth)?.behave(behaviour),
+            Injection::End => self.server(nth)?.stop(),
+            Injection::Script => self.scripts.set(case, true),
+            Injection::Filter(set) => self.filter("add", set, case.address()),
         }
     }
 
     pub(super) fn heal(&mut self, nth: usize) -> Result<()> {
         let case = self.servers[nth].case;
         match case.way() {
-            Way::Behave(_) => self.server(nth)?.behave(Behaviour::Well),
-            Way::End => self.server(nth)?.start_again(),
-            Way::Script => self.scripts.set(case, false),
-            Way::Filter(set) => self.filter("delete", set, case.address()),
+            Injection::Behave(_) => self.server(nth)?.behave(Behaviour::Well),
+            Injection::End => self.server(nth)?.start_again(),
+            Injection::Script => self.scripts.set(case, false),
+            Injection::Filter(set) => self.filter("delete", set, case.address()),
         }
     }
 

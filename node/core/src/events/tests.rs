@@ -18,7 +18,7 @@ const WEB: GroupId = GroupId(1);
 /// ds2 leads, and ds1 holds `web`. Both clocks began at midnight.
 struct Bench {
     state: Arc<State>,
-    chronicler: Chronicler,
+    chronicler: EventRecorder,
     ms: u64,
 }
 
@@ -37,7 +37,7 @@ impl Bench {
             members: [DS1, DS2].map(|node| (node, member(node))).into(),
             ..State::default()
         });
-        let mut bench = Self { state, chronicler: Chronicler::new(timing()), ms: 60_000 };
+        let mut bench = Self { state, chronicler: EventRecorder::new(timing()), ms: 60_000 };
         let text = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\nvirtual_ipaddress = [\"10.0.0.1\"]";
         let config = Arc::new(parse_toml("site.toml", text).0.unwrap());
         bench.commit(Command::Apply { config, if_revision: None, note: None });

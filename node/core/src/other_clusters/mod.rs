@@ -21,7 +21,7 @@ use leasehold_dataplane_core::frame::Mac;
 use leasehold_dataplane_core::plan::Macvlan;
 use leasehold_model::{Config, OtherClusters, Revision};
 
-use crate::greetings::ROUNDS;
+use crate::hello::ROUNDS;
 use crate::member::yields;
 
 /// Rounds after the one in which a link was first seen up. They span two greetings of each director.

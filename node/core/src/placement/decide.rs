@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, GroupId, Lack, NodeId};
+use leasehold_model::{BootNanos, ConnectivityFault, GroupId, NodeId};
 
 use super::contest::Contest;
 use super::shares::{AGREES_WITHIN, Step};
@@ -204,7 +204,7 @@ impl<'a> Board<'a> {
     /// `None` while the director has no report, or has not checked its routes.
     fn condition(&self, slot: usize, node: NodeId) -> Option<Condition> {
         let director = Director::find(self.directors, node)?;
-        let matters = |lack: &&Lack| self.slots[slot].is_hit_by(lack, director.name);
+        let matters = |lack: &&ConnectivityFault| self.slots[slot].is_hit_by(lack, director.name);
         let lacks = match &director.report?.ways {
             Some(ways) if ways.looking => return None,
             Some(ways) => ways.lacks.iter().filter(matters).count(),

@@ -30,7 +30,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Cause, Eligibility, ForeignMaster, GroupId, Instance, Lack, NodeId, Revision, Role,
+    BootNanos, Cause, ConnectivityFault, Eligibility, ForeignMaster, GroupId, Instance, NodeId,
+    Revision, Role,
 };
 use serde::{Deserialize, Serialize};
 
@@ -118,7 +119,7 @@ impl Slot<'_> {
     }
 
     /// Whether the director's `lack` is on a network of this group's VIPs.
-    pub(super) fn is_hit_by(&self, lack: &Lack, director: &str) -> bool {
+    pub(super) fn is_hit_by(&self, lack: &ConnectivityFault, director: &str) -> bool {
         let mut all = self.members.iter().flat_map(|(_, instance)| networks(instance, director));
         all.any(|(interface, network, _)| (interface, network) == (&lack.interface, lack.network))
     }

@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Hearing, Instance, Lack, Network, NodeId, Vip, Ways};
+use leasehold_model::{
+    Connectivity, ConnectivityFault, HelloResults, Instance, Network, NodeId, Vip,
+};
 
 use super::standing::{Bar, Soundness, Standing, standing};
 use super::{Director, Slot};
@@ -42,12 +44,12 @@ impl<'a> Reach<'a> {
     #[must_use]
     pub fn of(directors: &'a [Director<'a>], slots: &'a [Slot<'a>]) -> Self {
         let mut all = directors.iter().filter_map(ways);
-        let lost = |one: &Ways| {
+        let lost = |one: &Connectivity| {
             one.hearing.values().any(|hearing| hearing.never || !hearing.lost.is_empty())
         };
         let apart = all.clone().any(lost);
         let first = all.next();
-        let same = |one: &Ways| {
+        let same = |one: &Connectivity| {
             first.is_some_and(|first| (first.looking, &first.lacks) == (one.looking, &one.lacks))
         };
         let mut reach = Self { directors, alike: !apart && all.all(same), links: BTreeMap::new() };
@@ -84,7 +86,7 @@ impl<'a> Reach<'a> {
         all
     }
 
-    /// Each director's worst trouble with the slot's instances. `None` if it reports no [`Ways`].
+    /// Each director's worst trouble with the slot's instances. `None` if it reports no [`Connectivity`].
     fn troubles(&self, slot: &Slot<'_>) -> Vec<Option<Trouble>> {
         let members = &slot.members;
         let own = |one: &Director<'_>| {
@@ -96,8 +98,9 @@ impl<'a> Reach<'a> {
                     "it has not checked its routes and links yet".to_owned(),
                 ));
             }
-            let needs = |lack: &&Lack| slot.is_hit_by(lack, one.name);
-            let grade = |lack: &Lack| if lack.cut_off { Grade::CutOff } else { Grade::Worse };
+            let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, one.name);
+            let grade =
+                |lack: &ConnectivityFault| if lack.cut_off { Grade::CutOff } else { Grade::Worse };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack));
             Some(lacks.map(|lack| (grade(lack), lack.why.clone())).max().unwrap_or_default())
         };
@@ -116,8 +119,9 @@ impl<'a> Reach<'a> {
 
     /// Whether every director has this lack. It is then ignored, so that it can't hide a lack that
     /// only one has. A director that has not checked the same revision yet counts as having it.
-    fn all_have(&self, lack: &Lack) -> bool {
-        let is_alike = |other: &Lack| other.is_like(lack) && other.cut_off >= lack.cut_off;
+    fn all_have(&self, lack: &ConnectivityFault) -> bool {
+        let is_alike =
+            |other: &ConnectivityFault| other.is_like(lack) && other.cut_off >= lack.cut_off;
         self.directors
             .iter()
             .filter_map(ways)
@@ -143,7 +147,7 @@ impl<'a> Reach<'a> {
     fn apart(&self, names: &[&str]) -> Vec<Trouble> {
         let hearing =
             |(one, name): (&Director<'a>, &&str)| Some((one.node, ways(one)?.hearing.get(*name)));
-        let heard: BTreeMap<NodeId, Option<&Hearing>> =
+        let heard: BTreeMap<NodeId, Option<&HelloResults>> =
             self.directors.iter().zip(names).filter_map(hearing).collect();
         let says = |one: NodeId| heard.get(&one).copied().flatten();
         let hears =
@@ -188,7 +192,7 @@ impl<'a> Reach<'a> {
 }
 
 /// `None` for a silent director, a witness, or an older version: these are not compared.
-fn ways<'a>(director: &Director<'a>) -> Option<&'a Ways> {
+fn ways<'a>(director: &Director<'a>) -> Option<&'a Connectivity> {
     director.report?.ways.as_ref()
 }
 
@@ -209,8 +213,8 @@ fn network(vip: &Vip) -> Network {
 
 /// The problems in one director's own report, a sentence each. `name` gives a director's name.
 #[must_use]
-pub fn complaints(ways: &Ways, name: impl Fn(NodeId) -> String) -> BTreeSet<String> {
-    let lost = |(interface, hearing): (&String, &Hearing)| {
+pub fn complaints(ways: &Connectivity, name: impl Fn(NodeId) -> String) -> BTreeSet<String> {
+    let lost = |(interface, hearing): (&String, &HelloResults)| {
         let lost: Vec<String> = hearing.lost.iter().map(|node| name(*node)).collect();
         let lost = lost.join(" and ");
         let alone = !hearing.lost.is_empty() && hearing.directors.is_empty();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Cause, Config, Eligibility, GroupId, NodeId, Revision, Role, Ways};
+use leasehold_model::{Cause, Config, Connectivity, Eligibility, GroupId, NodeId, Revision, Role};
 use leasehold_node_config::document;
 
 use super::*;
@@ -198,7 +198,7 @@ fn a_higher_priority_is_told_to_preempt_and_when() {
 fn a_director_that_still_checks_itself_is_expected_to_preempt() {
     let (mut site, before) = (Site::new(), read(WEB));
     site.up.untried.insert("web".to_owned());
-    site.up.ways = Some(Ways { looking: true, ..Ways::default() });
+    site.up.ways = Some(Connectivity { looking: true, ..Connectivity::default() });
     let after = read(&format!("{WEB}[instance.web.director.ds2]\npriority = 200\n"));
     let moves = site.moves(&before, &after, &[("web", 1)], &[("web", 1)]);
     assert_eq!(moves, ["web: ds1 -> ds2 (ds2 has the higher priority)"]);

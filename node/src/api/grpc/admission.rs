@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use leasehold_model::NodeId;
 use leasehold_proto::peer::admission_server::Admission;
 use leasehold_proto::peer::{JoinRequest, JoinResponse};
-use leasehold_raft::group::Group;
 use leasehold_raft::identity::{
     Caller, Identity, KnownPeer, Refusals, SigningRequest, Token, answer_join, caller,
     check_address, check_name,
 };
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, Outcome};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 use super::{addresses, heard};
 
 pub(crate) struct AdmissionService {
-    pub(crate) group: Group,
+    pub(crate) raft: RaftNode,
     pub(crate) identity: Arc<Identity>,
     pub(crate) refusals: Refusals,
     pub(crate) at_once: Semaphore,
@@ -67,7 +67,7 @@ impl AdmissionService {
         }
         check_name(&request.name).map_err(|error| refused(&error))?;
         check_address(&request.address).map_err(|error| refused(&error))?;
-        let config = self.group.state().borrow().config.clone();
+        let config = self.raft.state().borrow().config.clone();
         if let Some(why) = addresses::refuse_member(&config, &request.address) {
             return Err(Status::failed_precondition(why));
         }
@@ -79,11 +79,11 @@ impl AdmissionService {
             name: name.clone(),
             address: address.clone(),
         };
-        let proposed = heard(self.group.propose(command).await)?;
+        let proposed = heard(self.raft.propose(command).await)?;
         let Outcome::Admitted { node, role } = proposed.outcome else {
             return Err(Status::internal("an admission was answered with something else"));
         };
-        let mut state = self.group.state();
+        let mut state = self.raft.state();
         let state = state
             .wait_for(|state| state.applied >= proposed.index)
             .await
@@ -95,7 +95,7 @@ impl AdmissionService {
             address: one.address.clone(),
         };
         let members: Vec<_> = state.members.iter().map(known).collect();
-        let timing = crate::member::timing::stored(&state, self.group.timing());
+        let timing = crate::member::timing::stored(&state, self.raft.timing());
         answer_join(&self.identity, &signing, node, role, &members, &timing)
             .map_err(|error| Status::internal(error.to_string()))
     }
@@ -104,7 +104,7 @@ impl AdmissionService {
 impl AdmissionService {
     /// Issues a new certificate to a member that authenticated with its current one.
     fn renew(&self, member: NodeId, request: &JoinRequest) -> Result<JoinResponse, Status> {
-        if !self.group.state().borrow().members.contains_key(&member) {
+        if !self.raft.state().borrow().members.contains_key(&member) {
             return Err(Status::permission_denied(format!("node {member} is not a member")));
         }
         let signed = SigningRequest::parse(&request.csr)
@@ -116,7 +116,7 @@ impl AdmissionService {
 
     /// Waits for the token to appear in the state, so that an unknown token causes no log write.
     async fn expect(&self, hash: &str) -> Result<(), Status> {
-        let mut state = self.group.state();
+        let mut state = self.raft.state();
         let known = state.wait_for(|state| state.tokens.contains_key(hash));
         match tokio::time::timeout(KNOWN_WITHIN, known).await {
             Ok(Ok(_)) => Ok(()),

@@ -34,7 +34,7 @@ impl ControlService {
                 self.membership(node, true).await?;
                 Ok(done(format!("{name} votes")))
             }
-            Change::Demote | Change::Remove if self.group.node() == node => {
+            Change::Demote | Change::Remove if self.raft.node() == node => {
                 self.let_go(&name).await?;
                 let mut leader = self.leader().await?.ok_or_else(|| {
                     Status::aborted(format!("{name} was elected once more: try again"))
@@ -73,12 +73,12 @@ impl ControlService {
 
     /// This node, which leads, hands leadership over before it loses its vote.
     async fn let_go(&self, name: &str) -> Result<(), Status> {
-        let node = self.group.node();
-        let mut leadership = self.group.leadership();
-        let Some(to) = self.group.successor() else {
+        let node = self.raft.node();
+        let mut leadership = self.raft.leadership();
+        let Some(to) = self.raft.successor() else {
             return Err(Status::failed_precondition(format!("{name} is the only voter")));
         };
-        self.group
+        self.raft
             .transfer_leadership(to)
             .await
             .map_err(|error| Status::failed_precondition(format!("{name} leads: {error}")))?;
@@ -93,10 +93,10 @@ impl ControlService {
 
     /// Refuses if the quorum needs `node`'s vote. Counts only members that answered within `since`.
     fn can_lose(&self, node: NodeId, since: Duration) -> Result<(), Status> {
-        if !self.group.members().voters.contains_key(&node) {
+        if !self.raft.members().voters.contains_key(&node) {
             return Ok(());
         }
-        match membership::needs(&self.group, since, node) {
+        match membership::needs(&self.raft, since, node) {
             Some(why) => Err(Status::failed_precondition(why)),
             None => Ok(()),
         }
@@ -110,7 +110,7 @@ impl ControlService {
             return Ok(false);
         }
         self.propose_for(author, Command::Drain { node, drained: true }).await?;
-        let mut state = self.group.state();
+        let mut state = self.raft.state();
         // Leases that remain after the timeout are those that no other director can take.
         let _ = tokio::time::timeout(VACATED_WITHIN, state.wait_for(empty)).await;
         Ok(true)
@@ -119,11 +119,11 @@ impl ControlService {
     /// Waits until Raft's voter set includes or excludes `node`, as `votes` says.
     async fn membership(&self, node: NodeId, votes: bool) -> Result<(), Status> {
         let settled = async {
-            while self.group.members().voters.contains_key(&node) != votes {
+            while self.raft.members().voters.contains_key(&node) != votes {
                 tokio::time::sleep(LOOK_AGAIN).await;
             }
         };
-        let limit = membership::settled(&self.group.timing()) + DONE_WITHIN;
+        let limit = membership::settled(&self.raft.timing()) + DONE_WITHIN;
         tokio::time::timeout(limit, settled).await.map_err(|_| {
             Status::deadline_exceeded(
                 "it is recorded, and will be done as soon as the member has caught up",

@@ -60,7 +60,7 @@ impl ControlService {
     /// Waits for other writers. `None` if this node can't prove that it leads.
     pub(super) async fn turn(&self) -> Option<Turn> {
         let alone = self.writers.clone().write_owned().await;
-        self.group.confirm().await.ok()?;
+        self.raft.confirm().await.ok()?;
         Some(Turn { base: self.state(), alone })
     }
 
@@ -74,7 +74,7 @@ impl ControlService {
         let answer = self.prepare(&config)?;
         let changes_instances = config.instances != self.state().config.instances;
         let command = Command::whole(config, if_revision, Note { author, message, bytes: 0 });
-        let attempt = complete(answer, &heard(self.group.propose(command).await)?.outcome);
+        let attempt = complete(answer, &heard(self.raft.propose(command).await)?.outcome);
         drop(shared);
         self.warn_of_other_clusters(attempt, changes_instances).await
     }
@@ -86,7 +86,7 @@ impl ControlService {
         }
         let answer = self.prepare(&config)?;
         let changes_instances = config.instances != base.config.instances;
-        let (group, (tell, told)) = (self.group.clone(), oneshot::channel());
+        let (group, (tell, told)) = (self.raft.clone(), oneshot::channel());
         // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
             let note = Note { author, message, bytes: 0 };

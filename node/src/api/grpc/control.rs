@@ -18,10 +18,10 @@ use leasehold_proto::control::{
     WatchRequest,
 };
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::group::{Group, Proposed};
 use leasehold_raft::identity::{Fingerprint, Token};
 use leasehold_raft::lease::Profile;
-use leasehold_raft::network::Way;
+use leasehold_raft::network::Transport;
+use leasehold_raft::node::{Proposed, RaftNode};
 use leasehold_raft::state::{Command, State};
 use leasehold_raft::store::Probe;
 use tokio::sync::RwLock;
@@ -47,7 +47,7 @@ pub(super) const DONE_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct ControlService {
-    pub(crate) group: Group,
+    pub(crate) raft: RaftNode,
     pub(crate) view: View,
     pub(crate) ca: Fingerprint,
     pub(crate) peers: Arc<Peers>,
@@ -277,7 +277,7 @@ impl Control for ControlService {
         let token = Token::new(self.ca);
         let hash = token.secret_hash();
         let expires_unix_ms = unix_ms().saturating_add(request.ttl_seconds.saturating_mul(1000));
-        heard(self.group.propose(Command::AddToken { hash, role, expires_unix_ms }).await)?;
+        heard(self.raft.propose(Command::AddToken { hash, role, expires_unix_ms }).await)?;
         Ok(Response::new(CreateTokenResponse { token: token.reveal() }))
     }
 
@@ -296,7 +296,7 @@ impl Control for ControlService {
 
 impl ControlService {
     pub(crate) fn state(&self) -> Arc<State> {
-        self.group.state().borrow().clone()
+        self.raft.state().borrow().clone()
     }
 
     /// Commits an operator's command, so that the journal names its author.
@@ -305,13 +305,13 @@ impl ControlService {
         author: &str,
         command: Command,
     ) -> Result<Proposed, Status> {
-        heard(self.group.propose(self.state().signed(author, command)).await)
+        heard(self.raft.propose(self.state().signed(author, command)).await)
     }
 
     /// A client of the leader, which alone receives the members' reports; `None` if this node
     /// leads. Waits for an election in progress.
-    pub(super) async fn leader(&self) -> Result<Option<ControlClient<Way>>, Status> {
-        let mut leadership = self.group.leadership();
+    pub(super) async fn leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
+        let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {
             let now = leadership.borrow_and_update().clone();
@@ -353,8 +353,8 @@ impl ControlService {
 
     /// Waits for every member's report, up to a ttl after the election: a new leader has none yet.
     pub(super) async fn hear_all(&self) {
-        let elected = self.group.leadership().borrow().since;
-        while boot_now().since(elected) < self.group.timing().ttl && !self.view.hears_all() {
+        let elected = self.raft.leadership().borrow().since;
+        while boot_now().since(elected) < self.raft.timing().ttl && !self.view.hears_all() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }
@@ -370,7 +370,7 @@ impl ControlService {
         loop {
             let asked = boot_now().since(begun);
             let answer = look(asked);
-            if answer.is_ok() || asked >= self.group.timing().ttl * 2 {
+            if answer.is_ok() || asked >= self.raft.timing().ttl * 2 {
                 return answer;
             }
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -382,7 +382,7 @@ impl ControlService {
         done: impl FnMut(&Arc<State>) -> bool,
         otherwise: impl Fn() -> String,
     ) -> Result<(), Status> {
-        let mut state = self.group.state();
+        let mut state = self.raft.state();
         match tokio::time::timeout(DONE_WITHIN, state.wait_for(done)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),

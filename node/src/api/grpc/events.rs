@@ -43,7 +43,7 @@ impl ControlService {
         }
         let seat = self.watching.seat()?;
         let (sender, stream) = mpsc::channel(AHEAD);
-        let (state, outbox) = (self.group.state(), self.view.outbox.clone());
+        let (state, outbox) = (self.raft.state(), self.view.outbox.clone());
         let reader = Reader { request, state, outbox, sender: sender.clone() };
         let ending = self.watching.ending.clone();
         tokio::spawn(async move {

@@ -38,12 +38,12 @@ impl ControlService {
         }
         // Without a leader this state may predate an upgrade, so leave the check to the log.
         let command = Command::Address { node, address: address.clone() };
-        if self.group.has_leader()
+        if self.raft.has_leader()
             && let Some(why) = state.not_understood(&command)
         {
             return Err(Status::failed_precondition(why));
         }
-        if node == self.group.node() {
+        if node == self.raft.node() {
             let listening = self.view.address.listen(address.clone()).await;
             listening.map_err(|error| Status::failed_precondition(format!("{name}: {error:#}")))?;
             return Ok(done(self.recorded(node, name, address).await));
@@ -55,7 +55,7 @@ impl ControlService {
         if let Some(answer) = self.ask_itself(&state, node, &request).await {
             return answer;
         }
-        heard(self.group.propose(command).await)?;
+        heard(self.raft.propose(command).await)?;
         Ok(done(format!("{name} is looked for at {address} now")))
     }
 
@@ -75,7 +75,7 @@ impl ControlService {
 
     /// Waits for the log to record the address, and returns a message with the outcome.
     async fn recorded(&self, node: NodeId, name: &str, address: &str) -> String {
-        let mut state = self.group.state();
+        let mut state = self.raft.state();
         let there = state.wait_for(|state| {
             state.members.get(&node).is_some_and(|member| member.address == address)
         });

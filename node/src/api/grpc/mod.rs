@@ -9,12 +9,13 @@ mod change_member;
 mod commit;
 pub(crate) mod control;
 mod disk_space;
-mod door;
 pub(crate) mod edit;
 mod events;
 mod forwarded;
+mod handshakes;
 mod interfaces;
 mod kernel_table;
+mod limiter;
 mod member_address;
 mod other_clusters;
 mod outlook;
@@ -31,19 +32,18 @@ pub(crate) mod standard;
 pub(crate) mod status;
 mod survey;
 pub(crate) mod timing;
-mod turns;
 pub(crate) mod virtual_servers;
 pub(crate) mod watch;
 mod written;
 
-use leasehold_raft::group::ProposeError;
+use leasehold_raft::node::ProposeError;
 use leasehold_raft::state::Outcome;
 use tonic::Status;
 
 /// Maps a proposal's result to a client's status: the refusal's message, or whether to retry.
 pub(crate) fn heard(
-    result: Result<leasehold_raft::group::Proposed, ProposeError>,
-) -> Result<leasehold_raft::group::Proposed, Status> {
+    result: Result<leasehold_raft::node::Proposed, ProposeError>,
+) -> Result<leasehold_raft::node::Proposed, Status> {
     match result {
         Ok(proposed) => match &proposed.outcome {
             Outcome::Refused(why) => Err(Status::failed_precondition(why.clone())),

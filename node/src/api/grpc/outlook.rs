@@ -14,8 +14,8 @@ const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 impl ControlService {
     /// Absent without a leader that answers at once and knows the call.
     pub(crate) async fn fetch_outlook(&self) -> Option<Outlook> {
-        let leadership = self.group.leadership().borrow().clone();
-        if leadership.is_leader || !self.group.has_leader() {
+        let leadership = self.raft.leadership().borrow().clone();
+        if leadership.is_leader || !self.raft.has_leader() {
             return self.own_outlook();
         }
         let fetch = async {
@@ -28,12 +28,12 @@ impl ControlService {
 
     /// Absent unless this node leads, with a quorum behind it.
     pub(super) fn own_outlook(&self) -> Option<Outlook> {
-        let leads = self.group.leadership().borrow().is_leader;
-        if !leads || !self.group.has_leader() {
+        let leads = self.raft.leadership().borrow().is_leader;
+        if !leads || !self.raft.has_leader() {
             return None;
         }
         let (state, reports) = (self.state(), self.view.governor.reports());
         let situation = Situation::new(&state, &reports, |_, _| false);
-        Some(Outlook::of(&situation.directors(), &situation.slots(), self.group.node()))
+        Some(Outlook::of(&situation.directors(), &situation.slots(), self.raft.node()))
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use leasehold_model::NodeId;
 use leasehold_proto::control::control_client::ControlClient;
-use leasehold_raft::group::Group;
-use leasehold_raft::network::{Channels, Connections, Way, tuned};
+use leasehold_raft::network::{Channels, Connections, Transport, tuned};
+use leasehold_raft::node::RaftNode;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
@@ -22,15 +22,15 @@ const PROBED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Peers {
     connections: Connections,
-    group: Group,
+    raft: RaftNode,
 }
 
 impl Peers {
-    pub(crate) fn new(channels: Arc<dyn Channels>, group: Group) -> Arc<Self> {
+    pub(crate) fn new(channels: Arc<dyn Channels>, group: RaftNode) -> Arc<Self> {
         let connections = Connections::new(channels, |endpoint, connects_within| {
             tuned(endpoint, SILENCE).connect_timeout(connects_within).timeout(LONGEST_CALL)
         });
-        Arc::new(Self { connections, group })
+        Arc::new(Self { connections, raft: group })
     }
 
     /// A client of `node`, which has just answered. Without that proof, a change sent to a dead leader
@@ -39,8 +39,8 @@ impl Peers {
         &self,
         node: NodeId,
         address: &str,
-    ) -> anyhow::Result<ControlClient<Way>> {
-        let connects_within = self.group.silence();
+    ) -> anyhow::Result<ControlClient<Transport>> {
+        let connects_within = self.raft.silence();
         let way = self.connections.to(node, address, connects_within)?;
         let mut health = HealthClient::new(way.clone());
         let limit = PROBED_WITHIN + connects_within;

@@ -33,13 +33,13 @@ enum Source {
 
 impl View {
     pub(crate) fn presence(&self) -> Presence {
-        let state = self.group.state().borrow().clone();
-        let (no_quorum, leads) = (self.no_quorum(), self.group.leadership().borrow().is_leader);
+        let state = self.raft.state().borrow().clone();
+        let (no_quorum, leads) = (self.no_quorum(), self.raft.leadership().borrow().is_leader);
         let source = if no_quorum.is_some() {
-            Source::Asking(self.group.silent_peers())
+            Source::Asking(self.raft.silent_peers())
         } else if leads {
             Source::Reports(self.governor.reports())
-        } else if self.group.has_leader() && state.format_read() >= EVENTS {
+        } else if self.raft.has_leader() && state.format_read() >= EVENTS {
             Source::Journal
         } else {
             Source::Nothing
@@ -49,7 +49,7 @@ impl View {
 
     pub(crate) fn no_quorum(&self) -> Option<NoQuorum> {
         let lost = self.no_quorum.borrow().clone();
-        lost.filter(|_| !self.group.has_leader())
+        lost.filter(|_| !self.raft.has_leader())
     }
 }
 

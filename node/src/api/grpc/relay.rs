@@ -3,7 +3,7 @@
 use leasehold_model::{Change, Config, Revision};
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse};
-use leasehold_raft::network::Way;
+use leasehold_raft::network::Transport;
 use leasehold_raft::state::{State, is_small};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Response, Status};
@@ -28,7 +28,7 @@ impl ControlService {
             config.virtual_servers.normalize();
             return Ok(config);
         };
-        let json = self.group.collect(parcel).await?;
+        let json = self.raft.collect(parcel).await?;
         let Relayed { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
         let config = match base {
             Revision(0) => Config::default().with(&changes),
@@ -39,7 +39,7 @@ impl ControlService {
 
     pub(super) async fn relay(
         &self,
-        mut leader: ControlClient<Way>,
+        mut leader: ControlClient<Transport>,
         request: &ApplyRequest,
         config: &Config,
     ) -> Result<Response<ApplyResponse>, Status> {
@@ -57,14 +57,14 @@ impl ControlService {
         config: &Config,
         base: &State,
     ) -> Result<ApplyRequest, Status> {
-        let leadership = self.group.leadership().borrow().clone();
+        let leadership = self.raft.leadership().borrow().clone();
         let mut parcel = None;
         if let Some((node, address)) = leadership.leader.zip(leadership.leader_address)
             && !is_small(config)
         {
             let changes = config.changes_since(&base.config);
             let relayed = json(&Relayed { base: base.revision, changes })?;
-            parcel = self.group.upload(node, &address, relayed).await.map_err(|status| {
+            parcel = self.raft.upload(node, &address, relayed).await.map_err(|status| {
                 let why = status.message();
                 Status::unavailable(format!(
                     "not done, nothing changed: the way to the leader broke ({why}); try again"

@@ -113,15 +113,15 @@ impl ControlService {
     /// What [`put`](Self::put) would do, from what the leader knows now.
     pub(super) async fn dry_run(&self, wanted: Wanted) -> Attempt {
         let Wanted { config, if_revision, .. } = wanted;
-        let term = self.group.leadership().borrow().own_term();
+        let term = self.raft.leadership().borrow().own_term();
         self.hear_all().await;
         let warnings = self.warnings(&config);
         let (state, reports) = (self.state(), self.view.governor.reports());
         // The reports are discarded when the leadership changes.
-        if term.is_none() || term != self.group.leadership().borrow().own_term() {
+        if term.is_none() || term != self.raft.leadership().borrow().own_term() {
             return Ok(None);
         }
-        let (leader, revision) = (self.group.node(), state.revision.0);
+        let (leader, revision) = (self.raft.node(), state.revision.0);
         // A large document takes a while, and must not block other calls.
         let told = tokio::task::spawn_blocking(move || {
             foresee(&state, &reports, leader, config, if_revision)

@@ -6,8 +6,8 @@ use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
     self, ExportRequest, ExportResponse, HistoryRequest, HistoryResponse,
 };
-use leasehold_raft::group::NotLeader;
-use leasehold_raft::network::Way;
+use leasehold_raft::network::Transport;
+use leasehold_raft::node::NotLeader;
 use leasehold_raft::state::Revised;
 use tokio::time::Instant;
 use tonic::{Response, Status};
@@ -49,15 +49,15 @@ impl ControlService {
     /// from the leader would delay heartbeats on a narrow link.
     async fn has_document(
         &self,
-        leader: &mut ControlClient<Way>,
+        leader: &mut ControlClient<Transport>,
         revision: Option<u64>,
     ) -> Result<bool, Status> {
         let latest = leader.history(HistoryRequest { local: false, limit: 1 }).await;
         let latest = forwarded::question(latest)?.into_inner().revisions;
         let latest = Revision(latest.first().map_or(0, |one| one.number));
-        let mut state = self.group.state();
+        let mut state = self.raft.state();
         let arrived = state.wait_for(|state| state.revision >= latest);
-        let Ok(Ok(state)) = tokio::time::timeout(self.group.timing().ttl, arrived).await else {
+        let Ok(Ok(state)) = tokio::time::timeout(self.raft.timing().ttl, arrived).await else {
             return Ok(false);
         };
         Ok(revision.is_none_or(|asked| state.revised(Revision(asked)).is_ok()))
@@ -91,15 +91,15 @@ impl ControlService {
     pub(super) async fn proven_leader(
         &self,
         otherwise: &str,
-    ) -> Result<Option<ControlClient<Way>>, Status> {
-        let mut leadership = self.group.leadership();
+    ) -> Result<Option<ControlClient<Transport>>, Status> {
+        let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {
             leadership.mark_unchanged();
             if let Some(leader) = self.leader().await? {
                 return Ok(Some(leader));
             }
-            let Err(error) = self.group.confirm().await else { return Ok(None) };
+            let Err(error) = self.raft.confirm().await else { return Ok(None) };
             // Another node leads; `leadership` will name it in a moment.
             let moved = matches!(error, NotLeader::Follows { .. });
             let news = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;

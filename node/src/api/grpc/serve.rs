@@ -9,9 +9,9 @@ use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
-use leasehold_raft::group::Group;
 use leasehold_raft::identity::{Caller, Gate, Identity, counts};
 use leasehold_raft::network::server_builder;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{mpsc, watch};
@@ -25,7 +25,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use super::admission::AdmissionService;
 use super::aside::Aside;
 use super::control::ControlService;
-use super::door::{self, Door};
+use super::limiter::{self, ConnectionLimiter};
 use super::rights::Checked;
 use super::standard;
 
@@ -42,7 +42,7 @@ const JOIN_LIMIT: usize = 16 * 1024;
 const STREAMS: u32 = 256;
 
 pub(crate) struct Services {
-    pub(crate) group: Group,
+    pub(crate) raft: RaftNode,
     pub(crate) lease: LeaseService,
     pub(crate) admission: AdmissionService,
     pub(crate) control: ControlService,
@@ -52,7 +52,7 @@ pub(crate) struct Services {
 }
 
 /// Wraps `gate`: once it authorizes a call, `door` no longer counts the connection as a stranger's.
-fn recognising<M>(door: &Door, mut gate: Gate<M>) -> impl Interceptor + Clone + use<M>
+fn recognising<M>(door: &ConnectionLimiter, mut gate: Gate<M>) -> impl Interceptor + Clone + use<M>
 where
     M: Fn(NodeId) -> bool + Clone,
 {
@@ -76,11 +76,11 @@ pub(crate) async fn peers(
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     let state = services.state;
-    let door = Door::default();
+    let door = ConnectionLimiter::default();
     let is_member = move |node| counts(&state.borrow(), node);
     let nodes = recognising(&door, identity.require_node(is_member.clone()));
     let anyone = recognising(&door, identity.require_any(is_member));
-    let raft = services.group.raft_service(Some(Arc::new(calling_node)));
+    let raft = services.raft.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
     let control = Checked(Aside { service: control, runtime: services.operators });
@@ -95,7 +95,7 @@ pub(crate) async fn peers(
         .add_service(InterceptedService::new(control, anyone.clone()))
         .add_service(InterceptedService::new(health, anyone.clone()))
         .add_service(InterceptedService::new(standard::reflection()?, anyone))
-        .serve_with_incoming_shutdown(door::open(listeners, door), stop)
+        .serve_with_incoming_shutdown(limiter::open(listeners, door), stop)
         .await
         .context("serving peers")
 }

@@ -13,7 +13,7 @@ use leasehold_node_core::placement::{self, Outlook, Prospect};
 use leasehold_node_core::real_servers::{self, Witness};
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::group::{Group, Leadership};
+use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Lease, Member, State};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use tonic::Status;
 use super::control::no_instance;
 use super::presence::Presence;
 use super::virtual_servers;
-use crate::director::health::sight::Reasons;
+use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
 use crate::director::services::Loads;
 use crate::director::vrrp::{InstanceView, VrrpView};
@@ -35,7 +35,7 @@ pub(crate) struct View {
     pub(crate) name: String,
     pub(crate) incarnation: u64,
     pub(crate) is_director: bool,
-    pub(crate) group: Group,
+    pub(crate) raft: RaftNode,
     pub(crate) governor: governor::Handle,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) lateness: watch::Receiver<Lateness>,
@@ -59,7 +59,7 @@ struct Document<'a> {
 
 impl View {
     fn timing(&self, state: &State) -> Value {
-        let timing = state.timing(self.group.timing());
+        let timing = state.timing(self.raft.timing());
         let longer = state.retimed.and_then(|one| one.longer);
         json!({
             "profile": timing.name(),
@@ -107,10 +107,10 @@ impl View {
         outlook: Option<&Outlook>,
     ) -> Value {
         let state = &presence.state;
-        let leadership = self.group.leadership().borrow().clone();
+        let leadership = self.raft.leadership().borrow().clone();
         let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
         let last_leader = last_leader.map(|one| &one.name);
-        let heard_ms = self.group.leader_heard_ago().map(|ago| ago.as_millis());
+        let heard_ms = self.raft.leader_heard_ago().map(|ago| ago.as_millis());
         let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
             json!({
                 "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
@@ -121,7 +121,7 @@ impl View {
         let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
         json!({
             "cluster": {
-                "id": state.cluster, "leader": last_leader.filter(|_| self.group.has_leader()),
+                "id": state.cluster, "leader": last_leader.filter(|_| self.raft.has_leader()),
                 "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
                 "term": leadership.term, "revision": state.revision, "applied": state.applied,
                 "no_quorum": no_quorum, "timing": self.timing(state),
@@ -129,7 +129,7 @@ impl View {
                 "warnings": outlook.map(|outlook| &outlook.warnings),
             },
             "node": {
-                "id": self.node, "name": self.name, "removed": *self.group.removed().borrow(),
+                "id": self.node, "name": self.name, "removed": *self.raft.removed().borrow(),
                 "unreached": self.is_unreached(&leadership),
                 "lease_thread_late": self.lateness.borrow().json(),
                 "notice": self.address.notice(), "disk_full": full,
@@ -145,7 +145,7 @@ impl View {
         witnesses: &[Witness<'_>],
         outlook: Option<&Outlook>,
     ) -> Vec<Value> {
-        let voters = self.group.members().voters;
+        let voters = self.raft.members().voters;
         let node = |(id, member): (&NodeId, &Member)| {
             json!({
                 "id": id, "name": member.name, "address": member.address,
@@ -246,7 +246,7 @@ impl View {
     }
 
     pub(crate) async fn explain(&self, instance: &str) -> Result<(String, String), Status> {
-        let state = self.group.state().borrow().clone();
+        let state = self.raft.state().borrow().clone();
         let Some(group) = state.group_named(instance) else {
             return Err(no_instance(&state, instance));
         };
@@ -274,19 +274,19 @@ impl View {
 
     /// Whether the leader answers this node's requests, but can't reach this node with its own.
     fn is_unreached(&self, leadership: &Leadership) -> bool {
-        let told = self.group.is_told(leadership.term, self.group.silence() * 2);
-        !leadership.is_leader && !told && self.group.has_leader()
+        let told = self.raft.is_told(leadership.term, self.raft.silence() * 2);
+        !leadership.is_leader && !told && self.raft.has_leader()
     }
 
     /// Whether this leader has a report from every member.
     pub(crate) fn hears_all(&self) -> bool {
         let reports = self.governor.reports();
-        self.group.state().borrow().members.keys().all(|node| reports.get(*node).is_some())
+        self.raft.state().borrow().members.keys().all(|node| reports.get(*node).is_some())
     }
 
     /// Refuses a move that the leader knows to be futile.
     pub(crate) fn can_hold(&self, instance: &str, node: NodeId) -> Result<(), Status> {
-        let state = self.group.state().borrow().clone();
+        let state = self.raft.state().borrow().clone();
         let reports = self.governor.reports();
         let situation = Situation::new(&state, &reports, |_, _| false);
         let (directors, slots) = (situation.directors(), situation.slots());

@@ -43,7 +43,7 @@ impl ControlService {
     /// Until the change at `index` is complete in the log and in this node's Raft.
     async fn until_in_force(&self, index: u64) {
         let is_in_force = || {
-            let (state, running) = (self.state(), self.group.timing());
+            let (state, running) = (self.state(), self.raft.timing());
             let timings = [state.timing(running), state.longest_timing(running)];
             state.applied >= index && timings == [running; 2]
         };
@@ -54,7 +54,7 @@ impl ControlService {
 
     /// The timing in this node's log.
     fn timing(&self) -> Timing {
-        self.state().timing(self.group.timing())
+        self.state().timing(self.raft.timing())
     }
 
     fn retime(&self, to: Timing, choice: Choice) -> Command {
@@ -68,7 +68,7 @@ pub(crate) async fn tune(control: ControlService) {
     loop {
         sleep(SURVEY_EVERY).await;
         let is_auto = control.state().retimed.is_some_and(|one| one.auto);
-        if !is_auto || !control.group.leadership().borrow().is_leader {
+        if !is_auto || !control.raft.leadership().borrow().is_leader {
             tuner = Tuner::default();
             continue;
         }

@@ -3,13 +3,13 @@
 use leasehold_dataplane::checker::Standing;
 use leasehold_dataplane::service::{Health, Key, Load};
 use leasehold_model::{
-    Config, Forward, Homes, Overrides, RealName, RealServer, Service, TunnelKind, VirtualServer,
+    Config, Forward, Overrides, RealName, RealServer, Service, TunnelKind, VipIndex, VirtualServer,
 };
 use leasehold_node_core::real_servers::{Sight, Witness, sight};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::director::health::sight::Reasons;
+use crate::director::health::summary::Reasons;
 use crate::director::services::Loads;
 
 /// The inputs for the status of virtual servers.
@@ -33,7 +33,7 @@ impl Serialize for Facts<'_> {
     }
 }
 
-fn server(facts: &Facts<'_>, homes: &Homes<'_>, server: &VirtualServer) -> Value {
+fn server(facts: &Facts<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Value {
     let entrances = homes.of_server(server);
     let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server.protocol)).collect();
     let instances: Vec<_> = entrances.iter().filter_map(|(_, instance)| *instance).collect();

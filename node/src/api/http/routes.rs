@@ -85,7 +85,7 @@ impl Site {
         let (view, state) = (&self.control.view, self.control.state());
         let has_started =
             state.members.get(&view.node).is_some_and(|one| one.incarnation >= view.incarnation);
-        let why = if *view.group.removed().borrow() {
+        let why = if *view.raft.removed().borrow() {
             "removed from the cluster".to_owned()
         } else if *self.control.watching.ending.borrow() {
             "stopping".to_owned()

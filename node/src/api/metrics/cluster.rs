@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::group::Group;
 use leasehold_raft::latency::{APPLY, BOUNDS_US, COMMIT};
+use leasehold_raft::node::RaftNode;
 
 use super::Sources;
 use super::exposition::Exposition;
@@ -35,10 +35,10 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
         "Whether an operator has silenced alerts for maintenance.",
         state.silence_at(unix_ms()).is_some(),
     );
-    raft(out, &sources.view.group, &sources.store);
+    raft(out, &sources.view.raft, &sources.store);
 }
 
-fn raft(out: &mut Exposition, group: &Group, store: &Path) {
+fn raft(out: &mut Exposition, group: &RaftNode, store: &Path) {
     let (status, has_leader) = (group.status(), group.has_leader());
     let leads = group.leadership().borrow().is_leader && has_leader;
     out.gauge("leasehold_raft_has_leader", "Whether this node hears a leader.", has_leader);

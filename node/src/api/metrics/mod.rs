@@ -14,7 +14,7 @@ use leasehold_dataplane::fence::Gate;
 use tokio::sync::watch;
 
 use crate::api::grpc::status::View;
-use crate::director::notify::{Tallies, Way};
+use crate::director::notify::{Sink, Tallies};
 use crate::director::tracking::ScriptResults;
 use exposition::Exposition;
 
@@ -79,7 +79,7 @@ impl Sources {
         out.counters(
             "leasehold_notify_failures_total",
             "Notifications that failed, or were dropped from a full queue.",
-            Way::ALL.map(|way| ([("way", way.name())], way.failures())),
+            Sink::ALL.map(|way| ([("way", way.name())], way.failures())),
         );
         self.fence(out);
     }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use leasehold_dataplane::firewall;
-use leasehold_model::{Config, Entrance, Forward, Protocol};
+use leasehold_model::{Config, Forward, Protocol, ServiceMatch};
 use leasehold_raft::identity::Settings;
 use serde_json::Value;
 use tokio::net::{TcpSocket, TcpStream};
@@ -43,8 +43,8 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
         let entrances = config.entrances(server).into_iter();
         let vips: Vec<IpAddr> = entrances
             .filter_map(|one| match one {
-                Entrance::Address { address, .. } => Some(address),
-                Entrance::Fwmark { .. } => None,
+                ServiceMatch::Address { address, .. } => Some(address),
+                ServiceMatch::Fwmark { .. } => None,
             })
             .collect();
         let nat = server

@@ -16,13 +16,15 @@ use std::time::Duration;
 
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
-use leasehold_dataplane::frame::{Greeting, mark_of};
-use leasehold_dataplane::greet::{Answer, Greeted, Greeter};
+use leasehold_dataplane::frame::{Hello, mark_of};
+use leasehold_dataplane::hello::{Answer, HelloSocket, ReceivedHello};
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::vrrp::source_of;
-use leasehold_model::{Config, Eligibility, Family, Instance, Lack, NodeId, Revision, Role, Ways};
+use leasehold_model::{
+    Config, Connectivity, ConnectivityFault, Eligibility, Family, Instance, NodeId, Revision, Role,
+};
 use leasehold_node_core::gateways::Gateways;
-use leasehold_node_core::greetings::{Ear, ROUNDS};
+use leasehold_node_core::hello::{HelloMonitor, ROUNDS};
 use leasehold_node_core::other_clusters::{Census, Clearance};
 use leasehold_node_core::placement::{complaints, interfaces};
 use leasehold_node_lease::holding::Order;
@@ -55,7 +57,7 @@ pub(crate) struct Inputs {
 /// Runs until the daemon stops. If the sockets can't be opened, this director reports nothing and
 /// is left out of the comparison.
 pub(crate) async fn run(inputs: Inputs) {
-    let opened = Greeter::open().and_then(|greeter| Ok((greeter, Addresses::open()?)));
+    let opened = HelloSocket::open().and_then(|greeter| Ok((greeter, Addresses::open()?)));
     let (greeter, addresses) = match opened {
         Ok(opened) => opened,
         Err(error) => {
@@ -64,12 +66,12 @@ pub(crate) async fn run(inputs: Inputs) {
             return tracing::warn!(%error, "this director can't see whether clients reach it");
         }
     };
-    let greeting = Greeting {
+    let greeting = Hello {
         cluster: mark_of(&inputs.cluster),
         director: inputs.node,
         start: u32::try_from(inputs.incarnation).unwrap_or(u32::MAX),
     };
-    let mut reach = Reach {
+    let mut reach = ConnectivityThread {
         inputs,
         greeter,
         addresses,
@@ -86,7 +88,7 @@ pub(crate) async fn run(inputs: Inputs) {
         gateways: Gateways::default(),
         census: Census::default(),
         sources: BTreeMap::new(),
-        ways: Ways { looking: true, ..Ways::default() },
+        ways: Connectivity { looking: true, ..Connectivity::default() },
         said: BTreeSet::new(),
     };
     let mut rounds = interval(ROUND);
@@ -110,11 +112,11 @@ pub(crate) async fn run(inputs: Inputs) {
     }
 }
 
-struct Reach {
+struct ConnectivityThread {
     inputs: Inputs,
-    greeter: Greeter,
+    greeter: HelloSocket,
     addresses: Addresses,
-    greeting: Greeting,
+    greeting: Hello,
     rounds: u32,
     /// The round in which an up-to-date configuration was first checked.
     caught_up: Option<u32>,
@@ -122,24 +124,24 @@ struct Reach {
     revision: Revision,
     needs: Needs,
     /// The addresses and routes that the last check found missing.
-    lacks: Vec<Lack>,
+    lacks: Vec<ConnectivityFault>,
     /// The interfaces that instances need here.
     interfaces: BTreeSet<String>,
     /// Interfaces of VIPs that need not be up. Greetings there are only for other clusters.
     untracked: BTreeSet<String>,
     /// Which directors are heard on each needed interface that has neighbours.
-    ears: BTreeMap<String, Ear>,
+    ears: BTreeMap<String, HelloMonitor>,
     gateways: Gateways,
     census: Census,
     /// By interface: the source address for probing IPv6 gateways, and the link it was read from.
     sources: BTreeMap<String, (Link, Ipv6Addr)>,
     /// The report for the leader, which each round updates.
-    ways: Ways,
+    ways: Connectivity,
     /// Problems that were logged and still persist.
     said: BTreeSet<String>,
 }
 
-impl Reach {
+impl ConnectivityThread {
     async fn round(&mut self) -> Result<(), DataplaneError> {
         // Go on greeting after an error, or the other directors would count this one as lost.
         let followed = self.follow().await;
@@ -169,7 +171,7 @@ impl Reach {
         self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
         let answered = self.ask(&links, &answers)?;
         self.ways.looking &=
-            !(waited.is_some() && answered && self.ears.values().all(Ear::has_heard));
+            !(waited.is_some() && answered && self.ears.values().all(HelloMonitor::has_heard));
         self.greet(&links)?;
         if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { followed }
     }
@@ -231,8 +233,8 @@ impl Reach {
         Ok(())
     }
 
-    fn hear(&mut self, links: &BTreeMap<String, Link>, greetings: &[Greeted]) {
-        for Greeted { interface, greeting, .. } in greetings {
+    fn hear(&mut self, links: &BTreeMap<String, Link>, greetings: &[ReceivedHello]) {
+        for ReceivedHello { interface, greeting, .. } in greetings {
             let is_it = |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
             // A bridge or a bond may hand back what this machine sent.
             let other =

@@ -4,24 +4,24 @@
 use std::collections::BTreeMap;
 
 use leasehold_dataplane::DataplaneError;
-use leasehold_dataplane::greet::{Answer, Greeted};
+use leasehold_dataplane::hello::{Answer, ReceivedHello};
 use leasehold_dataplane::links::Link;
 use leasehold_model::{Cause, GroupId, OtherClusters};
 use leasehold_node_core::other_clusters::Heard;
 use leasehold_node_lease::holding::Order;
 
-use super::Reach;
+use super::ConnectivityThread;
 
-impl Reach {
+impl ConnectivityThread {
     /// Ends the census's round, and sends the probes that it asks for.
     pub(super) fn probe_for_other_clusters(
         &mut self,
         links: &BTreeMap<String, Link>,
-        greetings: &[Greeted],
+        greetings: &[ReceivedHello],
         answers: &[Answer],
     ) -> Result<(), DataplaneError> {
         let mut heard: BTreeMap<u32, Heard> = BTreeMap::new();
-        for Greeted { interface, from, greeting } in greetings {
+        for ReceivedHello { interface, from, greeting } in greetings {
             let is_own = greeting.cluster == self.greeting.cluster;
             heard.entry(*interface).or_default().greeters.insert(*from, is_own);
         }

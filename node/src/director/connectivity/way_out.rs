@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::links::Link;
-use leasehold_dataplane::plan::{Bound, Shortfall, Ways, beside, elsewhere};
-use leasehold_dataplane::way::way;
+use leasehold_dataplane::plan::{Bound, ClientRoutes, Shortfall, beside, elsewhere};
+use leasehold_dataplane::route_lookup::way;
 use leasehold_dataplane::{DataplaneError, sysctl};
-use leasehold_model::{Config, Lack, Network};
+use leasehold_model::{Config, ConnectivityFault, Network};
 use leasehold_node_core::placement;
 
 /// The networks of VIPs, by their interface here.
@@ -37,8 +37,8 @@ pub(super) async fn look(
     needs: &Needs,
     addresses: &Addresses,
     links: &BTreeMap<String, Link>,
-    before: &[Lack],
-) -> Result<Vec<Lack>, DataplaneError> {
+    before: &[ConnectivityFault],
+) -> Result<Vec<ConnectivityFault>, DataplaneError> {
     let actual = addresses.read().await?;
     let vips: BTreeSet<IpAddr> = needs.values().flat_map(|need| &need.vips).copied().collect();
     let own: Vec<&Bound> = actual.iter().filter(|one| !vips.contains(&one.address)).collect();
@@ -54,7 +54,8 @@ pub(super) async fn look(
             continue;
         }
         let link = links.get(interface).filter(|link| link.up);
-        let is_it = |lack: &&Lack| lack.interface == *interface && lack.network == *network;
+        let is_it =
+            |lack: &&ConnectivityFault| lack.interface == *interface && lack.network == *network;
         let known = before.iter().find(is_it);
         // Keep a known lack while a VIP is bound: routes that come with the lease, by the VIP's
         // prefix or by a script, would hide it.
@@ -71,7 +72,7 @@ pub(super) async fn look(
         let is_beside = |one: &&Bound| {
             one.interface == *interface && Network::of(one.address, one.prefix).contains(vip)
         };
-        let ways = Ways {
+        let ways = ClientRoutes {
             index: link.index,
             at_home: own.iter().any(is_beside),
             alone: need.alone,
@@ -85,16 +86,24 @@ pub(super) async fn look(
             kept.is_none_or(|kept| !kept.cut_off && *found == Shortfall::Nothing)
         };
         lacks.extend(ways.shortfall().filter(is_new).map(|found| {
-            Lack::new(interface, *network, found == Shortfall::Nothing, found.words(vip, interface))
+            ConnectivityFault::new(
+                interface,
+                *network,
+                found == Shortfall::Nothing,
+                found.words(vip, interface),
+            )
         }));
     }
     Ok(lacks)
 }
 
 /// A lack for each network whose link is down: its routes can't be checked until it is up.
-pub(super) fn unseen(needs: &Needs, links: &BTreeMap<String, Link>) -> impl Iterator<Item = Lack> {
+pub(super) fn unseen(
+    needs: &Needs,
+    links: &BTreeMap<String, Link>,
+) -> impl Iterator<Item = ConnectivityFault> {
     let is_up = |name: &String| links.get(name).is_some_and(|link| link.up);
     needs.keys().filter(move |(interface, _)| !is_up(interface)).map(|(interface, network)| {
-        Lack::new(interface, *network, false, format!("{interface} is down"))
+        ConnectivityFault::new(interface, *network, false, format!("{interface} is down"))
     })
 }

@@ -7,7 +7,7 @@ mod checks;
 mod file;
 mod method;
 mod misc;
-pub(crate) mod sight;
+pub(crate) mod summary;
 mod telling;
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ use crate::director::tracking::Numbers;
 use crate::support::paced::Paced;
 use crate::support::wake;
 use checks::{Checks, Heard};
-use sight::Reasons;
+use summary::Reasons;
 use telling::{Look, Telling};
 
 /// The most probes at once. Each needs a socket, and the daemon needs some for itself.

@@ -9,7 +9,7 @@ use leasehold_dataplane::checker::{
 use leasehold_model::{Config, Epoch, GroupId, Overrides, RealName, RealServer, VirtualServer};
 use leasehold_node_core::member::OpenLeases;
 
-use super::sight::Reasons;
+use super::summary::Reasons;
 use crate::director::notify::{ServerChange, ServerChangeSender};
 
 pub(super) struct Telling {

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::fence::Home;
 use leasehold_dataplane::plan::Binding;
-use leasehold_model::{Config, Dataplane, Entrance, Zoned};
+use leasehold_model::{Config, Dataplane, ServiceMatch, Zoned};
 use leasehold_node_core::member::{ANNOUNCED_WITHIN, Desired};
 use tokio::time::Instant;
 
@@ -90,5 +90,5 @@ impl KernelThread {
 fn balances_unbound_vips(config: &Config) -> bool {
     let mut entrances = config.virtual_servers.iter().flat_map(|server| config.entrances(server));
     config.global.lvs_sync_daemon.is_some()
-        && entrances.any(|entrance| matches!(entrance, Entrance::Fwmark { .. }))
+        && entrances.any(|entrance| matches!(entrance, ServiceMatch::Fwmark { .. }))
 }

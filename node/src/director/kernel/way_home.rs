@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::plan::{Binding, KernelRoute, homes};
-use leasehold_dataplane::way::way;
+use leasehold_dataplane::route_lookup::way;
 use leasehold_model::Zoned;
 use tokio::time::Instant;
 

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_node_core::notify::{Kind, State, Transition};
 
-static FAILURES: [AtomicU64; Way::ALL.len()] = [const { AtomicU64::new(0) }; _];
+static FAILURES: [AtomicU64; Sink::ALL.len()] = [const { AtomicU64::new(0) }; _];
 
 /// Where a notification can fail.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Way {
+pub(crate) enum Sink {
     Script,
     Fifo,
     Mail,
@@ -29,7 +29,7 @@ pub(crate) struct Tally {
     pub(crate) released_master: u64,
 }
 
-impl Way {
+impl Sink {
     pub(crate) const ALL: [Self; 5] =
         [Self::Script, Self::Fifo, Self::Mail, Self::Webhook, Self::Queue];
 

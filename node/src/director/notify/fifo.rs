@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::Way;
+use super::Sink;
 use super::news::{Field, Key, Keys, Lasting, News, is_known};
 use crate::director::script::{self, Ended, Job, RunAs};
 use crate::support::wake;
@@ -308,7 +308,7 @@ impl Fifo {
         if self.backlog.len() > BACKLOG.max(2 * self.states.len()) {
             self.backlog.pop_front();
             self.dropped += 1;
-            Way::Queue.failed();
+            Sink::Queue.failed();
             // A pipe without a reader would otherwise fill the log too.
             if self.dropped.is_power_of_two() {
                 tracing::warn!(
@@ -329,7 +329,7 @@ impl Fifo {
                 Ok(_) => drop(self.backlog.pop_front()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) => {
-                    Way::Fifo.failed();
+                    Sink::Fifo.failed();
                     tracing::error!("{}: {error}: opening it again", self.settings.path);
                     self.pipe = None;
                     self.open_at = Instant::now() + REOPEN_AFTER;
@@ -355,7 +355,7 @@ impl Fifo {
                 }
             }
             Err(error) => {
-                Way::Fifo.failed();
+                Sink::Fifo.failed();
                 tracing::error!("{} {}: {error}", self.settings.which.name(), self.settings.path);
                 self.open_at = Instant::now() + REOPEN_AFTER;
             }

@@ -11,7 +11,7 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
 use tokio::time::Instant;
 
-use super::Way;
+use super::Sink;
 use super::news::{Field, Key, Keys, Lasting, Letter, News, is_known};
 use super::queue::Queue;
 
@@ -96,7 +96,7 @@ impl Mailed {
         let message = match write(&subject, letter, &news.node, alerts) {
             Ok(message) => message,
             Err(error) => {
-                Way::Mail.failed();
+                Sink::Mail.failed();
                 tracing::error!("no mail `{subject}`: {error}");
                 return None;
             }
@@ -158,7 +158,7 @@ pub(super) async fn run(mails: Arc<Queue<Mail>>) {
             let Err(error) = sent else { break };
             let refused = matches!(&error, MailError::Smtp(error) if error.is_permanent());
             if refused || mails.is_closed() || Instant::now() + pause > mail.until {
-                Way::Mail.failed();
+                Sink::Mail.failed();
                 tracing::warn!("the mail `{}` is given up: {error}", mail.subject);
                 break;
             }

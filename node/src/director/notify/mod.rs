@@ -11,10 +11,10 @@ mod news;
 mod queue;
 mod scripts;
 mod server;
+mod sinks;
 #[cfg(test)]
 mod tests;
 mod transition;
-mod ways;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,10 +31,10 @@ use tokio::sync::{mpsc, watch};
 
 use crate::member::events::Reporter;
 use crate::support::paced::Paced;
-pub(crate) use counts::{Tallies, Tally, Way};
+pub(crate) use counts::{Sink, Tallies, Tally};
 pub(crate) use server::{ServerChange, ServerChangeSender, ServerChanges, server_changes};
+use sinks::Sinks;
 use transition::Change;
-use ways::Ways;
 
 pub(crate) struct Inputs {
     /// This director's name.
@@ -97,7 +97,7 @@ struct Teller {
     epochs: BTreeMap<GroupId, Epoch>,
     /// The health thread has sent its last event.
     checked: bool,
-    ways: Ways,
+    ways: Sinks,
 }
 
 impl Teller {
@@ -108,7 +108,7 @@ impl Teller {
             config: Arc::default(),
             epochs: BTreeMap::new(),
             checked: false,
-            ways: Ways::new(),
+            ways: Sinks::new(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::Way;
+use super::Sink;
 
 /// How long the consumer gets for one delivery after the queue is closed.
 const LAST_TRY_WITHIN: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ impl<T> Queue<T> {
         if full {
             line.waiting.pop_front();
             line.dropped += 1;
-            Way::Queue.failed();
+            Sink::Queue.failed();
         }
         let dropped = line.dropped;
         // The other side waits for no log.

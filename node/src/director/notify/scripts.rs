@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::Way;
+use super::Sink;
 use super::news::{Call, Key, News};
 use crate::director::script::{self, Ended, Job};
 use crate::support::wake;
@@ -83,7 +83,7 @@ impl Scripts {
                     self.plan(&news.key, Planned { word, line: news.line.clone(), job });
                 }
                 Err(error) => {
-                    Way::Script.failed();
+                    Sink::Script.failed();
                     tracing::error!("{word} for {}: {error}", news.line);
                 }
             }
@@ -133,7 +133,7 @@ impl Scripts {
                 self.ready.remove(at);
             }
         }
-        Way::Queue.failed();
+        Sink::Queue.failed();
         // A flood must not fill the log too.
         if self.dropped.is_power_of_two() {
             tracing::warn!(
@@ -206,7 +206,7 @@ impl Scripts {
 fn report(planned: &Planned, ended: &Ended) {
     let Planned { word, line, job } = planned;
     if !matches!(ended, Ended::Exited(0)) {
-        Way::Script.failed();
+        Sink::Script.failed();
     }
     match ended {
         Ended::Exited(0) => tracing::debug!("{word} for {line} is done"),

@@ -10,7 +10,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::Way;
+use super::Sink;
 use super::news::News;
 use super::queue::Queue;
 
@@ -54,7 +54,7 @@ pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
     };
     while let Some(news) = queue.pop().await {
         if let Err(error) = deliver(&target, &news, &queue).await {
-            Way::Webhook.failed();
+            Sink::Webhook.failed();
             tracing::warn!("webhook {url}: {error}: it is not told: {}", news.line);
             if matches!(error, PostError::Stopping) {
                 return;

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane::service::Key;
 use leasehold_dataplane::{firewall, sysctl};
-use leasehold_model::{Config, Family, Forward, GroupId, Lack, RealServer, VirtualServer};
+use leasehold_model::{
+    Config, ConnectivityFault, Family, Forward, GroupId, RealServer, VirtualServer,
+};
 use leasehold_node_core::placement::networks;
 use leasehold_raft::state::State;
 
@@ -64,7 +66,7 @@ impl Forwarding {
 
 /// Forward chains that drop by policy, as Docker and ufw make them. What their rules
 /// accept is not known here, so such a chain counts against a director only if another has none.
-pub(crate) fn filtered(config: &Config, director: &str) -> Vec<Lack> {
+pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault> {
     let nat = || config.virtual_servers.iter().filter(|one| translates(one));
     let chains = if nat().next().is_some() { dropping_chains() } else { Vec::new() };
     if chains.is_empty() {
@@ -81,7 +83,10 @@ pub(crate) fn filtered(config: &Config, director: &str) -> Vec<Lack> {
     let lacks = places.into_iter().filter_map(|(interface, network)| {
         let chain = chains.iter().find(|one| one.concerns(Family::of(network.address)))?;
         let why = format!("the firewall may drop NAT's answers: {chain} has the policy drop");
-        Some(Lack { firewall: true, ..Lack::new(interface, network, false, why) })
+        Some(ConnectivityFault {
+            firewall: true,
+            ..ConnectivityFault::new(interface, network, false, why)
+        })
     });
     lacks.collect()
 }

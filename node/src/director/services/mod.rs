@@ -5,7 +5,7 @@
 
 mod complaints;
 pub(crate) mod forwarding;
-mod rehearsals;
+mod service_probe;
 mod virtual_servers;
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use rehearsals::Rehearsals;
+use service_probe::Rehearsals;
 use virtual_servers::Facts;
 
 pub(crate) use virtual_servers::{Loads, VirtualServers};

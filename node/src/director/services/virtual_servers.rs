@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Existing, Health, Key, Table};
 use leasehold_dataplane::{
-    Balancer, BalancerError, Done, Failures, Journal, Wishes, returning, sloppy,
+    Balancer, BalancerError, DesiredServices, Done, Failures, Journal, returning, sloppy,
 };
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
@@ -161,7 +161,7 @@ impl VirtualServers {
         // Only a member has the services that synced connections need: see `served_here`.
         let is_member = desired.state.members.contains_key(&self.node);
         let sync = service::sync(config, &desired.state.groups, &open).filter(|_| is_member);
-        let wishes = Wishes {
+        let wishes = DesiredServices {
             table: &self.table,
             owned: self.journal.keys(),
             sync: sync.as_ref(),
@@ -298,7 +298,7 @@ impl VirtualServers {
 fn put(
     balancer: &mut Option<(Dataplane, Balancer)>,
     choice: Dataplane,
-    wishes: &Wishes<'_>,
+    wishes: &DesiredServices<'_>,
     drains: &mut Drains,
 ) -> Result<Done, BalancerError> {
     let mut opened = match balancer.take().filter(|(is, _)| *is == choice) {

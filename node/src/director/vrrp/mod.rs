@@ -17,7 +17,7 @@ use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Config, Eligibility, Epoch, Foreigner, GroupId, NodeId};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_lease::holding::Order;
-use leasehold_raft::group::Leadership;
+use leasehold_raft::node::Leadership;
 use leasehold_raft::state::{Cause, State};
 use tokio::sync::{mpsc, watch};
 

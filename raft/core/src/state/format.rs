@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Change, CheckKind, Config, Entrance, Instance, Vip};
+use leasehold_model::{Change, CheckKind, Config, Instance, ServiceMatch, Vip};
 
 use super::{Command, Member, State};
 
@@ -119,7 +119,7 @@ fn breaks_earlier_rules(config: &Config) -> bool {
         for entrance in config.entrances(server) {
             services += 1;
             destinations += server.real_servers.len() + usize::from(server.sorry_server.is_some());
-            let Entrance::Address { address, .. } = entrance else { continue };
+            let ServiceMatch::Address { address, .. } = entrance else { continue };
             serves_itself |= server.real_servers.iter().any(|real| real.address.ip() == address);
         }
     }

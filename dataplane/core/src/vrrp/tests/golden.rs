@@ -1,7 +1,7 @@
 //! Bytes that were worked out from the RFCs, and bytes that Debian's keepalived 2.2.7 sent.
 
 use super::super::VrrpVersion::{V2, V3};
-use super::super::{Advert, Auth, Envelope, Reading, Unspeakable, decode, encode};
+use super::super::{Advert, Auth, EncodeError, Envelope, Reading, decode, encode};
 use super::{advert, envelope, ip, sent};
 
 fn bytes(hex: &str) -> Vec<u8> {
@@ -125,21 +125,21 @@ fn what_has_no_form() {
     let one = &["10.0.0.1"][..];
     let of = |version, interval_ms| Advert { interval_ms, ..advert(version, Auth::None, one) };
     let refused = |advert: &Advert, envelope: &Envelope| encode(advert, envelope).unwrap_err();
-    let mixed = Unspeakable::MixedFamilies;
+    let mixed = EncodeError::MixedFamilies;
     assert_eq!(refused(&of(V3, 1000), &v6), mixed);
     assert_eq!(refused(&advert(V3, Auth::None, &["fe80::1", "10.0.0.1"]), &v6), mixed);
     let crossed = Envelope { destination: ip("ff02::12"), ..v4 };
     assert_eq!(refused(&of(V3, 1000), &crossed), mixed);
-    assert_eq!(refused(&advert(V2, Auth::None, &["fe80::1"]), &v6), Unspeakable::Ipv6InV2);
+    assert_eq!(refused(&advert(V2, Auth::None, &["fe80::1"]), &v6), EncodeError::Ipv6InV2);
     let pass = advert(V3, Auth::Pass(*b"12345678"), one);
-    assert_eq!(refused(&pass, &v4), Unspeakable::AuthInV3);
-    assert_eq!(refused(&advert(V3, Auth::None, &[]), &v4), Unspeakable::NoAddress);
-    assert_eq!(refused(&Advert { vrid: 0, ..of(V3, 1000) }, &v4), Unspeakable::Vrid);
+    assert_eq!(refused(&pass, &v4), EncodeError::AuthInV3);
+    assert_eq!(refused(&advert(V3, Auth::None, &[]), &v4), EncodeError::NoAddress);
+    assert_eq!(refused(&Advert { vrid: 0, ..of(V3, 1000) }, &v4), EncodeError::Vrid);
     for ms in [0, 999, 1500, 256_000] {
-        assert_eq!(refused(&of(V2, ms), &v4), Unspeakable::Interval(ms));
+        assert_eq!(refused(&of(V2, ms), &v4), EncodeError::Interval(ms));
     }
     for ms in [0, 5, 15, 40_960, 655_360] {
-        assert_eq!(refused(&of(V3, ms), &v4), Unspeakable::Interval(ms));
+        assert_eq!(refused(&of(V3, ms), &v4), EncodeError::Interval(ms));
     }
     for (version, ms) in [(V2, 255_000), (V2, 1000), (V3, 10), (V3, 40_950)] {
         encode(&of(version, ms), &v4).unwrap();
@@ -147,7 +147,7 @@ fn what_has_no_form() {
     let full = Advert { addresses: vec![ip("10.0.0.1"); 255], ..of(V3, 1000) };
     encode(&full, &v4).unwrap();
     let over = Advert { addresses: vec![ip("10.0.0.1"); 256], ..of(V3, 1000) };
-    assert_eq!(refused(&over, &v4), Unspeakable::TooMany(256));
+    assert_eq!(refused(&over, &v4), EncodeError::TooMany(256));
 }
 
 #[test]

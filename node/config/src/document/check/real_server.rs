@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use leasehold_model::{Config, Entrance, Family, Forward, RealServer, Service, VirtualServer};
+use leasehold_model::{Config, Family, Forward, RealServer, Service, ServiceMatch, VirtualServer};
 
 use super::Check;
 use super::service::unusable;
@@ -14,7 +14,7 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[Entrance],
+        entrances: &[ServiceMatch],
     ) {
         if server.real_servers.is_empty() && server.sorry_server.is_none() {
             let message = "no real server and no sorry_server: clients are refused";
@@ -52,7 +52,7 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[Entrance],
+        entrances: &[ServiceMatch],
     ) {
         let Some(sorry) = &server.sorry_server else { return };
         let kind = sorry.lb_kind.unwrap_or(server.lb_kind);
@@ -70,7 +70,7 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[Entrance],
+        entrances: &[ServiceMatch],
         address: SocketAddr,
         kind: Forward,
     ) {
@@ -79,8 +79,8 @@ impl Check {
             self.error(format!("{ip} {why}"), "a real server has a unicast address");
         }
         // NAT to another port of the VIP is a common way to reach a program on the holder.
-        let is_own = |one: &Entrance| {
-            let Entrance::Address { address: vip, port } = *one else { return false };
+        let is_own = |one: &ServiceMatch| {
+            let ServiceMatch::Address { address: vip, port } = *one else { return false };
             vip == ip && (kind != Forward::Nat || [0, port].contains(&address.port()))
         };
         if entrances.iter().any(is_own) {
@@ -95,9 +95,9 @@ impl Check {
                 "give the real server an address of its network, in fd00::/8 for example",
             );
         }
-        let family = |one: &Entrance| match one {
-            Entrance::Address { address, .. } => Family::of(*address),
-            Entrance::Fwmark { family, .. } => *family,
+        let family = |one: &ServiceMatch| match one {
+            ServiceMatch::Address { address, .. } => Family::of(*address),
+            ServiceMatch::Fwmark { family, .. } => *family,
         };
         let is_mixed = entrances.iter().any(|one| family(one) != Family::of(ip));
         if is_mixed && matches!(kind, Forward::Nat | Forward::Dr) {
@@ -120,7 +120,7 @@ impl Check {
     fn port(
         &mut self,
         server: &VirtualServer,
-        entrances: &[Entrance],
+        entrances: &[ServiceMatch],
         address: SocketAddr,
         kind: Forward,
     ) {
@@ -144,8 +144,10 @@ impl Check {
             );
         }
         let other = entrances.iter().find_map(|one| match one {
-            Entrance::Address { port, .. } => Some(*port).filter(|port| *port != address.port()),
-            Entrance::Fwmark { .. } => None,
+            ServiceMatch::Address { port, .. } => {
+                Some(*port).filter(|port| *port != address.port())
+            }
+            ServiceMatch::Fwmark { .. } => None,
         });
         if let Some(port) = other {
             self.error(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Config, Entrance, GroupEntry, Homes, Instance, Protocol, Service, VirtualServer,
+    Config, GroupEntry, Instance, Protocol, Service, ServiceMatch, VipIndex, VirtualServer,
     VirtualServerGroup, Zoned,
 };
 
@@ -21,7 +21,7 @@ pub const MAX_DESTINATIONS: usize = 131_072;
 pub const MAX_RANGE: u128 = 1024;
 
 /// The kernel's identity of a service. A mark has no protocol.
-type Key = (Entrance, Option<Protocol>);
+type Key = (ServiceMatch, Option<Protocol>);
 
 impl Check {
     pub(super) fn virtual_servers(&mut self, config: &Config) {
@@ -166,24 +166,24 @@ impl Check {
     fn once(
         &mut self,
         server: &VirtualServer,
-        entrances: &[Entrance],
+        entrances: &[ServiceMatch],
         seen: &mut BTreeMap<Key, Service>,
     ) {
         let mut told = false;
         for entrance in entrances {
             let protocol = match entrance {
-                Entrance::Address { .. } => Some(server.protocol),
-                Entrance::Fwmark { .. } => None,
+                ServiceMatch::Address { .. } => Some(server.protocol),
+                ServiceMatch::Fwmark { .. } => None,
             };
             let Some(first) = seen.insert((*entrance, protocol), server.service.clone()) else {
                 continue;
             };
             if !told {
                 let what = match entrance {
-                    Entrance::Address { address, port } => {
+                    ServiceMatch::Address { address, port } => {
                         format!("{address} port {port}, {},", server.protocol.name())
                     }
-                    Entrance::Fwmark { mark, .. } => format!("fwmark {mark}"),
+                    ServiceMatch::Fwmark { mark, .. } => format!("fwmark {mark}"),
                 };
                 self.error(
                     format!("{what} belongs to virtual_server {first} already"),
@@ -200,8 +200,8 @@ impl Check {
         let Some(first) = first else { return };
         let all = config.virtual_servers.iter().flat_map(|server| entrances(config, server));
         let addresses = all.filter_map(|one| match one {
-            Entrance::Address { address, .. } => Some(address),
-            Entrance::Fwmark { .. } => None,
+            ServiceMatch::Address { address, .. } => Some(address),
+            ServiceMatch::Fwmark { .. } => None,
         });
         let instance = self.instance_text(&addresses.collect());
         let hint = format!("add this, with the clients' interface and a free VRID:\n{instance}");
@@ -241,8 +241,8 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[Entrance],
-        homes: &Homes<'_>,
+        entrances: &[ServiceMatch],
+        homes: &VipIndex<'_>,
     ) {
         if let Some(name) = &server.instance
             && !config.instances.contains_key(name)
@@ -255,10 +255,10 @@ impl Check {
         let named = server.instance.as_deref();
         let only = config.instances.keys().next().filter(|_| config.instances.len() == 1);
         let addresses = entrances.iter().filter_map(|one| match one {
-            Entrance::Address { address, .. } => {
+            ServiceMatch::Address { address, .. } => {
                 Some(*address).filter(|address| unusable(*address).is_none())
             }
-            Entrance::Fwmark { .. } => None,
+            ServiceMatch::Fwmark { .. } => None,
         });
         let shared = addresses.clone().find(|address| is_shared(config, *address));
         if let Some(address) = shared {
@@ -341,7 +341,7 @@ pub(super) fn field(server: &VirtualServer) -> &'static str {
 
 /// The addresses and marks of a virtual server. A faulty group yields none, since it may be too
 /// large to expand.
-pub(crate) fn entrances(config: &Config, server: &VirtualServer) -> Vec<Entrance> {
+pub(crate) fn entrances(config: &Config, server: &VirtualServer) -> Vec<ServiceMatch> {
     let sound = |group: &VirtualServerGroup| {
         group.entries.iter().all(|entry| match entry {
             GroupEntry::Fwmark(_) => true,

@@ -1,7 +1,7 @@
 //! The rules for the settings of a single virtual server.
 
 use leasehold_model::{
-    Config, Damping, Entrance, Family, Protocol, Scheduler, Script, VirtualServer,
+    Config, Damping, Family, Protocol, Scheduler, Script, ServiceMatch, VirtualServer,
 };
 
 use super::Check;
@@ -15,7 +15,7 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[Entrance],
+        entrances: &[ServiceMatch],
     ) {
         self.flags(server);
         self.one_packet(server, entrances);
@@ -61,14 +61,14 @@ impl Check {
         }
     }
 
-    fn one_packet(&mut self, server: &VirtualServer, entrances: &[Entrance]) {
+    fn one_packet(&mut self, server: &VirtualServer, entrances: &[ServiceMatch]) {
         if server.ops && server.protocol != Protocol::Udp && has_address(entrances) {
             let message = format!("ops is for UDP, and the service is {}", server.protocol.name());
             self.at("ops", |check| check.error(message, "remove it, or make the protocol UDP"));
         }
     }
 
-    fn persistence(&mut self, server: &VirtualServer, entrances: &[Entrance]) {
+    fn persistence(&mut self, server: &VirtualServer, entrances: &[ServiceMatch]) {
         let Some(persistence) = &server.persistence else { return };
         if !(1..=MAX_LVS_TIMEOUT_S).contains(&persistence.timeout_s) {
             let message = format!("persistence_timeout {} is out of range", persistence.timeout_s);
@@ -76,8 +76,8 @@ impl Check {
             self.at("persistence_timeout", |check| check.error(message, &hint));
         }
         let families = entrances.iter().map(|one| match one {
-            Entrance::Address { address, .. } => Family::of(*address),
-            Entrance::Fwmark { family, .. } => *family,
+            ServiceMatch::Address { address, .. } => Family::of(*address),
+            ServiceMatch::Fwmark { family, .. } => *family,
         });
         let most = families.map(longest).min().unwrap_or(128);
         if let Some(prefix) = persistence.granularity
@@ -152,6 +152,6 @@ impl Check {
     }
 }
 
-pub(super) fn has_address(entrances: &[Entrance]) -> bool {
-    entrances.iter().any(|one| matches!(one, Entrance::Address { .. }))
+pub(super) fn has_address(entrances: &[ServiceMatch]) -> bool {
+    entrances.iter().any(|one| matches!(one, ServiceMatch::Address { .. }))
 }

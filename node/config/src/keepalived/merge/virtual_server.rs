@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    CheckKind, Entrance, Family, RealServer, Script, VirtualServer, VirtualServerGroup,
+    CheckKind, Family, RealServer, Script, ServiceMatch, VirtualServer, VirtualServerGroup,
 };
 
 use super::bindto;
@@ -90,8 +90,8 @@ impl Merge<'_> {
             return;
         }
         let family = entrances.first().map(|one| match one {
-            Entrance::Address { address, .. } => Family::of(*address),
-            Entrance::Fwmark { family, .. } => *family,
+            ServiceMatch::Address { address, .. } => Family::of(*address),
+            ServiceMatch::Fwmark { family, .. } => *family,
         });
         let mut like = self.config.instances.iter().filter(|(_, one)| {
             one.virtual_ipaddress.first().map(|vip| Family::of(vip.address)) == family

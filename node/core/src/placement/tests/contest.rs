@@ -1,6 +1,6 @@
 //! A new configuration moves a group only when the holder and its rival have both checked it.
 
-use leasehold_model::{Revision, Ways};
+use leasehold_model::{Connectivity, Revision};
 
 use super::super::contest::CHECKED_WITHIN;
 use super::*;
@@ -66,10 +66,10 @@ fn a_rival_that_stays_better_gets_it_though_changes_go_on() {
     checks_services(&mut world, 1, true);
     assert_eq!(world.decisions(), []);
     world.revision = Revision(3);
-    world.report(2).ways = Some(Ways { revision: Revision(1), ..Ways::default() });
+    world.report(2).ways = Some(Connectivity { revision: Revision(1), ..Connectivity::default() });
     checks_services(&mut world, 2, false);
     assert_eq!(world.decisions(), [], "it has not checked its routes");
-    world.report(2).ways = Some(Ways { revision: Revision(2), ..Ways::default() });
+    world.report(2).ways = Some(Connectivity { revision: Revision(2), ..Connectivity::default() });
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
 

@@ -1,17 +1,19 @@
 //! Who lacks a way to clients that others have does not hold; where all lack it, nothing changes.
 
-use leasehold_model::{Hearing, Lack, Network, Revision, Ways};
+use leasehold_model::{Connectivity, ConnectivityFault, HelloResults, Network, Revision};
 
 use super::*;
 
-fn ways(world: &mut World, node: u64) -> &mut Ways {
+fn ways(world: &mut World, node: u64) -> &mut Connectivity {
     world.report(node).ways.get_or_insert_default()
 }
 
 /// This one hears `some` on eth0, and lost `lost` there.
 fn hears(world: &mut World, node: u64, some: &[u64], lost: &[u64]) {
     let [directors, lost] = [some, lost].map(|all| all.iter().copied().map(NodeId).collect());
-    ways(world, node).hearing.insert("eth0".to_owned(), Hearing { directors, lost, never: false });
+    ways(world, node)
+        .hearing
+        .insert("eth0".to_owned(), HelloResults { directors, lost, never: false });
 }
 
 /// Three directors, the first of which holds the instance and is cut off from the others.
@@ -27,7 +29,7 @@ fn cut() -> World {
 fn lacks(world: &mut World, node: u64, cut_off: bool) {
     let network = Network::of([10, 0, 0, 1].into(), 24);
     let why = "no route to 10.0.0.0".to_owned();
-    let lack = Lack::new("eth0", network, cut_off, why);
+    let lack = ConnectivityFault::new("eth0", network, cut_off, why);
     ways(world, node).lacks = vec![lack];
 }
 
@@ -87,7 +89,7 @@ fn a_director_that_never_heard_the_others_holds_where_nobody_does_better() {
     let mut world = cut();
     ways(&mut world, 1)
         .hearing
-        .insert("eth0".to_owned(), Hearing { never: true, ..Hearing::default() });
+        .insert("eth0".to_owned(), HelloResults { never: true, ..HelloResults::default() });
     hears(&mut world, 2, &[3], &[]);
     hears(&mut world, 3, &[2], &[]);
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
@@ -102,7 +104,7 @@ fn a_lack_of_all_directors_hides_no_lack_of_one() {
     world.held_by(1);
     lacks(&mut world, 1, false);
     lacks(&mut world, 2, false);
-    let filtered = Lack { firewall: true, ..ways(&mut world, 1).lacks[0].clone() };
+    let filtered = ConnectivityFault { firewall: true, ..ways(&mut world, 1).lacks[0].clone() };
     ways(&mut world, 1).lacks.push(filtered.clone());
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
     ways(&mut world, 2).lacks.push(filtered);
@@ -221,9 +223,11 @@ fn a_pin_ends_by_a_new_lack_of_its_own_director_alone() {
     assert_eq!(world.place(), Placement::default());
     let lack = ways(&mut world, 2).lacks.remove(0);
     assert_eq!(world.place(), Placement::default(), "another got better");
-    ways(&mut world, 1).lacks.push(Lack { interface: "eth7".to_owned(), ..lack.clone() });
+    ways(&mut world, 1)
+        .lacks
+        .push(ConnectivityFault { interface: "eth7".to_owned(), ..lack.clone() });
     assert_eq!(world.place(), Placement::default(), "the instance does not use that link");
-    ways(&mut world, 1).lacks.push(Lack { firewall: true, ..lack });
+    ways(&mut world, 1).lacks.push(ConnectivityFault { firewall: true, ..lack });
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
 

@@ -16,7 +16,7 @@ use super::bench::{LONG, Sink, lines_of, news, next, open_folder, user};
 use super::{bench, server};
 use crate::director::notify::fifo::{BACKLOG, Fifo, Settings, States, ToPipe, Which};
 use crate::director::notify::news::{Keys, News};
-use crate::director::notify::ways::Ways;
+use crate::director::notify::sinks::Sinks;
 
 fn settings(path: &Path, script: Option<Script>) -> Settings {
     let alerts = Alerts {
@@ -198,7 +198,7 @@ async fn a_reader_that_starts_anew_hears_nothing_of_what_left_the_configuration(
     }
 }
 
-async fn follow(ways: &mut Ways, alerts: Alerts) -> Global {
+async fn follow(ways: &mut Sinks, alerts: Alerts) -> Global {
     let config = Config {
         global: Global { alerts, ..Global::default() },
         instances: [("VI_1".to_owned(), Instance::new(1, "eth0"))].into(),
@@ -232,7 +232,7 @@ async fn a_new_reader_is_told_nothing_before_the_old_one_is_gone() {
     };
     let instance =
         |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
-    let mut ways = Ways::new();
+    let mut ways = Sinks::new();
     let global = follow(&mut ways, alerts("old")).await;
     ways.tell(instance(State::Backup), &global).await;
     assert_eq!(sink.next().await, "old INSTANCE \"VI_1\" BACKUP 100");
@@ -255,7 +255,7 @@ async fn another_user_of_scripts_is_no_reason_to_tell_everything_again() {
     };
     let instance =
         |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
-    let mut ways = Ways::new();
+    let mut ways = Sinks::new();
     let global = follow(&mut ways, alerts(None)).await;
     made(&path).await;
     let mut lines = lines_of(&path);
@@ -271,7 +271,7 @@ async fn another_user_of_scripts_is_no_reason_to_tell_everything_again() {
 async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
     let folder = open_folder();
     let path = |name: &str| Some(folder.path().join(name).display().to_string());
-    let follow = async |ways: &mut Ways, vrrp: &str, lvs: &str| {
+    let follow = async |ways: &mut Sinks, vrrp: &str, lvs: &str| {
         let alerts = Alerts {
             notify_fifo: path("all"),
             vrrp_notify_fifo: path(vrrp),
@@ -288,7 +288,7 @@ async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
     let instance =
         |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
 
-    let mut ways = Ways::new();
+    let mut ways = Sinks::new();
     let global = follow(&mut ways, "both", "both").await;
     let (all, both) = (folder.path().join("all"), folder.path().join("both"));
     made(&all).await;

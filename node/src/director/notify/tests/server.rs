@@ -19,7 +19,7 @@ use crate::director::notify::mail::Mailed;
 use crate::director::notify::news::{Field, Key, Keys, Lasting, News};
 use crate::director::notify::scripts::{PARALLEL, Scripts};
 use crate::director::notify::server::{ServerChange, WAITING, server_changes};
-use crate::director::notify::ways::Ways;
+use crate::director::notify::sinks::Sinks;
 
 fn service() -> Service {
     Service::Address("192.168.1.100:80".parse().unwrap())
@@ -244,7 +244,7 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
         alerts: Alerts { script_user: Some(user().name), ..Alerts::default() },
         ..Global::default()
     };
-    let mut ways = Ways::new();
+    let mut ways = Sinks::new();
     for number in 0..u16::try_from(2 * PARALLEL).unwrap() {
         let mut one = change(number, false);
         one.event.script = Some(shell("exec tail -f /dev/null"));

@@ -1,0 +1,197 @@
+//! Whether a director could answer the clients of a VIP, before it has it.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use leasehold_model::Network;
+
+/// The route that the kernel takes to some address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RouteLookup {
+    /// The route's prefix length; 0 for the default route.
+    pub prefix: u8,
+    /// The index of the outgoing interface, if there is exactly one.
+    pub interface: Option<u32>,
+    /// Leasehold installed the route for a lease.
+    pub ours: bool,
+}
+
+/// What a director lacks to answer clients. The worst comes last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shortfall {
+    /// There is no default route: clients behind routers get no answer.
+    NoDefault,
+    /// The default route leaves by another interface, so strict `rp_filter` drops client packets.
+    Filtered,
+    /// Only the VIP itself brings a route to its network.
+    Borrowed,
+    /// Answers to the VIP's network leave by another interface.
+    Detour,
+    /// No answer leaves at all.
+    Nothing,
+}
+
+/// One director's routes to the clients of a VIP on the interface with index `index`.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientRoutes {
+    pub index: u32,
+    /// An address of the machine's own is in the VIP's network there. Should the route to that
+    /// network be missing, it is put back while the VIP is here ([`super::homes`]).
+    pub at_home: bool,
+    /// The VIP brings no subnet route of its own.
+    pub alone: bool,
+    /// The VIP is held here and nothing was missing before, so routes that came with it count.
+    pub here: bool,
+    /// The route to an address beside the VIP.
+    pub near: Option<RouteLookup>,
+    /// The route to clients behind routers.
+    pub far: Option<RouteLookup>,
+    /// `rp_filter` is strict.
+    pub strict: bool,
+}
+
+impl ClientRoutes {
+    #[must_use]
+    pub fn shortfall(&self) -> Option<Shortfall> {
+        // Ignore routes installed for a lease, which vanish with it, unless the VIP is held here.
+        let [near, far] = [self.near, self.far].map(|way| way.filter(|way| self.here || !way.ours));
+        let leaves_here = |way: RouteLookup| way.interface.is_none_or(|index| index == self.index);
+        if !self.at_home && !near.is_some_and(|way| self.here || leaves_here(way)) {
+            return Some(match near {
+                _ if !self.alone => Shortfall::Borrowed,
+                Some(_) => Shortfall::Detour,
+                None => Shortfall::Nothing,
+            });
+        }
+        match far {
+            None => Some(Shortfall::NoDefault),
+            Some(way) if self.strict && !leaves_here(way) => Some(Shortfall::Filtered),
+            Some(_) => None,
+        }
+    }
+}
+
+impl Shortfall {
+    /// What is missing for `vip` on `interface`.
+    #[must_use]
+    pub fn words(self, vip: IpAddr, interface: &str) -> String {
+        match self {
+            Self::NoDefault => {
+                let family = if vip.is_ipv4() { "IPv4" } else { "IPv6" };
+                format!("there is no default route of {family}")
+            }
+            Self::Filtered => format!(
+                "net.ipv4.conf.{interface}.rp_filter is strict, and the default route leaves by \
+                 another interface"
+            ),
+            Self::Borrowed => format!("{interface} has no address beside {vip}"),
+            Self::Detour => {
+                format!("the route to the network of {vip} does not lead to {interface}")
+            }
+            Self::Nothing => {
+                format!("{interface} has no address beside {vip}, and there is no route to clients")
+            }
+        }
+    }
+}
+
+/// An address of `network` near `vip` that is not in `taken`. `None` if none is found.
+#[must_use]
+pub fn beside(vip: IpAddr, network: Network, taken: &BTreeSet<IpAddr>) -> Option<IpAddr> {
+    /// How many addresses to try: more than any one network has VIPs.
+    const TRIED: u32 = 1 << 13;
+    let nth = |n: u32| -> IpAddr {
+        match vip {
+            IpAddr::V4(one) => Ipv4Addr::from_bits(one.to_bits() ^ n).into(),
+            IpAddr::V6(one) => Ipv6Addr::from_bits(one.to_bits() ^ u128::from(n)).into(),
+        }
+    };
+    (1..TRIED).map(nth).find(|one| network.contains(*one) && !taken.contains(one))
+}
+
+/// An address that stands for clients behind routers: no machine has it (RFC 7600, RFC 9637).
+#[must_use]
+pub fn elsewhere(v4: bool) -> IpAddr {
+    if v4 { [192, 0, 0, 8].into() } else { [0x3fff, 0, 0, 0, 0, 0, 0, 1].into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ETH0: u32 = 2;
+    const ETH1: u32 = 3;
+    const DEFAULT: Option<RouteLookup> = way(0, ETH0);
+
+    const fn way(prefix: u8, index: u32) -> Option<RouteLookup> {
+        Some(RouteLookup { prefix, interface: Some(index), ours: false })
+    }
+
+    fn ways(near: Option<RouteLookup>, far: Option<RouteLookup>) -> ClientRoutes {
+        ClientRoutes {
+            index: ETH0,
+            at_home: false,
+            alone: true,
+            here: false,
+            near,
+            far,
+            strict: false,
+        }
+    }
+
+    #[test]
+    fn what_came_with_the_vip_is_missed_elsewhere_and_no_fault_where_it_is() {
+        let brought = DEFAULT.map(|way| RouteLookup { ours: true, ..way });
+        let ways = ways(way(24, ETH1), brought);
+        assert_eq!(ways.shortfall(), Some(Shortfall::Detour));
+        assert_eq!(ClientRoutes { here: true, ..ways }.shortfall(), None);
+        let home = ClientRoutes { at_home: true, ..ways };
+        assert_eq!(home.shortfall(), Some(Shortfall::NoDefault));
+        assert_eq!(ClientRoutes { here: true, ..home }.shortfall(), None);
+    }
+
+    #[test]
+    fn an_address_in_the_network_or_a_route_to_it_is_all_that_is_needed_there() {
+        assert_eq!(ways(way(24, ETH0), DEFAULT).shortfall(), None);
+        assert_eq!(ClientRoutes { at_home: true, ..ways(None, DEFAULT) }.shortfall(), None);
+        assert_eq!(ways(DEFAULT, DEFAULT).shortfall(), None, "a VIP of another network");
+        let several = Some(RouteLookup { prefix: 0, interface: None, ours: false });
+        assert_eq!(ways(several, several).shortfall(), None);
+    }
+
+    #[test]
+    fn without_one_a_vip_brings_its_own_or_nothing() {
+        assert_eq!(ways(None, None).shortfall(), Some(Shortfall::Nothing));
+        assert_eq!(ways(way(0, ETH1), way(0, ETH1)).shortfall(), Some(Shortfall::Detour));
+        let with_network = ClientRoutes { alone: false, ..ways(None, None) };
+        assert_eq!(with_network.shortfall(), Some(Shortfall::Borrowed));
+        let laid = Some(RouteLookup { prefix: 24, interface: Some(ETH0), ours: true });
+        assert_eq!(
+            ways(laid, None).shortfall(),
+            Some(Shortfall::Nothing),
+            "it goes with the lease"
+        );
+    }
+
+    #[test]
+    fn clients_behind_routers_need_a_default_route_that_rp_filter_lets_them_use() {
+        let at_home = ClientRoutes { at_home: true, ..ways(way(24, ETH0), None) };
+        assert_eq!(at_home.shortfall(), Some(Shortfall::NoDefault));
+        let other = ClientRoutes { far: way(0, ETH1), ..at_home };
+        assert_eq!(other.shortfall(), None);
+        assert_eq!(ClientRoutes { strict: true, ..other }.shortfall(), Some(Shortfall::Filtered));
+        assert_eq!(ClientRoutes { strict: true, far: DEFAULT, ..other }.shortfall(), None);
+    }
+
+    #[test]
+    fn the_address_beside_is_nobodys_here() {
+        let taken = ["192.0.2.8", "192.0.2.9"].map(|one| one.parse().unwrap()).into();
+        let found = |vip: &str, prefix| {
+            let vip: IpAddr = vip.parse().unwrap();
+            beside(vip, Network::of(vip, prefix), &taken).map(|one| one.to_string())
+        };
+        assert_eq!(found("192.0.2.9", 24).as_deref(), Some("192.0.2.11"));
+        assert_eq!(found("192.0.2.9", 31), None);
+        assert_eq!(found("fd00::77", 64).as_deref(), Some("fd00::76"));
+    }
+}

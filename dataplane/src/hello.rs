@@ -1,0 +1,209 @@
+//! Sends greetings to other directors on a link, probes gateways and VIPs, and receives the answers.
+//!
+//! One socket carries the greetings of all interfaces, and one per address family receives the
+//! replies. Reads never block: the kernel buffers frames between polls, and socket filters keep
+//! other traffic out.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::fd::AsRawFd;
+
+use leasehold_dataplane_core::frame::{
+    Arp, ArpOperation, Hello, MARK, MARK_AT, Mac, Nd, Solicitation,
+};
+use nix::errno::Errno;
+use nix::sys::socket::{LinkAddr, MsgFlags, recvfrom, sendto};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+
+use crate::DataplaneError;
+use crate::announce::link_addresses;
+use crate::links::Link;
+
+/// Longer than what is read of any frame.
+const FRAME: usize = 128;
+
+/// The most frames read from a socket in one poll.
+const READING: usize = 1024;
+
+/// A greeting that was received.
+#[derive(Clone, Copy, Debug)]
+pub struct ReceivedHello {
+    /// The receiving interface's index.
+    pub interface: u32,
+    pub from: Mac,
+    pub greeting: Hello,
+}
+
+/// An ARP reply or a neighbour advertisement for `address`.
+#[derive(Clone, Copy, Debug)]
+pub struct Answer {
+    /// The receiving interface's index.
+    pub interface: u32,
+    pub from: Mac,
+    pub address: IpAddr,
+}
+
+#[derive(Debug)]
+pub struct HelloSocket {
+    socket: Socket,
+    /// Sockets for replies, IPv4 and IPv6, each opened at its first probe.
+    answers: [Option<Socket>; 2],
+    /// Link-layer addresses by interface name; reread when an index or MAC address changes.
+    ways: BTreeMap<String, LinkAddr>,
+}
+
+impl HelloSocket {
+    /// In the calling thread's network namespace.
+    ///
+    /// # Errors
+    /// Where the kernel gives no packet socket.
+    pub fn open() -> Result<Self, DataplaneError> {
+        let socket = open(libc::ETH_P_ARP, GREETINGS).map_err(DataplaneError::Netlink)?;
+        Ok(Self { socket, answers: [None, None], ways: BTreeMap::new() })
+    }
+
+    /// Sends a greeting on `interface`, described by `link`. Skips non-Ethernet interfaces.
+    ///
+    /// # Errors
+    /// If the frame can't be sent. A frame dropped by a full queue counts as ordinary packet loss.
+    pub fn greet(
+        &mut self,
+        interface: &str,
+        link: &Link,
+        greeting: &Hello,
+    ) -> Result<(), DataplaneError> {
+        self.send(interface, link, |mac| greeting.frame(mac))
+    }
+
+    /// Probes `target` on `interface`, described by `link`: by ARP, or by a neighbour solicitation
+    /// from `source`, the interface's link-local address. `answered` returns the replies.
+    ///
+    /// # Errors
+    /// If the probe can't be sent, or a packet socket can't be opened.
+    pub fn ask(
+        &mut self,
+        interface: &str,
+        link: &Link,
+        source: Ipv6Addr,
+        target: IpAddr,
+    ) -> Result<(), DataplaneError> {
+        let (answers, protocol, filter) = match target {
+            IpAddr::V4(_) => (&mut self.answers[0], libc::ETH_P_ARP, REPLIES),
+            IpAddr::V6(_) => (&mut self.answers[1], libc::ETH_P_IPV6, ADVERTISEMENTS),
+        };
+        if answers.is_none() {
+            *answers = Some(open(protocol, filter).map_err(DataplaneError::Netlink)?);
+        }
+        self.send(interface, link, |mac| match target {
+            IpAddr::V4(target) => Arp::request(Ipv4Addr::UNSPECIFIED, mac, target).frame(),
+            IpAddr::V6(target) => Solicitation { source, source_mac: mac, target }.frame(),
+        })
+    }
+
+    /// The answers received since the last call.
+    pub fn answered(&self) -> Vec<Answer> {
+        let mut all = Vec::new();
+        for socket in self.answers.iter().flatten() {
+            read(socket, |interface, from, frame| {
+                let replied = Arp::parse(frame).filter(|arp| arp.operation == ArpOperation::Reply);
+                let address =
+                    replied.map(|arp| arp.sender.into()).or_else(|| match Nd::parse(frame)? {
+                        Nd::Advertisement(advertisement) => Some(advertisement.target.into()),
+                        Nd::Solicitation(_) => None,
+                    });
+                all.extend(address.map(|address| Answer { interface, from, address }));
+            });
+        }
+        all
+    }
+
+    fn send(
+        &mut self,
+        interface: &str,
+        link: &Link,
+        frame: impl FnOnce(Mac) -> Vec<u8>,
+    ) -> Result<(), DataplaneError> {
+        let failed = |source| DataplaneError::Announce { interface: interface.to_owned(), source };
+        let Some(mac) = link.mac else { return Ok(()) };
+        let is = |way: &LinkAddr| {
+            u32::try_from(way.ifindex()) == Ok(link.index) && way.addr() == Some(mac.0)
+        };
+        if !self.ways.get(interface).is_some_and(is) {
+            self.ways = link_addresses().map_err(failed)?;
+        }
+        let Some(way) = self.ways.get(interface) else { return Ok(()) };
+        match sendto(self.socket.as_raw_fd(), &frame(mac), way, MsgFlags::MSG_DONTWAIT) {
+            Ok(_) | Err(Errno::EAGAIN | Errno::ENOBUFS) => Ok(()),
+            Err(error) => Err(failed(error.into())),
+        }
+    }
+
+    /// The greetings received since the last call.
+    pub fn hear(&self) -> Vec<ReceivedHello> {
+        let mut all = Vec::new();
+        read(&self.socket, |interface, from, frame| {
+            all.extend(Hello::parse(frame).map(|greeting| ReceivedHello {
+                interface,
+                from,
+                greeting,
+            }));
+        });
+        all
+    }
+}
+
+/// Passes each frame to `each`, with the receiving interface's index and the sender's address.
+fn read(socket: &Socket, mut each: impl FnMut(u32, Mac, &[u8])) {
+    let mut frame = [0; FRAME];
+    for _ in 0..READING {
+        match recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame) {
+            Ok((length, Some(from))) => {
+                if let (Ok(index), Some(mac)) = (u32::try_from(from.ifindex()), from.addr()) {
+                    each(index, Mac(mac), &frame[..length]);
+                }
+            }
+            Ok((_, None)) | Err(Errno::EINTR | Errno::ENETDOWN) => {}
+            // The queue is empty. Any other error is also treated as nothing received.
+            Err(_) => break,
+        }
+    }
+}
+
+fn open(protocol: i32, filter: &[SockFilter]) -> io::Result<Socket> {
+    let protocol = u16::try_from(protocol).unwrap_or_default().to_be();
+    let socket = Socket::new(Domain::PACKET, Type::RAW, Some(Protocol::from(i32::from(protocol))))?;
+    socket.set_nonblocking(true)?;
+    socket.attach_filter(filter)?;
+    Ok(socket)
+}
+
+/// Greetings only: a storm of other ARP does not push them out of the buffer.
+const GREETINGS: &[SockFilter] = &[word_at(MARK_AT), unless(MARK, 1), TAKEN, PASSED_OVER];
+
+/// ARP's operation is in bytes 6 and 7 of its packet.
+const REPLIES: &[SockFilter] = &[half_at(14 + 6), unless(2, 1), TAKEN, PASSED_OVER];
+
+/// IPv6 that carries ICMPv6, of type 136.
+const ADVERTISEMENTS: &[SockFilter] =
+    &[byte_at(14 + 6), unless(58, 3), byte_at(14 + 40), unless(136, 1), TAKEN, PASSED_OVER];
+
+const TAKEN: SockFilter = SockFilter::new(0x06, 0, 0, u32::MAX);
+const PASSED_OVER: SockFilter = SockFilter::new(0x06, 0, 0, 0);
+
+const fn word_at(offset: u32) -> SockFilter {
+    SockFilter::new(0x20, 0, 0, offset)
+}
+
+const fn half_at(offset: u32) -> SockFilter {
+    SockFilter::new(0x28, 0, 0, offset)
+}
+
+const fn byte_at(offset: u32) -> SockFilter {
+    SockFilter::new(0x30, 0, 0, offset)
+}
+
+/// Skips the next `skipped` instructions unless the loaded value equals `value`.
+const fn unless(value: u32, skipped: u8) -> SockFilter {
+    SockFilter::new(0x15, 0, skipped, value)
+}

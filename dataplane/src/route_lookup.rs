@@ -1,0 +1,43 @@
+//! Looks up the route that replies to clients would take. The kernel does the lookup, so all its
+//! rules and tables apply.
+
+use std::net::IpAddr;
+
+use futures::TryStreamExt;
+use leasehold_dataplane_core::plan::RouteLookup;
+use leasehold_model::Family;
+use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage};
+use rtnetlink::Handle;
+
+use crate::DataplaneError;
+use crate::route::{PROTOCOL, number};
+
+/// The route that a packet to `to` takes. Absent where none leads there.
+///
+/// # Errors
+/// Where the kernel does not say, or refuses on purpose: a blackhole, say.
+pub async fn way(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>, DataplaneError> {
+    let mut message = RouteMessage::default();
+    let header = &mut message.header;
+    header.address_family = number(Family::of(to));
+    header.destination_prefix_length = if to.is_ipv4() { 32 } else { 128 };
+    header.flags = RouteFlags::FibMatch;
+    message.attributes.push(RouteAttribute::Destination(to.into()));
+    let found: Result<Vec<_>, _> = handle.route().get(message).execute().try_collect().await;
+    let found = match found {
+        Ok(found) => found,
+        Err(rtnetlink::Error::NetlinkError(error))
+            if matches!(-error.raw_code(), libc::ENETUNREACH | libc::EHOSTUNREACH) =>
+        {
+            return Ok(None);
+        }
+        Err(source) => return Err(DataplaneError::Read { what: "way to clients", source }),
+    };
+    Ok(found.first().map(|one| RouteLookup {
+        prefix: one.header.destination_prefix_length,
+        interface: one.attributes.iter().find_map(|attribute| {
+            if let RouteAttribute::Oif(index) = attribute { Some(*index) } else { None }
+        }),
+        ours: u8::from(one.header.protocol) == PROTOCOL,
+    }))
+}

@@ -1,0 +1,324 @@
+//! The leader's part of the journal: why instances moved, how long they were silent, and which
+//! members are missing. It watches the lease protocol and takes no part in it.
+//!
+//! Both ends of a silence are read from this leader's clock, so wall clocks need not agree.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
+use leasehold_raft_core::lease::Timing;
+use leasehold_raft_core::state::{Account, EVENTS, Event, Move, News, State, What};
+
+use super::{ms, time_of_day};
+use crate::leader::{Reports, Situation};
+use crate::placement::{Bar, Director, Reach, Standing};
+
+/// After so many ttls, news of a member is repeated if the journal still lacks it.
+const REPEAT_AFTER: u32 = 5;
+
+/// The longest reason, in bytes.
+const WHY_MAX: usize = 400;
+
+#[derive(Debug)]
+pub struct EventRecorder {
+    timing: Timing,
+    state: Arc<State>,
+    term: Option<Term>,
+    news: VecDeque<News>,
+}
+
+/// What is known while this node leads.
+#[derive(Debug, Default)]
+struct Term {
+    number: u64,
+    elected: BootNanos,
+    /// When the cluster last had a leader before this one.
+    led_until: BootNanos,
+    /// Each member's last confirmed renewal, or its start.
+    heard: BTreeMap<NodeId, BootNanos>,
+    /// Each member's last confirmed renewal that had a lease in it.
+    served: BTreeMap<NodeId, BootNanos>,
+    /// The groups that nobody answers for.
+    quiet: BTreeMap<GroupId, Since>,
+    /// The moves that lack an account, by their first instance's group.
+    open: BTreeMap<GroupId, Open>,
+    /// What was last said of a member: whether it is absent, and when.
+    said: BTreeMap<NodeId, (bool, BootNanos)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Since {
+    At(BootNanos),
+    /// Resolved late, since the voters may not have answered yet.
+    BeforeTerm,
+}
+
+#[derive(Debug)]
+struct Open {
+    moved: Move,
+    seen: BootNanos,
+    since: Since,
+    /// When the new holder first renewed.
+    served: Option<BootNanos>,
+}
+
+impl EventRecorder {
+    #[must_use]
+    pub fn new(timing: Timing) -> Self {
+        Self { timing, state: Arc::default(), term: None, news: VecDeque::new() }
+    }
+
+    /// This node leads in `term`, or does not lead. The leadership often moves right after a grant,
+    /// so open moves are accounted for as if their holders had renewed now.
+    pub fn handle_leadership(
+        &mut self,
+        term: Option<u64>,
+        reports: &Reports,
+        now: BootNanos,
+        unix_ms: u64,
+    ) {
+        if term == self.term.as_ref().map(|one| one.number) {
+            return;
+        }
+        self.account(|_| true, reports, now, unix_ms);
+        self.term =
+            term.map(|number| Term { number, elected: now, led_until: now, ..Term::default() });
+    }
+
+    /// Some voter has had no leader since `led_until`.
+    pub fn handle_takeover(&mut self, term: u64, led_until: BootNanos) {
+        if let Some(own) = self.term.as_mut().filter(|own| own.number == term) {
+            own.led_until = led_until;
+        }
+    }
+
+    pub fn handle_applied(&mut self, state: &Arc<State>, now: BootNanos) {
+        let before = std::mem::replace(&mut self.state, state.clone());
+        self.timing = state.longest_timing(self.timing);
+        let Some(term) = &mut self.term else { return };
+        // A daemon's start is in the log a moment before its first renewal.
+        for (node, member) in &state.members {
+            if before.members.get(node).is_some_and(|was| was.incarnation < member.incarnation) {
+                term.heard.insert(*node, now);
+            }
+        }
+        if Arc::ptr_eq(&before.journal, &state.journal) || state.format_read() < EVENTS {
+            return;
+        }
+        let new = state.journal.moves().take_while(|(_, moved)| moved.epoch.0 > before.applied);
+        for (event, moved) in new.collect::<Vec<_>>().into_iter().rev() {
+            let mut groups = groups(state, moved).peekable();
+            let Some(&first) = groups.peek() else { continue };
+            let since = match (&moved.from, before.leases.get(&first)) {
+                (Some(from), _) => term.last_served(state.node_named(from).map(|one| one.0)),
+                (None, Some(free)) => {
+                    let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
+                    Since::At(now.before(Duration::from_millis(free_ms)))
+                }
+                (None, None) => Since::At(now),
+            };
+            for group in groups {
+                term.quiet.entry(group).or_insert(since);
+            }
+            let open =
+                Open { moved: moved.clone(), seen: now, since: term.quiet[&first], served: None };
+            term.open.insert(first, open);
+        }
+        term.quiet.retain(|group, _| state.leases.contains_key(group));
+        term.open.retain(|group, _| state.leases.contains_key(group));
+    }
+
+    /// `from` has stopped answering for these leases.
+    pub fn handle_release(&mut self, from: NodeId, leases: &[(GroupId, Epoch)], now: BootNanos) {
+        let Some(term) = self.term.as_mut().filter(|_| self.state.format_read() >= EVENTS) else {
+            return;
+        };
+        // A release that comes late, as after an election, does not say when the silence began.
+        let since = match term.last_served(Some(from)) {
+            Since::At(served) if now.since(served) < self.timing.ttl => Since::At(now),
+            earlier @ (Since::At(_) | Since::BeforeTerm) => earlier,
+        };
+        for (group, _) in leases.iter().filter(|one| self.state.is_held(one.0, one.1, from)) {
+            term.quiet.entry(*group).or_insert(since);
+        }
+    }
+
+    /// A guard has ended its daemon.
+    pub fn handle_died(
+        &mut self,
+        node: NodeId,
+        leases: &[(GroupId, Epoch)],
+        now: BootNanos,
+        unix_ms: u64,
+    ) {
+        self.handle_release(node, leases, now);
+        self.say(node, true, now, unix_ms);
+    }
+
+    /// A quorum has confirmed a renewal by `from`, of which these leases are good.
+    pub fn handle_confirmed(&mut self, from: NodeId, good: &[(GroupId, Epoch)], now: BootNanos) {
+        let Some(term) = &mut self.term else { return };
+        term.heard.insert(from, now);
+        if !good.is_empty() {
+            term.served.insert(from, now);
+        }
+        if term.open.is_empty() {
+            return;
+        }
+        for (group, epoch) in good {
+            let open = term.open.get_mut(group);
+            if let Some(open) = open.filter(|one| one.moved.epoch == *epoch && one.served.is_none())
+            {
+                open.served = Some(now);
+                for group in groups(&self.state, &open.moved) {
+                    term.quiet.remove(&group);
+                }
+            }
+        }
+    }
+
+    /// The leader has nothing more urgent to do.
+    pub fn handle_idle(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
+        // A holder that gives up sends its reason with its next renewal.
+        let patience = self.timing.renew_interval * 2;
+        let is_due = |open: &Open| {
+            (open.served.is_some() || open.moved.to.is_none())
+                && (open.moved.cause != Cause::Unserviceable || now.since(open.seen) >= patience)
+        };
+        self.account(is_due, reports, now, unix_ms);
+        self.call_roll(reports, now, unix_ms);
+    }
+
+    pub fn poll_news(&mut self) -> Option<News> {
+        self.news.pop_front()
+    }
+
+    fn account(
+        &mut self,
+        is_due: impl Fn(&Open) -> bool,
+        reports: &Reports,
+        now: BootNanos,
+        unix_ms: u64,
+    ) {
+        let Some(term) = &mut self.term else { return };
+        let due: Vec<_> = term.open.extract_if(.., |_, open| is_due(open)).collect();
+        // Standings take a pass over all groups, which most causes don't need.
+        let (mut directors, mut slots) = (Vec::new(), Vec::new());
+        if due.iter().any(|(_, open)| has_standing(open.moved.cause)) {
+            let situation = Situation::new(&self.state, reports, |_, _| false);
+            (directors, slots) = (situation.directors(), situation.slots());
+        }
+        let reach = Reach::of(&directors, &slots);
+        for (group, Open { mut moved, since, served, .. }) in due {
+            let since = term.resolve(since);
+            let why = match &moved.from {
+                Some(from) if moved.cause == Cause::Expired => {
+                    let at = time_of_day(unix_ms.saturating_sub(ms(now.since(since))));
+                    Some(format!("{from} was last heard at {at}"))
+                }
+                Some(_) if has_standing(moved.cause) => {
+                    let slot = slots.iter().find(|one| one.group == group);
+                    slot.and_then(|slot| unfitness(&moved, &directors, &reach.standings(slot)))
+                }
+                Some(_) | None => None,
+            };
+            let why = why.map(|why| why[..why.floor_char_boundary(WHY_MAX)].to_owned());
+            let ends_silence = moved.to.is_some() && moved.cause != Cause::Created;
+            let silent_ms = ends_silence.then(|| ms(served.unwrap_or(now).since(since)));
+            let account = Account { why, silent_ms };
+            if account != Account::default() {
+                let instance = moved.instances.swap_remove(0);
+                self.news.push_back(News::Account { epoch: moved.epoch, instance, account });
+            }
+        }
+    }
+
+    /// A member is missed only if a quorum has confirmed this leader a ttl after it was last heard:
+    /// a leader that is cut off hears nobody.
+    fn call_roll(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
+        let state = self.state.clone();
+        for (node, member) in state.members.iter().filter(|(_, one)| one.incarnation > 0) {
+            let Some(term) = &mut self.term else { return };
+            let is_absent = state.journal.absent.contains_key(&member.name);
+            // Once the journal has it, the same news may be needed again at once.
+            if term.said.get(node).is_some_and(|(said, _)| *said == is_absent) {
+                term.said.remove(node);
+            }
+            let Some(confirmed) = term.heard.values().max() else { return };
+            let heard = term.heard.get(node).copied();
+            let is_overdue = confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl;
+            let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
+            match (reports.get(*node), is_absent) {
+                (None, false) if is_overdue => {
+                    let ago = now.since(heard.unwrap_or(term.led_until));
+                    self.say(*node, true, now, unix_ms.saturating_sub(ms(ago)));
+                }
+                (Some(report), true) if !report.eligibility.stopping && is_fresh => {
+                    self.say(*node, false, now, unix_ms);
+                }
+                (None | Some(_), true | false) => {}
+            }
+        }
+    }
+
+    fn say(&mut self, node: NodeId, is_absent: bool, now: BootNanos, at_unix_ms: u64) {
+        let Some(term) = self.term.as_mut().filter(|_| self.state.format_read() >= EVENTS) else {
+            return;
+        };
+        let is_recent = |at| now.since(at) < self.timing.ttl * REPEAT_AFTER;
+        if term.said.get(&node).is_some_and(|(said, at)| *said == is_absent && is_recent(*at)) {
+            return;
+        }
+        term.said.insert(node, (is_absent, now));
+        let node = self.state.name_of(node);
+        let what = match is_absent {
+            true => What::MemberLost { node, stopped: false },
+            false => What::MemberBack { node },
+        };
+        self.news.push_back(News::Event(Event::new(at_unix_ms, what)));
+    }
+}
+
+impl Term {
+    fn last_served(&self, node: Option<NodeId>) -> Since {
+        node.and_then(|node| self.served.get(&node)).map_or(Since::BeforeTerm, |at| Since::At(*at))
+    }
+
+    fn resolve(&self, since: Since) -> BootNanos {
+        match since {
+            Since::At(at) => at,
+            Since::BeforeTerm => self.led_until,
+        }
+    }
+}
+
+fn groups<'a>(state: &'a State, moved: &'a Move) -> impl Iterator<Item = GroupId> + 'a {
+    moved.instances.iter().filter_map(|name| state.groups.get(name).copied())
+}
+
+/// Whether the old holder's standing tells more than the cause does.
+fn has_standing(cause: Cause) -> bool {
+    matches!(cause, Cause::Preempted | Cause::Unserviceable | Cause::Yielded)
+}
+
+/// What made the old holder less fit than the new one.
+fn unfitness(moved: &Move, directors: &[Director<'_>], standings: &[Standing]) -> Option<String> {
+    let of = |name: &Option<String>| {
+        let index = directors.iter().position(|one| Some(one.name) == name.as_deref())?;
+        Some((directors[index].name, &standings[index]))
+    };
+    let (from, Standing { bars, impaired, effective, delta, remark, .. }) = of(&moved.from)?;
+    if let Some(why) = bars.first().map(Bar::to_string).or_else(|| impaired.clone()) {
+        return Some(format!("{from}: {why}"));
+    }
+    let (to, rival) = of(&moved.to).filter(|_| moved.cause == Cause::Preempted)?;
+    let tracked = match (delta, remark) {
+        (0, None) => String::new(),
+        (0, Some(remark)) => format!(" ({remark})"),
+        (_, None) => format!(" ({delta:+} by tracking)"),
+        (_, Some(remark)) => format!(" ({delta:+}: {remark})"),
+    };
+    Some(format!("{from} has priority {effective}{tracked}, {to} has {}", rival.effective))
+}

@@ -1,0 +1,83 @@
+//! Lets TLS handshakes proceed one step at a time, after whatever else is ready to run.
+//!
+//! Handshakes share Raft's runtime, and a step costs about a millisecond. If hundreds of clients
+//! connected at once, heartbeats would queue behind them for longer than an election takes.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::sync::Mutex;
+use tokio::task::{JoinSet, yield_now};
+
+/// The queue that all handshakes share. Each address has one place in it at a time, so a crowd from
+/// one machine does not hold up a member or its guard.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HandshakeQueue {
+    all: Arc<Mutex<()>>,
+    by_address: Arc<Mutex<HashMap<IpAddr, Arc<Mutex<()>>>>>,
+}
+
+impl HandshakeQueue {
+    async fn wait(self, from: IpAddr) {
+        let own = {
+            let mut queues = self.by_address.lock().await;
+            queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+            queues.entry(from).or_default().clone()
+        };
+        let _first = (own.lock().await, self.all.lock().await);
+        // Tokio resumes this after it has run other tasks and polled sockets and timers.
+        yield_now().await;
+    }
+}
+
+/// One connection's place in the queue. A task waits there, so a connection that is no longer polled
+/// holds nobody up.
+#[derive(Default)]
+pub(super) struct HandshakeStep(JoinSet<()>);
+
+impl HandshakeStep {
+    /// Ready when the connection may take one step. The call after that queues again.
+    pub(super) fn poll(
+        &mut self,
+        turns: &HandshakeQueue,
+        from: IpAddr,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        if self.0.is_empty() {
+            self.0.spawn(turns.clone().wait(from));
+        }
+        ready!(self.0.poll_join_next(cx));
+        Poll::Ready(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn other_tasks_and_other_addresses_run_between_the_steps_of_a_crowd() {
+        let (turns, mut crowd) = (HandshakeQueue::default(), JoinSet::new());
+        for _ in 0..200 {
+            let (turns, mut turn) = (turns.clone(), HandshakeStep::default());
+            crowd.spawn(poll_fn(move |cx| turn.poll(&turns, [192, 0, 2, 1].into(), cx)));
+        }
+        // Time for all of them to queue.
+        for _ in 0..20 {
+            yield_now().await;
+        }
+        let mut guard = HandshakeStep::default();
+        poll_fn(|cx| guard.poll(&turns, [192, 0, 2, 2].into(), cx)).await;
+        while crowd.try_join_next().is_some() {}
+        assert!(crowd.len() > 100, "{} of the crowd are left", crowd.len());
+        while !crowd.is_empty() {
+            yield_now().await;
+            let steps = std::iter::from_fn(|| crowd.try_join_next()).count();
+            assert!(steps <= 5, "{steps} steps in a row");
+        }
+    }
+}

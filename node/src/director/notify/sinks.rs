@@ -1,0 +1,243 @@
+//! Routes each event to the configured scripts, pipes, mail and webhooks.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{Alerts, Config, Global};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::JoinSet;
+
+use super::fifo::{self, Fifo, States, ToPipe, Which};
+use super::mail::{self, Mail, Mailed};
+use super::news::{Field, Key, Keys, Lasting, News};
+use super::queue::Queue;
+use super::scripts::{PARALLEL, Scripts};
+use super::webhook;
+
+/// After this a script is killed, and the next one of the same subject begins.
+const SCRIPT_WITHIN: Duration = Duration::from_secs(30);
+
+/// From the start of one script to that of the next. Real servers go by the thousand.
+const LVS_APART: Duration = Duration::from_millis(5);
+
+/// Limits concurrent script starts for each field separately, so that instances' scripts still
+/// start when all those of real servers hang on a file server.
+static VRRP_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
+static LVS_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
+
+/// The most queued mails or posts per field; the oldest is dropped.
+const WAITING: usize = 256;
+
+pub(super) struct Sinks {
+    vrrp: Apart,
+    lvs: Apart,
+    states: States,
+    pipes: BTreeMap<Which, Pipe>,
+    /// Pipes that were told to leave, by their paths.
+    leaving: BTreeMap<String, oneshot::Receiver<Infallible>>,
+    tasks: JoinSet<()>,
+}
+
+/// The queues and state of one field.
+struct Apart {
+    scripts: Scripts,
+    mails: Arc<Queue<Mail>>,
+    mailed: Mailed,
+    /// During a silence: the latest news of each subject, to be mailed afterwards.
+    held: Option<BTreeMap<Key, Arc<News>>>,
+    webhooks: BTreeMap<String, Arc<Queue<Arc<News>>>>,
+}
+
+/// A pipe as it is now.
+struct Pipe {
+    settings: fifo::Settings,
+    tell: mpsc::Sender<ToPipe>,
+    /// Resolves when all of it is gone.
+    gone: oneshot::Receiver<Infallible>,
+}
+
+impl Sinks {
+    pub(super) fn new() -> Self {
+        let mut tasks = JoinSet::new();
+        Self {
+            vrrp: Apart::new(Duration::ZERO, &VRRP_STARTING, &mut tasks),
+            lvs: Apart::new(LVS_APART, &LVS_STARTING, &mut tasks),
+            states: States::default(),
+            pipes: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            tasks,
+        }
+    }
+
+    /// Waits for something that was begun to end. Never returns while nothing is under way.
+    pub(super) async fn turn(&mut self) {
+        tokio::select! {
+            () = self.vrrp.scripts.turn() => {}
+            () = self.lvs.scripts.turn() => {}
+            Some(_) = self.tasks.join_next() => {}
+        }
+    }
+
+    pub(super) async fn tell(&mut self, news: News, global: &Global) {
+        let news = Arc::new(news);
+        let apart = match news.key.field() {
+            Field::Vrrp => &mut self.vrrp,
+            Field::Lvs => &mut self.lvs,
+        };
+        apart.tell(&news, global);
+        self.states.handle_news(&news);
+        for (which, pipe) in &self.pipes {
+            if which.takes(&news.key) {
+                // It always takes them in, whatever the pipe does: it keeps a backlog.
+                let _ = pipe.tell.send(ToPipe::News(news.clone())).await;
+            }
+        }
+    }
+
+    /// During a silence mail waits. Scripts, pipes and webhooks go on, since they may move
+    /// addresses or fence a machine.
+    pub(super) fn set_silenced(&mut self, is_silenced: bool, global: &Global) {
+        for apart in [&mut self.vrrp, &mut self.lvs] {
+            if is_silenced {
+                apart.held.get_or_insert_default();
+            } else if let Some(held) = apart.held.take() {
+                held.values().for_each(|news| apart.mail(news, global));
+            }
+        }
+    }
+
+    /// Reconciles the notification targets with the configuration, and forgets removed subjects.
+    pub(super) async fn follow(&mut self, config: &Arc<Config>, before: &Config) {
+        let (alerts, keys) = (&config.global.alerts, Arc::new(Keys::new(config, before)));
+        self.states.retain(&keys);
+        self.vrrp.follow(alerts, &keys, &mut self.tasks);
+        self.lvs.follow(alerts, &keys, &mut self.tasks);
+        self.follow_pipes(alerts).await;
+        for pipe in self.pipes.values() {
+            let _ = pipe.tell.send(ToPipe::Keys(keys.clone())).await;
+        }
+    }
+
+    async fn follow_pipes(&mut self, alerts: &Alerts) {
+        // A path must not have two readers, and another setting may name it from now on: so a new
+        // pipe waits until the old one is gone.
+        self.leaving.retain(|_, gone| gone.try_recv() == Err(TryRecvError::Empty));
+        for (which, mut pipe) in std::mem::take(&mut self.pipes) {
+            let settings = fifo::Settings::new(which, alerts);
+            match settings {
+                Some(settings) if settings == pipe.settings => {}
+                Some(settings) if pipe.settings.goes_on_as(&settings) => {
+                    pipe.settings = settings.clone();
+                    let _ = pipe.tell.send(ToPipe::Settings(settings)).await;
+                }
+                Some(_) | None => {
+                    let _ = pipe.tell.send(ToPipe::Leave).await;
+                    self.leaving.insert(pipe.settings.path().to_owned(), pipe.gone);
+                    continue;
+                }
+            }
+            self.pipes.insert(which, pipe);
+        }
+        for which in Which::EVERY {
+            let Some(settings) = fifo::Settings::new(which, alerts) else { continue };
+            if self.pipes.contains_key(&which) {
+                continue;
+            }
+            let (tell, told) = mpsc::channel(WAITING);
+            let (going, gone) = oneshot::channel();
+            let before = self.leaving.remove(settings.path());
+            let fifo = Fifo::new(settings.clone(), self.states.of(which), before, going);
+            self.tasks.spawn(fifo.run(told));
+            self.pipes.insert(which, Pipe { settings, tell, gone });
+        }
+    }
+
+    /// Waits until all notifications are delivered.
+    pub(super) async fn finish(&mut self) {
+        self.pipes.clear();
+        self.vrrp.close();
+        self.lvs.close();
+        tokio::join!(self.vrrp.scripts.finish(), self.lvs.scripts.finish());
+        while self.tasks.join_next().await.is_some() {}
+    }
+}
+
+impl Apart {
+    fn new(scripts_apart: Duration, starting: &'static Semaphore, tasks: &mut JoinSet<()>) -> Self {
+        let mails = Queue::new("mail", WAITING);
+        tasks.spawn(mail::run(mails.clone()));
+        Self {
+            scripts: Scripts::new(SCRIPT_WITHIN, scripts_apart, starting),
+            mails,
+            mailed: Mailed::default(),
+            held: None,
+            webhooks: BTreeMap::new(),
+        }
+    }
+
+    fn tell(&mut self, news: &Arc<News>, global: &Global) {
+        self.scripts.handle_news(news, &global.alerts);
+        let mut post = news.clone();
+        match &mut self.held {
+            None => self.mail(news, global),
+            Some(held) => {
+                hold(held, news);
+                if !self.webhooks.is_empty() {
+                    post = Arc::new(news.silenced());
+                }
+            }
+        }
+        for queue in self.webhooks.values() {
+            queue.push(post.clone());
+        }
+    }
+
+    fn mail(&mut self, news: &News, global: &Global) {
+        if let Some(mail) = self.mailed.compose(news, global) {
+            self.mails.push(mail);
+        }
+    }
+
+    fn follow(&mut self, alerts: &Alerts, keys: &Arc<Keys>, tasks: &mut JoinSet<()>) {
+        self.mailed.retain(keys);
+        self.webhooks.retain(|url, queue| {
+            let stays = alerts.webhook.contains(url);
+            if !stays {
+                queue.close();
+            }
+            stays
+        });
+        for url in &alerts.webhook {
+            if self.webhooks.contains_key(url) {
+                continue;
+            }
+            let queue = Queue::new("webhook", WAITING);
+            tasks.spawn(webhook::run(url.clone(), queue.clone()));
+            self.webhooks.insert(url.clone(), queue);
+        }
+    }
+
+    fn close(&mut self) {
+        self.mails.close();
+        for queue in self.webhooks.values() {
+            queue.close();
+        }
+    }
+}
+
+/// Keeps what will still be news when the silence is over.
+fn hold(held: &mut BTreeMap<Key, Arc<News>>, news: &Arc<News>) {
+    if news.lasting == Lasting::Moment {
+        return;
+    }
+    let earlier = held.remove(&news.key);
+    // A real server is up or down, so its second change undoes the first.
+    let is_undone =
+        news.key.field() == Field::Lvs && earlier.is_some_and(|one| one.state != news.state);
+    if news.lasting == Lasting::State && !is_undone {
+        held.insert(news.key.clone(), news.clone());
+    }
+}

@@ -1,0 +1,73 @@
+//! A director's report on whether it can reach the clients of the VIPs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Network, NodeId, Revision};
+
+/// One director's connectivity. The leader compares the reports: a problem counts against a
+/// director only if other directors do not have it too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Connectivity {
+    /// The director has just started and has not examined its routes yet.
+    #[serde(default)]
+    pub looking: bool,
+    /// The report reflects this revision of the configuration, or a later one.
+    #[serde(default)]
+    pub revision: Revision,
+    #[serde(default)]
+    pub lacks: Vec<ConnectivityFault>,
+    /// By interface; only those on which the director has listened long enough.
+    #[serde(default)]
+    pub hearing: BTreeMap<String, HelloResults>,
+}
+
+/// A missing address or route, or a firewall rule, that keeps a director from answering the clients
+/// of the VIPs in one network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectivityFault {
+    /// The interface and network of the affected VIPs.
+    pub interface: String,
+    pub network: Network,
+    /// The problem affects all clients, not just some.
+    pub cut_off: bool,
+    /// The cause is the firewall, not routing. The leader compares the two kinds separately.
+    #[serde(default)]
+    pub firewall: bool,
+    /// The revision under which the problem was first seen.
+    #[serde(default)]
+    pub since: Revision,
+    /// What is missing.
+    pub why: String,
+}
+
+impl ConnectivityFault {
+    /// A lack of an address or a route.
+    #[must_use]
+    pub fn new(interface: &str, network: Network, cut_off: bool, why: String) -> Self {
+        let (interface, since) = (interface.to_owned(), Revision::default());
+        Self { interface, network, cut_off, firewall: false, since, why }
+    }
+
+    /// Whether both describe the same problem. Interface names may differ between directors.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        (self.network, self.firewall) == (other.network, other.firewall)
+    }
+}
+
+/// The directors that this one hears on a link with VIPs. Directors send each other greetings
+/// there, so silence indicates a fault even on an idle network. A director in neither set was never
+/// heard, or has only just fallen silent or returned.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HelloResults {
+    /// The directors whose greetings arrive.
+    pub directors: BTreeSet<NodeId>,
+    /// The directors whose greetings have stopped.
+    #[serde(default)]
+    pub lost: BTreeSet<NodeId>,
+    /// No greeting has ever arrived on this link.
+    #[serde(default)]
+    pub never: bool,
+}

@@ -1,0 +1,112 @@
+//! Expands a virtual server into kernel services, and finds the instance that each belongs to.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::config::Config;
+use crate::virtual_server::{Family, Fwmark, GroupEntry, Service, VirtualServer};
+
+/// What the kernel matches a service's packets by: a destination or a firewall mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ServiceMatch {
+    Address { address: IpAddr, port: u16 },
+    Fwmark { mark: u32, family: Family },
+}
+
+/// An index from each VIP to its instance, the VIP's "home".
+#[derive(Clone, Debug)]
+pub struct VipIndex<'a> {
+    config: &'a Config,
+    by_address: BTreeMap<IpAddr, &'a str>,
+}
+
+impl Config {
+    /// Every entrance of a virtual server: one, or those of its group.
+    #[must_use]
+    pub fn entrances(&self, server: &VirtualServer) -> Vec<ServiceMatch> {
+        let fwmark = |one: Fwmark| ServiceMatch::Fwmark { mark: one.mark, family: one.family };
+        match &server.service {
+            Service::Address(one) => {
+                vec![ServiceMatch::Address { address: one.ip(), port: one.port() }]
+            }
+            Service::Fwmark(one) => vec![fwmark(*one)],
+            Service::Group(name) => {
+                let entries = self.groups.get(name).map_or(&[][..], |group| &group.entries);
+                let all = entries.iter().flat_map(|entry| match entry {
+                    GroupEntry::Fwmark(one) => vec![fwmark(*one)],
+                    GroupEntry::Range { first, last, port } => addresses(*first, *last)
+                        .map(|address| ServiceMatch::Address { address, port: *port })
+                        .collect(),
+                });
+                all.collect()
+            }
+        }
+    }
+
+    /// Builds the index from VIPs to instances.
+    #[must_use]
+    pub fn homes(&self) -> VipIndex<'_> {
+        let vips = self
+            .instances
+            .iter()
+            .flat_map(|(name, one)| one.vips().map(move |vip| (vip.address, name.as_str())));
+        VipIndex { config: self, by_address: vips.collect() }
+    }
+}
+
+impl<'a> VipIndex<'a> {
+    /// The instance that has this address.
+    #[must_use]
+    pub fn of(&self, address: IpAddr) -> Option<&'a str> {
+        self.by_address.get(&address).copied()
+    }
+
+    /// Every entrance of a virtual server, and the instance whose holder serves it.
+    #[must_use]
+    pub fn of_server(&self, server: &VirtualServer) -> Vec<(ServiceMatch, Option<&'a str>)> {
+        let entrances = self.config.entrances(server);
+        let homes = self.of_entrances(server, &entrances);
+        entrances.into_iter().zip(homes).collect()
+    }
+
+    /// The instance whose holder serves each of the `entrances`: the server's `instance` setting,
+    /// or else the instance that has the address, or else the only instance.
+    #[must_use]
+    pub fn of_entrances(
+        &self,
+        server: &VirtualServer,
+        entrances: &[ServiceMatch],
+    ) -> Vec<Option<&'a str>> {
+        let config = self.config;
+        let named = server.instance.as_deref();
+        let named = named.and_then(|name| config.instances.get_key_value(name));
+        let at_home = |at: &ServiceMatch| match at {
+            ServiceMatch::Address { address, .. } => self.of(*address),
+            ServiceMatch::Fwmark { .. } => None,
+        };
+        // A group's firewall marks go with the instance of its first VIP.
+        let of_group = entrances.iter().find_map(at_home);
+        let only = match config.instances.len() {
+            1 => config.instances.keys().next().map(String::as_str),
+            _ => None,
+        };
+        let home = |at: &ServiceMatch| match at {
+            ServiceMatch::Address { address, .. } => self.of(*address),
+            ServiceMatch::Fwmark { .. } => of_group,
+        };
+        let named = named.map(|(name, _)| name.as_str());
+        entrances.iter().map(|at| named.or_else(|| home(at)).or(only)).collect()
+    }
+}
+
+/// The addresses from `first` to `last` inclusive; empty if their families differ.
+fn addresses(first: IpAddr, last: IpAddr) -> impl Iterator<Item = IpAddr> {
+    let (v4, v6) = match (first, last) {
+        (IpAddr::V4(first), IpAddr::V4(last)) => (Some(first.to_bits()..=last.to_bits()), None),
+        (IpAddr::V6(first), IpAddr::V6(last)) => (None, Some(first.to_bits()..=last.to_bits())),
+        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => (None, None),
+    };
+    let v4 = v4.into_iter().flatten().map(|bits| IpAddr::V4(Ipv4Addr::from_bits(bits)));
+    let v6 = v6.into_iter().flatten().map(|bits| IpAddr::V6(Ipv6Addr::from_bits(bits)));
+    v4.chain(v6)
+}

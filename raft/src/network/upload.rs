@@ -1,0 +1,185 @@
+//! Sends a large message without filling the link's queue.
+//!
+//! TCP sends as fast as it can until packets are dropped, so on a narrow link a megabyte delays
+//! every heartbeat by the whole queue. A large message is therefore compressed and uploaded as a
+//! *parcel*, one piece per round trip, and pieces shrink when round trips grow. The call that needs
+//! the message then names the parcel. An interrupted upload resumes where it stopped.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use leasehold_proto::peer::Piece;
+use leasehold_proto::peer::raft_client::RaftClient;
+use miniz_oxide::deflate::compress_to_vec_zlib;
+use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use super::Transport;
+use crate::blocking::blocking;
+
+/// The most bytes of a parcel, compressed or not.
+const LIMIT: usize = 1 << 30;
+/// A parcel that nobody continues or collects for this long is dropped when another arrives.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+/// The fastest level of deflate. It shrinks a configuration to about a tenth.
+const LEVEL: u8 = 1;
+/// What fits into one packet.
+const SMALLEST_PIECE: usize = 1200;
+const LARGEST_PIECE: usize = 1 << 20;
+/// A message without a parcel takes at most half a heartbeat interval at 5 Mbit/s.
+const BYTES_PER_MS: usize = 320;
+
+/// How many bytes may be on their way to one peer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pace {
+    heartbeat: Duration,
+    /// The size of the next piece.
+    piece: usize,
+    /// The shortest round trip so far, which is that of an empty queue.
+    fastest: Duration,
+}
+
+impl Pace {
+    pub(crate) fn new(heartbeat: Duration) -> Self {
+        let pace = Self { heartbeat, piece: 0, fastest: Duration::MAX };
+        Self { piece: (pace.unpaced() / 8).max(SMALLEST_PIECE), ..pace }
+    }
+
+    /// A message up to this size needs no parcel.
+    pub(crate) fn unpaced(&self) -> usize {
+        let ms = usize::try_from(self.heartbeat.as_millis()).unwrap_or(usize::MAX);
+        ms.saturating_mul(BYTES_PER_MS).clamp(SMALLEST_PIECE, LARGEST_PIECE)
+    }
+
+    fn handle_round_trip(&mut self, took: Duration) {
+        self.fastest = self.fastest.min(took);
+        let queued = took - self.fastest > self.heartbeat / 4;
+        // A shaper lets the first burst through, so growth slows down before pieces become large.
+        let growth = if self.piece < self.unpaced() / 2 { self.piece } else { self.piece / 8 };
+        let next = if queued { self.piece / 2 } else { self.piece + growth };
+        self.piece = next.clamp(SMALLEST_PIECE, LARGEST_PIECE);
+    }
+}
+
+/// A compressed message, named by its hash so that a second attempt continues the first.
+pub(crate) struct ChunkedUpload {
+    id: u64,
+    bytes: Vec<u8>,
+}
+
+impl ChunkedUpload {
+    /// Returns `message` too, for a peer that takes no parcels. Equal messages that are under way
+    /// at the same time need different `salt`.
+    pub(crate) async fn of(message: Vec<u8>, salt: u64) -> Result<(Self, Vec<u8>), Status> {
+        let pack = move || {
+            let bytes = compress_to_vec_zlib(&message, LEVEL);
+            let hash = Sha256::digest(&bytes);
+            let id = u64::from_le_bytes(std::array::from_fn(|index| hash[index])) ^ salt;
+            Ok((Self { id, bytes }, message))
+        };
+        Ok(blocking(pack).await?)
+    }
+
+    /// Returns the parcel's id once the peer has all of it, or `None` if the peer runs a version
+    /// without parcels. Each piece may take `limit`.
+    pub(crate) async fn upload(
+        &self,
+        way: Transport,
+        mut pace: Pace,
+        limit: Duration,
+    ) -> Result<Option<u64>, Status> {
+        let mut peer = RaftClient::new(way);
+        let mut offset = 0;
+        while let Some(rest) = self.bytes.get(offset..).filter(|rest| !rest.is_empty()) {
+            let bytes = rest[..rest.len().min(pace.piece)].to_vec();
+            let sent = Instant::now();
+            let call = peer.upload(Piece { parcel: self.id, offset: offset as u64, bytes });
+            let received = match tokio::time::timeout(limit, call).await {
+                Ok(Ok(answer)) => answer.into_inner().bytes,
+                Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(None),
+                Ok(Err(status)) => return Err(status),
+                Err(_) => return Err(Status::deadline_exceeded("an upload stalled")),
+            };
+            pace.handle_round_trip(sent.elapsed());
+            offset = usize::try_from(received).unwrap_or(usize::MAX);
+        }
+        Ok(Some(self.id))
+    }
+}
+
+/// The parcels that peers are uploading to this node, each with the time of its last piece.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox(Mutex<BTreeMap<u64, (Vec<u8>, Instant)>>);
+
+impl Inbox {
+    /// Appends `piece` if it is the next one. Returns how many bytes of its parcel are here.
+    pub(super) fn receive(&self, piece: &Piece, now: Instant) -> Result<u64, Status> {
+        let mut all = self.lock();
+        all.retain(|_, (_, at)| now < *at + KEPT_FOR);
+        let (bytes, at) = all.entry(piece.parcel).or_insert((Vec::new(), now));
+        if bytes.len() + piece.bytes.len() > LIMIT {
+            return Err(Status::resource_exhausted("the parcel is larger than 1 GiB"));
+        }
+        if piece.offset == bytes.len() as u64 {
+            bytes.extend(&piece.bytes);
+        }
+        *at = now;
+        Ok(bytes.len() as u64)
+    }
+
+    /// Removes a parcel, and returns its message.
+    pub(crate) async fn collect(&self, parcel: u64) -> Result<Vec<u8>, Status> {
+        let missing = || Status::unavailable("an upload did not arrive whole: try again");
+        let (bytes, _) = self.lock().remove(&parcel).ok_or_else(missing)?;
+        let unpack = move || Ok(decompress_to_vec_zlib_with_limit(&bytes, LIMIT).ok());
+        blocking(unpack).await?.ok_or_else(missing)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (Vec<u8>, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_grow_on_a_wide_link_and_never_fill_a_heartbeat_on_a_narrow_one() {
+        let heartbeat = Duration::from_millis(50);
+        let largest_on = |mbit: u64| {
+            let mut pace = Pace::new(heartbeat);
+            let pieces = (0..100).map(|_| {
+                pace.handle_round_trip(Duration::from_micros(9000 + pace.piece as u64 * 8 / mbit));
+                pace.piece
+            });
+            pieces.max()
+        };
+        assert_eq!(largest_on(1000), Some(LARGEST_PIECE));
+        // 32 ms of the link.
+        assert_eq!(largest_on(1), Some(4000));
+    }
+
+    #[tokio::test]
+    async fn a_second_attempt_continues_the_first() {
+        let message = (0..9999).map(|number| number.to_string()).collect::<String>().into_bytes();
+        let (ChunkedUpload { id, bytes }, message) = ChunkedUpload::of(message, 0).await.unwrap();
+        let (inbox, now) = (Inbox::default(), Instant::now());
+        let send = |from: usize, to: usize, at| {
+            let piece = Piece { parcel: id, offset: from as u64, bytes: bytes[from..to].to_vec() };
+            inbox.receive(&piece, at).unwrap()
+        };
+        assert_eq!(send(0, 500, now), 500);
+        assert_eq!(send(0, 100, now), 500);
+        send(500, bytes.len(), now);
+        assert_eq!(inbox.collect(id).await.unwrap(), message);
+
+        assert_eq!(send(0, 500, now), 500);
+        assert_eq!(send(500, 600, now + KEPT_FOR), 0, "it was abandoned");
+        send(0, 500, now);
+        assert!(inbox.collect(id).await.is_err(), "it is incomplete");
+    }
+}

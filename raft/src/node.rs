@@ -1,0 +1,287 @@
+//! One member's part in the Raft group: openraft with what Leasehold asks of it.
+//!
+//! Nothing here decides who may hold a lease. It commits entries, proves leadership, tells what
+//! it acknowledged to whom, and moves leadership when it is asked to.
+
+mod acknowledged;
+mod compact;
+mod disks;
+mod election;
+mod engine;
+mod heartbeat;
+mod leader_discovery;
+mod leader_transfer;
+mod lent;
+mod members;
+mod progress;
+mod propose;
+mod revise;
+mod round;
+mod settings;
+mod status;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use leasehold_model::NodeId;
+use leasehold_raft_core::lease::Timing;
+use leasehold_raft_core::state::State;
+use openraft::error::{InitializeError, RaftError};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+pub use acknowledged::{Acknowledged, Acknowledgement, LastAcknowledgedError};
+pub use election::{ElectionError, Leadership};
+pub(crate) use engine::Engine;
+pub(crate) use leader_discovery::LeaderDiscovery;
+pub use members::{Members, MembershipError};
+pub use propose::{ProposeError, Proposed};
+pub use settings::{RaftSettings, SettingsError};
+pub use status::Status;
+
+use crate::TypeConfig;
+use crate::ack::Acks;
+use crate::clock::boot_now;
+use crate::network::{Caller, Channels, Inbox, RaftService, Served};
+use crate::store::Opened;
+use crate::types::Peer;
+use engine::Frame;
+
+/// openraft on the product's store. It is not generic, so that this crate alone compiles it.
+pub(crate) type Raft = openraft::Raft<TypeConfig, lent::Lent>;
+
+/// A single-node election waits only for the disk, which may be slow on a busy machine.
+const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
+
+/// Why a group did not start, or was not founded.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    #[error("the log in the data directory cannot be read: {0}")]
+    Store(std::io::Error),
+    #[error("consensus did not start on the data directory: {0}")]
+    Start(String),
+    #[error("this data directory belongs to a cluster already")]
+    Founded,
+    #[error("the new cluster did not elect its only member within {0:?}")]
+    NoLeader(Duration),
+}
+
+/// Why this node could not prove that it leads.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotLeader {
+    /// This node is a follower. `leader` is its leader, if known.
+    #[error("this node does not lead")]
+    Follows { leader: Option<NodeId> },
+    #[error("this node cannot prove that it leads: {0}")]
+    Unproven(String),
+}
+
+impl NotLeader {
+    pub(crate) fn stopped() -> Self {
+        Self::Unproven("consensus has stopped on this node".to_owned())
+    }
+
+    pub(crate) fn no_quorum(limit: Duration) -> Self {
+        Self::Unproven(format!("no quorum answered within {} ms", limit.as_millis()))
+    }
+}
+
+/// A handle on the group; clones share it.
+#[derive(Clone)]
+pub struct RaftNode {
+    inner: Arc<Inner>,
+}
+
+impl std::fmt::Debug for RaftNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Group").field("settings", &self.engine().settings).finish_non_exhaustive()
+    }
+}
+
+struct Inner {
+    node: NodeId,
+    engines: watch::Receiver<Arc<Engine>>,
+    state: watch::Receiver<Arc<State>>,
+    leadership: watch::Receiver<Leadership>,
+    removed: watch::Receiver<bool>,
+    reach: Arc<LeaderDiscovery>,
+    acks: Arc<Acks>,
+    inbox: Arc<Inbox>,
+    /// The task that replaces the engine.
+    replacing: OnceLock<AbortHandle>,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.end_tasks();
+    }
+}
+
+impl Inner {
+    fn end_tasks(&self) {
+        self.replacing.get().into_iter().for_each(AbortHandle::abort);
+        self.engines.borrow().end_tasks();
+    }
+}
+
+impl RaftNode {
+    /// Starts Raft on an opened store.
+    pub fn start(
+        settings: RaftSettings,
+        store: Opened,
+        channels: Arc<dyn Channels>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Every caller would compile the body of an `async fn` again, and with it all of openraft.
+        Box::pin(Self::start_on(settings, store, channels))
+    }
+
+    async fn start_on(
+        settings: RaftSettings,
+        Opened { log, state_machine, state }: Opened,
+        channels: Arc<dyn Channels>,
+    ) -> Result<Self, StartError> {
+        let compact = state_machine.compactions();
+        let mut frame = Frame {
+            log,
+            compact,
+            channels,
+            leadership: watch::Sender::default(),
+            removed: watch::Sender::default(),
+            // Whatever was acknowledged before now counts as acknowledged now, and nothing is
+            // acknowledged before openraft runs.
+            acks: Acks::new(boot_now()),
+            reach: Arc::default(),
+        };
+        let node = settings.node;
+        let (engine, returned) = frame.start(settings, state_machine).await?;
+        let engines = watch::Sender::new(engine);
+        let inner = Arc::new(Inner {
+            node,
+            engines: engines.subscribe(),
+            state,
+            leadership: frame.leadership.subscribe(),
+            removed: frame.removed.subscribe(),
+            reach: Arc::clone(&frame.reach),
+            acks: Arc::clone(&frame.acks),
+            inbox: Arc::default(),
+            replacing: OnceLock::new(),
+        });
+        let replace = frame.follow_timing(Arc::downgrade(&inner), engines, returned);
+        inner.replacing.get_or_init(|| tokio::spawn(replace).abort_handle());
+        Ok(Self { inner })
+    }
+
+    /// The gRPC service for the peers' openraft. `caller` identifies the member behind a
+    /// connection. Without it senders are not verified, which is only for tests.
+    #[must_use]
+    pub fn raft_service(&self, caller: Option<Caller>) -> RaftService {
+        let inner = &self.inner;
+        Served {
+            me: inner.node,
+            engines: inner.engines.clone(),
+            acks: Arc::clone(&inner.acks),
+            inbox: Arc::clone(&inner.inbox),
+            reach: Arc::clone(&inner.reach),
+            caller,
+        }
+        .into_service()
+    }
+
+    /// Makes this node the only voter of a new cluster, and waits until it leads it.
+    pub async fn found(&self) -> Result<(), StartError> {
+        let engine = self.engine();
+        let settings = &engine.settings;
+        let me = Peer { name: settings.name.clone(), address: settings.address.clone() };
+        let members = std::collections::BTreeMap::from([(settings.node.0, me)]);
+        match engine.raft.initialize(members).await {
+            Ok(()) => {}
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
+                return Err(StartError::Founded);
+            }
+            Err(RaftError::APIError(InitializeError::NotInMembers(error))) => {
+                return Err(StartError::Start(error.to_string()));
+            }
+            Err(RaftError::Fatal(error)) => return Err(StartError::Start(error.to_string())),
+        }
+        let mut leadership = self.leadership();
+        let elected = leadership.wait_for(|one| one.is_leader);
+        let no_leader = StartError::NoLeader(FOUNDED_WITHIN);
+        if !matches!(tokio::time::timeout(FOUNDED_WITHIN, elected).await, Ok(Ok(_))) {
+            return Err(no_leader);
+        }
+        // Until the first entry, which names the members, is committed, no other may be added.
+        let first = engine.raft.wait(Some(FOUNDED_WITHIN));
+        match first.applied_index_at_least(Some(0), "the first entry").await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(no_leader),
+        }
+    }
+
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.inner.node
+    }
+
+    /// The timing that Raft runs with. It follows the log's after a moment, and stays the same
+    /// during one leadership of this node.
+    #[must_use]
+    pub fn timing(&self) -> Timing {
+        self.inner.engines.borrow().settings.timing
+    }
+
+    fn engine(&self) -> Arc<Engine> {
+        self.inner.engines.borrow().clone()
+    }
+
+    /// How long a connection between members may be silent before it is given up.
+    #[must_use]
+    pub fn silence(&self) -> Duration {
+        self.engine().settings.silence()
+    }
+
+    /// The replicated state as far as this node has applied the log.
+    #[must_use]
+    pub fn state(&self) -> watch::Receiver<Arc<State>> {
+        self.inner.state.clone()
+    }
+
+    /// The leader, as far as this node knows. Only [`confirm`](Self::confirm) proves leadership.
+    #[must_use]
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.inner.leadership.clone()
+    }
+
+    /// Proves, by a round of answers from a quorum that began after this call, that this node
+    /// leads, and that its state holds everything committed before.
+    pub async fn confirm(&self) -> Result<(), NotLeader> {
+        let engine = self.engine();
+        // Twice: a call may have to wait for the round under way before its own begins.
+        engine.confirmer.confirm(engine.settings.confirm_limit() * 2).await
+    }
+
+    /// Resolves when consensus has died in this process, with the reason. The process must end
+    /// then: it would look alive and do nothing.
+    pub async fn fatal(&self) -> String {
+        let mut engines = self.inner.engines.clone();
+        loop {
+            let engine = engines.borrow_and_update().clone();
+            let why = status::died(&engine.raft).await;
+            if !engine.is_replaced.load(Ordering::SeqCst) || engines.changed().await.is_err() {
+                return why;
+            }
+        }
+    }
+
+    /// Stops consensus. A leader that has peers should have transferred its leadership before.
+    pub async fn shutdown(&self) {
+        self.inner.end_tasks();
+        self.engine().stop().await;
+    }
+}

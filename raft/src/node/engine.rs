@@ -1,0 +1,206 @@
+//! One run of openraft, and the tasks that watch it.
+//!
+//! openraft takes its timeouts once, at its start. So when the log changes the timing, each member
+//! stops its engine and starts another on the same stores. To Raft that is a restart of a few
+//! milliseconds. Leases, the applied state and the record of acknowledgements outlast it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::error::Fatal;
+use openraft::storage::{RaftLogReader, RaftLogStorage};
+use openraft::type_config::alias::VoteOf;
+use tokio::sync::{oneshot, watch};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use super::heartbeat::{self, LastRound};
+use super::lent::Lent;
+use super::round::Round;
+use super::{
+    Inner, LeaderDiscovery, Leadership, Raft, RaftNode, RaftSettings, StartError, compact,
+    election, leader_discovery, progress,
+};
+use crate::TypeConfig;
+use crate::ack::Acks;
+use crate::confirm::Confirmer;
+use crate::network::{Channels, Network, Pace, Peers};
+use crate::store::{LogStore, StateMachine};
+
+pub(crate) struct Engine {
+    pub(crate) raft: Raft,
+    /// Until then this node votes only in a leadership transfer: after a restart openraft forgets
+    /// that it has just acknowledged a leader, and would help to depose it.
+    pub(crate) votes_from: Instant,
+    pub(super) settings: RaftSettings,
+    pub(super) peers: Arc<Peers>,
+    pub(super) confirmer: Confirmer,
+    /// The vote that was on disk when this engine started.
+    pub(super) vote_at_start: Option<VoteOf<TypeConfig>>,
+    /// It is stopped so that another can start.
+    pub(super) is_replaced: AtomicBool,
+    tasks: Vec<AbortHandle>,
+}
+
+/// What all engines of a group share.
+pub(super) struct Frame {
+    pub(super) log: LogStore,
+    pub(super) compact: watch::Receiver<u64>,
+    pub(super) channels: Arc<dyn Channels>,
+    pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) removed: watch::Sender<bool>,
+    pub(super) acks: Arc<Acks>,
+    pub(super) reach: Arc<LeaderDiscovery>,
+}
+
+impl Engine {
+    pub(super) fn end_tasks(&self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+    }
+
+    pub(super) async fn stop(&self) {
+        self.end_tasks();
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "consensus did not end as it should");
+        }
+    }
+}
+
+impl Frame {
+    /// Starts an engine. The receiver gets `machine` back once that has stopped.
+    pub(super) async fn start(
+        &mut self,
+        settings: RaftSettings,
+        machine: StateMachine,
+    ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), StartError> {
+        let (config, timing) = (Arc::new(settings.config()?), settings.timing);
+        let vote_at_start = self.vote().await?;
+        let votes_from = match &vote_at_start {
+            Some(vote) if vote.committed => Instant::now() + timing.election_max,
+            Some(_) | None => Instant::now(),
+        };
+        let peers = Peers::new(Arc::clone(&self.channels), settings.silence());
+        let network = Network {
+            me: settings.node,
+            peers: Arc::clone(&peers),
+            append_limit: timing.election_max,
+            pace: Pace::new(timing.heartbeat),
+        };
+        let (machine, returned) = Lent::new(machine);
+        let raft = Raft::new(settings.node.0, config, network, self.log.clone(), machine)
+            .await
+            .map_err(|error| StartError::Start(error.to_string()))?;
+
+        let watch_leadership = election::watch(&raft, settings.node, self.leadership.clone());
+        let (stalled, watch_progress) = progress::watch(&raft, &settings);
+        let (acks, removed) = (Arc::clone(&self.acks), self.removed.clone());
+        let watch_reach =
+            leader_discovery::watch(&raft, &settings, &peers, &acks, &self.reach, removed);
+        let (last, leadership) = (LastRound::new(), self.leadership.subscribe());
+        let beat = heartbeat::run(raft.clone(), leadership, last.clone(), timing.round_interval());
+        let limit = settings.confirm_limit();
+        let round = Round { raft: raft.clone(), acks, stalled, limit, last };
+        let (confirmer, serve_confirms) = Confirmer::new(move || {
+            let round = round.clone();
+            async move { round.run().await }
+        });
+        let tasks = vec![
+            tokio::spawn(watch_leadership).abort_handle(),
+            tokio::spawn(watch_progress).abort_handle(),
+            tokio::spawn(watch_reach).abort_handle(),
+            tokio::spawn(beat).abort_handle(),
+            tokio::spawn(compact::run(raft.clone(), self.compact.clone())).abort_handle(),
+            tokio::spawn(serve_confirms).abort_handle(),
+        ];
+        let is_replaced = AtomicBool::new(false);
+        let engine = Engine {
+            raft,
+            votes_from,
+            settings,
+            peers,
+            confirmer,
+            vote_at_start,
+            is_replaced,
+            tasks,
+        };
+        Ok((Arc::new(engine), returned))
+    }
+
+    /// Replaces the engine whenever the log has another timing. If that fails, `engines` is
+    /// dropped, and [`RaftNode::fatal`] resolves.
+    pub(super) async fn follow_timing(
+        mut self,
+        group: Weak<Inner>,
+        engines: watch::Sender<Arc<Engine>>,
+        mut returned: oneshot::Receiver<StateMachine>,
+    ) -> Option<()> {
+        let mut state = group.upgrade()?.state.clone();
+        loop {
+            let old = engines.borrow().clone();
+            let running = old.settings.timing;
+            let wanted = state.wait_for(|state| state.timing(running) != running).await;
+            let wanted = wanted.map(|state| state.timing(running)).ok()?;
+            // Holders renew with the new ttl first, so that their leases outlast the restarts.
+            let pause = running.election_max.max(wanted.election_max);
+            tokio::time::sleep(pause).await;
+            RaftNode { inner: group.upgrade()? }.make_way(pause).await;
+            let timing = state.borrow().timing(running);
+            if timing == running {
+                continue;
+            }
+            tracing::info!("restarting consensus with the timing {timing}");
+            old.is_replaced.store(true, Ordering::SeqCst);
+            old.stop().await;
+            if old.raft.metrics().borrow_watched().running_state != Err(Fatal::Stopped) {
+                return None;
+            }
+            // A follower keeps renewing with its leader meanwhile.
+            self.leadership.send_if_modified(|now| {
+                let led = now.is_leader;
+                if led {
+                    *now = Leadership { term: now.term, since: now.since, ..Leadership::default() };
+                }
+                led
+            });
+            let settings = RaftSettings { timing, ..old.settings.clone() };
+            let started = self.restart(settings, returned.await.ok()?).await;
+            let (engine, lent) = started.inspect_err(|error| tracing::error!("{error}")).ok()?;
+            returned = lent;
+            engines.send_replace(engine);
+        }
+    }
+
+    async fn restart(
+        &mut self,
+        settings: RaftSettings,
+        machine: StateMachine,
+    ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), StartError> {
+        // openraft takes the log that it starts with for durable, but the old engine may have left
+        // appends in the queue. Writes complete in order, so one more write waits for them.
+        if let Some(vote) = self.vote().await? {
+            self.log.save_vote(&vote).await.map_err(StartError::Store)?;
+        }
+        self.start(settings, machine).await
+    }
+
+    async fn vote(&mut self) -> Result<Option<VoteOf<TypeConfig>>, StartError> {
+        self.log.get_log_reader().await.read_vote().await.map_err(StartError::Store)
+    }
+}
+
+impl RaftNode {
+    /// A leader lets its followers restart first, and then has one of them lead.
+    async fn make_way(&self, pause: Duration) {
+        if !self.leadership().borrow().is_leader {
+            return;
+        }
+        tokio::time::sleep(pause).await;
+        if let Some(to) = self.successor()
+            && let Err(error) = self.transfer_leadership(to).await
+        {
+            tracing::info!(%error, "leadership was not handed over");
+        }
+    }
+}

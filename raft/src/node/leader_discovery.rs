@@ -1,0 +1,250 @@
+//! A member that its leader does not reach, or that does not reach its leader.
+//!
+//! A member behind a firewall that blocks incoming connections never hears a new leader, though it
+//! reaches its peers. A replaced leader would believe for ever that it leads, and commands run on
+//! that machine would find no leader. A removed member is not notified at all. So a member that
+//! hears no leader asks its peers.
+//!
+//! The reply carries an elected leader's vote. It is passed to the local Raft as if that leader's
+//! lost heartbeat had arrived late, which Raft tolerates. No reply to it leaves this node, so no
+//! leader counts an acknowledgement, no lease depends on it, and [`Acks`] records nothing. This
+//! happens once per leader, or two members could keep a dead leader alive by telling each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, NodeId};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
+use openraft::type_config::alias::VoteOf;
+use openraft::{Instant as _, ServerState};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+
+use super::{Raft, RaftNode, RaftSettings, status};
+use crate::TypeConfig;
+use crate::ack::Acks;
+use crate::clock::boot_now;
+use crate::network::{Peers, Place, whom_do_you_follow};
+
+/// What a member notes of who reaches whom.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderDiscovery {
+    /// Members that asked this one whom it follows, and when: they do not hear their leader, or do
+    /// not reach it.
+    askers: Mutex<BTreeMap<NodeId, BootNanos>>,
+    /// For each member: when its last renewal arrived, and which members had asked it who leads.
+    calls: Mutex<BTreeMap<NodeId, Call>>,
+    /// When a leader last answered this node, in nanoseconds since boot.
+    answered: AtomicU64,
+    /// In nanoseconds since boot.
+    pub(super) avoids_leading_until: AtomicU64,
+    /// Peers that did not answer the last query. Queries repeat until they do.
+    silent: watch::Sender<BTreeSet<NodeId>>,
+    /// Notified when this node hears its leader but cannot reach it.
+    unreached: Notify,
+}
+
+type Call = (BootNanos, BTreeSet<NodeId>);
+
+impl LeaderDiscovery {
+    pub(crate) fn note_asker(&self, node: NodeId, now: BootNanos) {
+        self.askers().insert(node, now);
+    }
+
+    fn note_answer(&self) {
+        self.answered.store(boot_now().0, Ordering::Relaxed);
+    }
+
+    /// Makes this node ask its peers who leads, as it does anyway when it hears no leader. Used
+    /// when it hears a leader that it cannot reach: the peers record who asked.
+    pub(super) fn ask(&self) {
+        self.unreached.notify_one();
+    }
+
+    pub(super) fn calls(&self) -> MutexGuard<'_, BTreeMap<NodeId, Call>> {
+        // Nothing panics while it is locked.
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn askers(&self) -> MutexGuard<'_, BTreeMap<NodeId, BootNanos>> {
+        self.askers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The task that asks the peers. It sets `removed` if they say that this node was removed.
+pub(super) fn watch(
+    raft: &Raft,
+    settings: &RaftSettings,
+    peers: &Arc<Peers>,
+    acks: &Arc<Acks>,
+    reach: &Arc<LeaderDiscovery>,
+    removed: watch::Sender<bool>,
+) -> impl Future<Output = ()> + Send + 'static + use<> {
+    let asker = Asker {
+        raft: raft.clone(),
+        me: settings.node,
+        peers: Arc::clone(peers),
+        acks: Arc::clone(acks),
+        reach: Arc::clone(reach),
+        patience: settings.election_limit(),
+    };
+    async move {
+        asker.run().await;
+        tracing::error!(
+            "this node was removed from the cluster: it holds nothing and has no vote; stop it, and \
+             wipe its data directory, which holds keys of the cluster"
+        );
+        removed.send_replace(true);
+    }
+}
+
+struct Asker {
+    raft: Raft,
+    me: NodeId,
+    peers: Arc<Peers>,
+    acks: Arc<Acks>,
+    reach: Arc<LeaderDiscovery>,
+    /// After this long without a leader's message, a member asks its peers every half of this time.
+    patience: Duration,
+}
+
+impl Asker {
+    /// Ends when this node has been removed.
+    async fn run(&self) {
+        loop {
+            let told = tokio::time::timeout(self.patience / 2, self.reach.unreached.notified());
+            if told.await.is_err() && self.is_led() && self.reach.silent.borrow().is_empty() {
+                continue;
+            }
+            let (mut asking, mut silent) = (self.ask_all(), BTreeSet::new());
+            while let Some(answer) = asking.join_next().await {
+                match answer {
+                    Ok((_, Some(Place::Removed))) => return,
+                    Ok((peer, Some(Place::Follows(vote)))) => self.follow(peer, vote).await,
+                    Ok((peer, None)) => drop(silent.insert(peer)),
+                    Err(_) => {}
+                }
+            }
+            self.reach.silent.send_replace(silent);
+        }
+    }
+
+    /// Whether this node leads with a quorum, or has recently heard from a leader.
+    fn is_led(&self) -> bool {
+        let alone = status::votes_alone(&self.raft);
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state == ServerState::Leader {
+            let acked = metrics.last_quorum_acked;
+            return alone || acked.is_some_and(|at| at.into_inner().elapsed() < self.patience);
+        }
+        boot_now().since(self.acks.latest_before(u64::MAX)) < self.patience
+    }
+
+    fn ask_all(&self) -> JoinSet<(NodeId, Option<Place>)> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let mut asking = JoinSet::new();
+        for (id, peer) in metrics.membership_config.membership().nodes() {
+            let (peers, me, node, limit) =
+                (Arc::clone(&self.peers), self.me, NodeId(*id), self.patience);
+            if node != me {
+                let address = peer.address.clone();
+                asking.spawn(async move {
+                    (node, whom_do_you_follow(&peers, me, node, &address, limit).await)
+                });
+            }
+        }
+        asking
+    }
+
+    async fn follow(&self, peer: NodeId, vote: VoteOf<TypeConfig>) {
+        let leader = NodeId(vote.leader_id.voted_for);
+        if !vote.committed || leader == self.me {
+            return;
+        }
+        // Only the leader's own reply counts: other peers may still name a dead leader.
+        if peer == leader {
+            self.reach.note_answer();
+        }
+        let known = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        if known.is_ok_and(|known| vote <= known) {
+            return;
+        }
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let name = members.membership().get_node(&leader.0).map(|one| one.name.as_str());
+        tracing::info!(leader = name, "another member told this one who leads");
+        let heartbeat = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        // The error can be ignored: if Raft has stopped, the process exits anyway.
+        let _ = self.raft.append_entries(heartbeat).await;
+    }
+}
+
+impl RaftNode {
+    /// Becomes true when a peer reports that this node was removed. That is final, because ids are
+    /// never reused.
+    #[must_use]
+    pub fn removed(&self) -> watch::Receiver<bool> {
+        self.inner.removed.clone()
+    }
+
+    /// Members that have not answered this node since it last looked for a leader.
+    #[must_use]
+    pub fn silent_peers(&self) -> BTreeSet<NodeId> {
+        self.inner.reach.silent.borrow().clone()
+    }
+
+    /// The leader has answered a renewal of this node's.
+    pub fn note_answer(&self) {
+        self.inner.reach.note_answer();
+    }
+
+    /// When a leader last answered this node.
+    pub(super) fn leader_answered(&self) -> BootNanos {
+        BootNanos(self.inner.reach.answered.load(Ordering::Relaxed))
+    }
+
+    /// Whether `node` has answered this leader `within` that time.
+    #[must_use]
+    pub fn reaches(&self, node: NodeId, within: Duration) -> bool {
+        let answered = || self.answered().get(&node).copied();
+        node == self.node() || answered().is_some_and(|at| boot_now().since(at) < within)
+    }
+
+    /// Whether the leader of `term` has sent this node something `within` that time.
+    #[must_use]
+    pub fn is_told(&self, term: u64, within: Duration) -> bool {
+        let told = self.inner.acks.latest_of(term);
+        told.is_some_and(|at| boot_now().since(at) < within)
+    }
+
+    /// The members that asked this one for a leader since `from`.
+    #[must_use]
+    pub fn asked_for_leader(&self, from: BootNanos) -> BTreeSet<NodeId> {
+        let mut asked = self.inner.reach.askers();
+        asked.retain(|_, at| *at >= from);
+        asked.keys().copied().collect()
+    }
+
+    /// On the leader: for each other member, when the latest message that it answered was sent.
+    pub(super) fn answered(&self) -> BTreeMap<NodeId, BootNanos> {
+        let metrics = self.engine().raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let now = boot_now();
+        let others = metrics.heartbeat.iter().flatten().filter(|(id, _)| **id != self.node().0);
+        others
+            .filter_map(|(id, at)| {
+                at.map(|at| (NodeId(*id), now.before(at.into_inner().elapsed())))
+            })
+            .collect()
+    }
+}

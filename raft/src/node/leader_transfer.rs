@@ -1,0 +1,100 @@
+//! Keeps the leadership on a node that the members can reach.
+//!
+//! A leader that gets replies but no requests transfers the leadership. A follower that hears its
+//! leader but gets no renewal through asks its peers who leads. [`LeaderReachability`] decides on transfers,
+//! and this file supplies its inputs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use leasehold_model::NodeId;
+use leasehold_raft_core::reachability::{Contact, LeaderReachability};
+
+use super::RaftNode;
+use crate::clock::boot_now;
+
+/// How long a node that members could not reach is passed over when leadership moves to spread
+/// load. A firewall that passes established connections shows no other sign once another member
+/// leads.
+const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
+
+impl RaftNode {
+    /// Runs as long as the node does.
+    pub async fn stay_reachable(self) {
+        loop {
+            self.stay_reachable_until_retimed().await;
+        }
+    }
+
+    async fn stay_reachable_until_retimed(&self) {
+        let timing = self.timing();
+        let leadership = self.leadership();
+        let mut hearing = LeaderReachability::new(timing.ttl);
+        let mut ticks = tokio::time::interval(timing.renew_interval);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            if self.timing() != timing {
+                return;
+            }
+            let (now, leader) = (boot_now(), leadership.borrow().clone());
+            if !leader.is_leader {
+                let answered = self.leader_answered().max(leader.since);
+                if now.since(answered) > timing.ttl && self.has_leader() {
+                    self.inner.reach.ask();
+                }
+                continue;
+            }
+            let (sets, contacts) = (self.members().voter_sets, self.contacts());
+            if let Some(to) = hearing.look(leader.term, &sets, &contacts, now) {
+                tracing::error!(
+                    to = %self.state().borrow().name_of(to),
+                    "members are up and do not reach this leader: does this machine's firewall \
+                     let them in? Another leads from now on"
+                );
+                let until = now.after(AVOIDS_LEADING);
+                self.inner.reach.avoids_leading_until.store(until.0, Ordering::Relaxed);
+                self.hand_over(to, timing.heartbeat).await;
+            }
+        }
+    }
+
+    /// Transfers the leadership, and polls the peers for the result: the new leader's heartbeats
+    /// cannot reach this node.
+    async fn hand_over(&self, to: NodeId, pause: Duration) {
+        let mut moved = std::pin::pin!(self.transfer_leadership(to));
+        loop {
+            match tokio::time::timeout(pause, &mut moved).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => {
+                    return tracing::warn!(%error, "the others elect a leader by themselves");
+                }
+                Err(_) => self.inner.reach.ask(),
+            }
+        }
+    }
+
+    fn contacts(&self) -> BTreeMap<NodeId, Contact> {
+        let calls = self.inner.reach.calls();
+        let answered = self.answered();
+        let contact = |node: &NodeId| {
+            let (heard, hears) = calls.get(node).cloned().unzip();
+            let answered = answered.get(node).copied();
+            (*node, Contact { answered, heard, hears: hears.unwrap_or_default() })
+        };
+        let state = self.inner.state.borrow();
+        state.members.keys().filter(|node| **node != self.node()).map(contact).collect()
+    }
+
+    /// Whether this node lately gave the leadership up because members did not reach it.
+    #[must_use]
+    pub fn avoids_leading(&self) -> bool {
+        boot_now().0 < self.inner.reach.avoids_leading_until.load(Ordering::Relaxed)
+    }
+
+    /// A renewal from `from` has arrived. `hears`: the members that recently asked it who leads.
+    pub fn note_call(&self, from: NodeId, hears: BTreeSet<NodeId>) {
+        self.inner.reach.calls().insert(from, (boot_now(), hears));
+    }
+}

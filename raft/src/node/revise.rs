@@ -1,0 +1,76 @@
+//! Commits a configuration in entries that are small enough for a narrow link.
+
+use std::sync::Arc;
+
+use leasehold_model::{Config, NodeId};
+use leasehold_raft_core::state::{CHANGES, Command, Note, Outcome, State, Then, is_small};
+use tonic::Status;
+
+use super::{ProposeError, Proposed, RaftNode};
+use crate::blocking::blocking;
+use crate::network::{ChunkedUpload, Lane, Pace};
+
+impl RaftNode {
+    /// Puts `next` in force if this node leads and the revision of `base` still is. Calls must not
+    /// overlap, and each must [confirm](Self::confirm) before it reads `base`.
+    /// Between entries it gives up unless `is_wanted`.
+    ///
+    /// [`Outcome::Stale`] means that it ended early, and has changed nothing.
+    pub async fn revise(
+        &self,
+        base: Arc<State>,
+        next: Config,
+        note: Note,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Proposed, ProposeError> {
+        if next == *base.config {
+            let outcome = Outcome::Applied { revision: base.revision, changed: false };
+            return Ok(Proposed { outcome, index: base.applied });
+        }
+        if base.format_read() < CHANGES || is_small(&next) {
+            return match self.propose_local(Command::whole(next, Some(base.revision), note)).await {
+                Err(ProposeError::NotLeader { .. }) => {
+                    Ok(Proposed { outcome: Outcome::Stale, index: 0 })
+                }
+                end => end,
+            };
+        }
+        let limit = self.engine().settings.part_bytes();
+        let parts = blocking(move || Ok(base.parts(&next, note, limit))).await;
+        let parts = parts.map_err(|error| ProposeError::Rejected(error.to_string()))?;
+        let mut follows = None;
+        for mut part in parts.into_iter().take_while(|_| is_wanted()) {
+            part.follows = follows;
+            let is_last = matches!(part.then, Then::Commit { .. });
+            match self.propose_local(Command::Revise(part)).await {
+                Ok(Proposed { outcome: Outcome::Done, index }) => follows = Some(index),
+                // Only the last part can change what is in force.
+                Err(error) if !is_last || error.is_definite() => break,
+                end => return end,
+            }
+        }
+        // If this fails too, the next leader's first entry drops the draft.
+        let index = self.propose_local(Command::Discard).await.map_or(0, |done| done.index);
+        Ok(Proposed { outcome: Outcome::Stale, index })
+    }
+
+    /// Sends `message` to a member without delaying heartbeats. Returns the number by which the
+    /// member [collects](Self::collect) it, or `None` if it runs a version that can't.
+    pub async fn upload(
+        &self,
+        to: NodeId,
+        address: &str,
+        message: Vec<u8>,
+    ) -> Result<Option<u64>, Status> {
+        let settings = &self.engine().settings;
+        let way = self.engine().peers.channel(to, address, Lane::Snapshot);
+        let way = way.map_err(|error| Status::unavailable(error.to_string()))?;
+        let (parcel, _) = ChunkedUpload::of(message, rand::random()).await?;
+        parcel.upload(way, Pace::new(settings.timing.heartbeat), settings.propose_limit()).await
+    }
+
+    /// Takes a message that a member has [uploaded](Self::upload).
+    pub async fn collect(&self, parcel: u64) -> Result<Vec<u8>, Status> {
+        self.inner.inbox.collect(parcel).await
+    }
+}
