@@ -1,4 +1,4 @@
-//! What a client sees of each fault: the longest time without an answer, and answers by two.
+//! What a client sees of each fault: the outage, and replies from two directors.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Fault, Plan, instance, try_fault};
 use leasehold_lab::peers::keepalived::{Keepalived, Vrrp};
 use leasehold_lab::{End, Host, LabError, Lan, Port, Result, Returns, Signal, now_ns};
+use leasehold_random::Random;
 
 use super::{pass, spread};
 
@@ -14,79 +15,83 @@ const INSTANCE: &str = "VI_1";
 const VIP: &str = "192.168.1.100";
 const SOON: Duration = Duration::from_secs(20);
 
-/// Runs every fault `runs` times on one cluster; rows of a table, each as soon as it is known.
+/// How long a keepalived pair is observed after the fault.
+const OBSERVED: Duration = Duration::from_secs(4);
+
+/// The faults that are injected into a keepalived pair.
+pub const KEEPALIVED_FAULTS: [Fault; 6] = [
+    Fault::KillAll,
+    Fault::Freeze(OBSERVED),
+    Fault::CutLink,
+    Fault::PowerLoss,
+    Fault::Partition,
+    Fault::Terminate,
+];
+
+/// The results of one fault, with an entry for each run.
+#[derive(Clone, Debug, Default)]
+pub struct Runs {
+    pub outages_ms: Vec<f64>,
+    pub duplicates: Vec<usize>,
+}
+
+impl Runs {
+    /// The number of runs in which two directors answered.
+    #[must_use]
+    pub fn with_duplicates(&self) -> usize {
+        self.duplicates.iter().filter(|count| **count > 0).count()
+    }
+
+    /// A row of the table of `bench failover`.
+    #[must_use]
+    pub fn row(&self, system: &str, fault: Fault) -> String {
+        let (outages, duplicates) =
+            (spread(&self.outages_ms), self.duplicates.iter().sum::<usize>());
+        format!("| {system} | {} | {outages} | {duplicates} |", fault.name())
+    }
+}
+
+/// Injects every fault `runs` times into one cluster, and reports each fault's results.
 ///
 /// # Errors
-/// Where the cluster does not come up, or does not recover from a fault.
+/// If the cluster does not start, or does not recover from a fault.
 pub fn leasehold(
     binary: PathBuf,
     profile: &'static str,
     faults: &[Fault],
     runs: usize,
-    mut row: impl FnMut(String),
+    mut report: impl FnMut(Fault, Runs),
 ) -> Result<()> {
     let vip = vip()?;
     let mut cluster = Cluster::start(&Plan { profile, ..Plan::new(binary) })?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
     cluster.wait_for_holder(INSTANCE)?;
     for &fault in faults {
-        let (mut outages, mut duplicates) = (Vec::new(), 0);
+        let mut results = Runs::default();
         for _ in 0..runs {
             let trial = try_fault(&mut cluster, fault, INSTANCE, vip)?;
-            outages.push(trial.outage_ms());
-            duplicates += trial.duplicates;
+            results.outages_ms.push(trial.outage_ms());
+            results.duplicates.push(trial.duplicates);
         }
-        row(format!(
-            "| leasehold, {profile} | {} | {} | {duplicates} |",
-            fault.name(),
-            spread(&outages)
-        ));
+        report(fault, results);
     }
     Ok(())
 }
 
-/// The faults that a keepalived pair is put through.
-#[derive(Clone, Copy, Debug)]
-enum PeerFault {
-    KillAll,
-    Freeze,
-    CutLink,
-    Partition,
-    Terminate,
-}
-
-/// The same faults for a pair of keepalived directors.
+/// Injects one of [`KEEPALIVED_FAULTS`] into `runs` new keepalived pairs.
 ///
 /// # Errors
-/// Where keepalived is not installed or does not come up.
-pub fn keepalived(
-    version: u8,
-    advert_int: f64,
-    runs: usize,
-    mut row: impl FnMut(String),
-) -> Result<()> {
-    use PeerFault::{CutLink, Freeze, KillAll, Partition, Terminate};
-    for fault in [KillAll, Freeze, CutLink, Partition, Terminate] {
-        let (mut outages, mut duplicates) = (Vec::new(), Vec::new());
-        for _ in 0..runs {
-            let (outage, twice) = keepalived_once(version, advert_int, fault)?;
-            outages.push(outage);
-            duplicates.push(twice);
-        }
-        let what = match fault {
-            KillAll => "kill -9 of all processes",
-            Freeze => "SIGSTOP of all, 4 s, SIGCONT",
-            CutLink => "link cut",
-            Partition => "partition from its peer",
-            Terminate => "SIGTERM",
-        };
-        row(format!(
-            "| keepalived, VRRPv{version}, {advert_int} s | {what} | {} | {} in 4 s |",
-            spread(&outages),
-            spread(&duplicates)
-        ));
+/// If keepalived is not installed or does not start.
+pub fn keepalived(version: u8, advert_int: f64, fault: Fault, runs: usize) -> Result<Runs> {
+    let (mut results, mut random) = (Runs::default(), Random::new(1));
+    for _ in 0..runs {
+        // The outage depends on how long after an advert the fault comes.
+        let phase = random.between(Duration::ZERO, Duration::from_secs_f64(advert_int));
+        let (outage_ms, duplicates) = keepalived_once(version, advert_int, fault, phase)?;
+        results.outages_ms.push(outage_ms);
+        results.duplicates.push(duplicates);
     }
-    Ok(())
+    Ok(results)
 }
 
 struct Pair {
@@ -107,8 +112,13 @@ fn pair() -> Result<Pair> {
     Ok(Pair { lan, master, backup, client, port })
 }
 
-/// The outage in ms, and the number of duplicate replies in the four seconds after the fault.
-fn keepalived_once(version: u8, advert_int: f64, fault: PeerFault) -> Result<(f64, f64)> {
+/// The outage in ms, and the number of duplicate replies.
+fn keepalived_once(
+    version: u8,
+    advert_int: f64,
+    fault: Fault,
+    phase: Duration,
+) -> Result<(f64, usize)> {
     let vip = vip()?;
     let Pair { lan, master, backup, client, port } = pair()?;
     let vips = [vip];
@@ -118,20 +128,32 @@ fn keepalived_once(version: u8, advert_int: f64, fault: PeerFault) -> Result<(f6
     let observer = lan.observe(&client, &vips)?;
     observer.wait_for(vip, Some(port.mac), SOON)?;
     let _second = Keepalived::start(&backup, &config(90))?;
-    pass(Duration::from_secs(2))?;
+    pass(Duration::from_secs(2) + phase)?;
     let fault_at = now_ns();
     match fault {
-        PeerFault::KillAll => first.process().kill_tree()?,
-        PeerFault::Freeze => first.process().freeze_tree()?,
-        PeerFault::CutLink => lan.link_down(&master, End::Bridge)?,
-        PeerFault::Partition => lan.partition(&[&master], &[&backup])?,
-        PeerFault::Terminate => first.process().kill(Signal::SIGTERM)?,
+        Fault::KillAll => first.process().kill_tree()?,
+        Fault::Freeze(_) => first.process().freeze_tree()?,
+        Fault::CutLink => lan.link_down(&master, End::Bridge)?,
+        Fault::Partition => lan.partition(&[&master], &[&backup])?,
+        Fault::Terminate => first.process().kill(Signal::SIGTERM)?,
+        Fault::PowerLoss => {
+            lan.link_down(&master, End::Bridge)?;
+            first.process().kill_tree()?;
+        }
+        Fault::KillDaemon
+        | Fault::PartitionOut
+        | Fault::PartitionIn
+        | Fault::KillLeader
+        | Fault::Move
+        | Fault::Drain => {
+            return Err(LabError::Argument(format!("keepalived has no `{}`", fault.name())));
+        }
     }
-    pass(Duration::from_secs(4))?;
+    pass(OBSERVED)?;
     first.process().thaw_tree();
     let seen = observer.stop()?;
     let outage = seen.outage(vip, fault_at).map_or(0.0, |one| one.length_ns as f64 / 1e6);
-    Ok((outage, seen.duplicates(vip, Returns::AtMost(0)).len() as f64))
+    Ok((outage, seen.duplicates(vip, Returns::AtMost(0)).len()))
 }
 
 fn vip() -> Result<IpAddr> {

@@ -7,6 +7,7 @@ pub mod convergence;
 pub mod crowd;
 pub mod durability;
 pub mod failover;
+pub mod headline;
 pub mod idle;
 pub mod interfaces;
 mod jitter;

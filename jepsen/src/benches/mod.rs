@@ -1,0 +1,298 @@
+//! `leasehold-jepsen bench`: runs a benchmark and prints its table.
+
+mod args;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use leasehold_jepsen::bench::balancing::{Change, Seen as Served, Site};
+use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
+use leasehold_jepsen::bench::{
+    adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
+    migration, quorum, removal, rolling, spread, steady, writes,
+};
+use leasehold_lab::cluster::Fault;
+use leasehold_lab::{LabError, find_binary};
+
+pub(super) use args::Bench;
+use args::{Balancing, Narrow, Profile};
+
+/// True where no promise was broken.
+pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
+    let binary = find_binary()?;
+    match bench {
+        Bench::Headline { runs } => print_headline(binary, runs),
+        Bench::Failover { runs, profile, keepalived, fault } => {
+            let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
+            table(binary, profile.name(), faults, runs, keepalived)
+        }
+        Bench::Crowd { instances, moves } => {
+            rows(crowd::HEAD, instances, |count| crowd::run(binary.clone(), count, moves))
+        }
+        Bench::Changes { services, changes: count } => {
+            rows(changes::HEAD, services, |size| changes::run(binary.clone(), size, count))
+        }
+        Bench::Narrow(asked) => cross_narrow_links(&binary, asked),
+        Bench::Upgrade { from } => upgrade_under_load(&from, &binary),
+        Bench::RollingUpgrade { from, ending } => upgrade_under_flows(&from, &binary, &ending),
+        Bench::Quorum { runs } => lose_quorum(&binary, runs),
+        Bench::Durability { rounds, changes } => {
+            let tally = durability::run(binary, rounds, changes, |round, so_far| {
+                println!("round {round}: {so_far:?}");
+            })?;
+            println!("{tally:?}");
+            Ok(tally.lost == 0 && tally.reordered == 0)
+        }
+        Bench::Writes { writers, seconds, bytes } => {
+            let span = Duration::from_secs(seconds);
+            write_often(binary, &writes::Plan { writers, span, bytes })
+        }
+        Bench::Documents { services } => {
+            println!("{}", writes::Document::HEAD);
+            writes::documents(binary, &services, |row| println!("{row}"))?;
+            Ok(true)
+        }
+        Bench::Adverts { instances, seconds } => {
+            evenness(binary, instances, Duration::from_secs(seconds))
+        }
+        Bench::Checks { checks, kind, seconds, one_core, held } => {
+            let span = Duration::from_secs(seconds);
+            ask_often(binary, checks::Plan { kind, numbers: checks, span, one_core, held })
+        }
+        Bench::Removal { checkers, rounds } => remove(binary, &checkers, rounds),
+        Bench::Migration { rounds, directors } => migrate(binary, directors, rounds),
+        Bench::Balancing(what) => under_load(&what),
+        Bench::Convergence { rounds } => {
+            convergence::run(binary, rounds, |nth, round| println!("round {nth}: {round:?}"))?;
+            println!("{rounds} rounds: every table exactly as configured, the foreign one there");
+            Ok(true)
+        }
+        Bench::Steady => steadiness(&binary),
+        Bench::Idle => idleness(&binary),
+        Bench::Interfaces { veths } => {
+            interfaces::run(binary, veths, |line| println!("{line}")).map(|()| true)
+        }
+    }
+}
+
+fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
+    println!("{}", headline::HEAD);
+    let is_exclusive = headline::run(binary.clone(), runs, |row| println!("{row}"))?;
+    println!("\n{}", idle::HEAD);
+    idle::run(binary.clone(), 1, |row| println!("{row}"))?;
+    println!();
+    let (kind, span) = (checks::Kind::Tcp, Duration::from_secs(30));
+    let plan = checks::Plan { kind, numbers: vec![10_000], span, one_core: false, held: false };
+    Ok(ask_often(binary, plan)? && is_exclusive)
+}
+
+fn lose_quorum(binary: &Path, runs: usize) -> Result<bool, LabError> {
+    let (mut down, mut back, mut duplicates) = (Vec::new(), Vec::new(), 0);
+    for _ in 0..runs {
+        let (down_after, back_after, count) = quorum::lose_and_regain(binary.to_owned())?;
+        down.push(down_after);
+        back.push(back_after);
+        duplicates += count;
+    }
+    println!("| two of three killed: the VIP is down after (ms) | {} |", spread(&down));
+    println!("| one of them started: the VIP answers after (ms) | {} |", spread(&back));
+    println!("| duplicate answers | {duplicates} |");
+    Ok(duplicates == 0)
+}
+
+fn cross_narrow_links(binary: &Path, asked: Narrow) -> Result<bool, LabError> {
+    let Narrow { profile: profiles, up: ups, services, mbit, at_follower } = asked;
+    println!("{}", narrow::Row::HEAD);
+    let mut good = true;
+    for profile in profiles.into_iter().map(Profile::name) {
+        for up in ups.iter().copied().map(usize::from) {
+            let plan = narrow::Plan { profile, up, services: &services, mbit: &mbit, at_follower };
+            narrow::run(binary.to_owned(), &plan, |row| {
+                good &= row.is_good();
+                println!("{row}");
+            })?;
+        }
+    }
+    Ok(good)
+}
+
+fn upgrade_under_load(old: &Path, new: &Path) -> Result<bool, LabError> {
+    println!("{}", upgrade::Row::HEAD);
+    let mut good = true;
+    upgrade::run(old, new, |row| {
+        good &= row.is_good();
+        println!("{row}");
+    })?;
+    Ok(good)
+}
+
+fn upgrade_under_flows(
+    old: &Path,
+    new: &Path,
+    endings: &[rolling::Ending],
+) -> Result<bool, LabError> {
+    println!("{}", rolling::Row::HEAD);
+    let mut good = true;
+    for ending in endings {
+        rolling::run(old, new, *ending, |row| {
+            good &= row.is_good();
+            println!("{row}");
+        })?;
+    }
+    Ok(good)
+}
+
+fn steadiness(binary: &Path) -> Result<bool, LabError> {
+    println!(
+        "| VIPs | CPU % | RSS MiB | packets/s | kB/s | netlink requests/s | takeover ms | \
+         duplicates |\n| --- | --- | --- | --- | --- | --- | --- | --- |"
+    );
+    let mut good = true;
+    for vips in [1, 100, 1000] {
+        let cost = steady::cost(binary.to_owned(), vips)?;
+        let netlink = cost.netlink.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
+        println!(
+            "| {vips} | {:.1} | {:.0} | {:.0} | {:.1} | {netlink} | {:.0} | {} |",
+            cost.cpu_percent,
+            cost.rss_mib,
+            cost.packets,
+            cost.kilobytes,
+            cost.takeover_ms,
+            cost.duplicates
+        );
+        good &= cost.duplicates == 0;
+    }
+    Ok(good)
+}
+
+fn idleness(binary: &Path) -> Result<bool, LabError> {
+    println!("{}", idle::HEAD);
+    for vips in [1, 1000] {
+        idle::run(binary.to_owned(), vips, |row| println!("{row}"))?;
+    }
+    Ok(true)
+}
+
+fn evenness(binary: PathBuf, instances: usize, span: Duration) -> Result<bool, LabError> {
+    println!("{}", adverts::Row::HEAD);
+    let mut good = true;
+    adverts::run(binary, instances, span, |row| {
+        good &= row.is_good();
+        println!("{row}");
+    })?;
+    Ok(good)
+}
+
+fn ask_often(binary: PathBuf, plan: checks::Plan) -> Result<bool, LabError> {
+    println!("{}", checks::Row::HEAD);
+    let mut good = true;
+    checks::run(binary, &plan, |row| {
+        good &= row.is_good();
+        println!("{row}");
+    })?;
+    Ok(good)
+}
+
+fn write_often(binary: PathBuf, plan: &writes::Plan) -> Result<bool, LabError> {
+    println!("{}", writes::Row::HEAD);
+    let mut good = true;
+    writes::run(binary, plan, |row| {
+        good &= row.is_good();
+        println!("{row}");
+    })?;
+    Ok(good)
+}
+
+fn remove(binary: PathBuf, checkers: &[removal::Checker], rounds: usize) -> Result<bool, LabError> {
+    let report = removal::run(binary, checkers, rounds)?;
+    println!("{}", removal::Row::HEAD);
+    for row in &report.rows {
+        println!("{row}");
+    }
+    let [theirs, ours] = report.blind_ms;
+    println!(
+        "between two looks at a table, at most: keepalived {theirs:.0} ms, leasehold {ours:.0}"
+    );
+    Ok(report.rows.iter().all(removal::Row::is_good))
+}
+
+fn migrate(binary: PathBuf, directors: usize, rounds: usize) -> Result<bool, LabError> {
+    let all = migration::run(binary, directors, rounds, |round, step, seen| {
+        println!("round {round}, {}: {seen:?}", step.name());
+    })?;
+    println!("{}", migration::HEAD);
+    for row in migration::rows(&all) {
+        println!("{row}");
+    }
+    Ok(all.iter().all(|(_, seen)| seen.is_good()))
+}
+
+/// False if a planned change with connection sync lost a request.
+fn under_load(what: &Balancing) -> Result<bool, LabError> {
+    println!(
+        "| forwarding | sync | change | requests | silent | refused | cut | longest gap ms | \
+         downloads that survived |\n| --- | --- | --- | --- | --- | --- | --- | --- | --- |"
+    );
+    let mut is_good = true;
+    for &kind in &what.forwarding {
+        for sync in what.sync.map_or(vec![false, true], |sync| vec![sync]) {
+            let mut site = Site::start(kind, sync)?;
+            for &change in &what.change {
+                let mut seen = Served::default();
+                for _ in 0..what.runs {
+                    seen.add(site.suffer(change, what.rate)?);
+                }
+                is_good &= seen.is_lossless() || !sync || change == Change::Kill;
+                println!(
+                    "| {kind:?} | {sync} | {change:?} | {} | {} | {} | {} | {:.0} | {} of {} |",
+                    seen.requests,
+                    seen.silent,
+                    seen.refused,
+                    seen.cut,
+                    seen.longest_gap_ms,
+                    seen.survived,
+                    seen.downloads
+                );
+            }
+        }
+    }
+    Ok(is_good)
+}
+
+fn table(
+    binary: PathBuf,
+    profile: &'static str,
+    faults: &[Fault],
+    runs: usize,
+    keepalived: bool,
+) -> Result<bool, LabError> {
+    println!("| what | fault | outage ms, min / median / max of {runs} | duplicate answers |");
+    println!("| --- | --- | --- | --- |");
+    for (version, advert_int) in [(2, 1.0), (3, 0.1)].into_iter().filter(|_| keepalived) {
+        for fault in failover::KEEPALIVED_FAULTS {
+            let system = format!("keepalived, VRRPv{version}, {advert_int} s");
+            println!(
+                "{}",
+                failover::keepalived(version, advert_int, fault, runs)?.row(&system, fault)
+            );
+        }
+    }
+    let mut good = true;
+    failover::leasehold(binary, profile, faults, runs, |fault, results| {
+        good &= results.with_duplicates() == 0;
+        println!("{}", results.row(&format!("leasehold, {profile}"), fault));
+    })?;
+    Ok(good)
+}
+
+fn rows(
+    head: &str,
+    sizes: Vec<usize>,
+    row: impl Fn(usize) -> Result<String, LabError>,
+) -> Result<bool, LabError> {
+    println!("{head}");
+    for size in sizes {
+        println!("{}", row(size)?);
+    }
+    Ok(true)
+}
