@@ -1,8 +1,8 @@
 //! `leasehold`: the daemon, its guard and every command, in one binary.
 //!
 //! The modules are listed by rank, highest first, with an empty line between two ranks. A module
-//! uses only modules of lower rank. `tests/tests/tidy` checks this list, and those of the modules
-//! that refer to it.
+//! uses only modules of lower rank. `tests/tests/tidy` checks that rule here, and in every module
+//! whose comment refers to this file.
 
 mod cli;
 

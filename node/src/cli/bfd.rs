@@ -48,7 +48,7 @@ pub(super) fn bfd(args: &Bfd) -> anyhow::Result<()> {
     }
 }
 
-/// What a daemon's client prints. Empty if it is not installed.
+/// Runs BIRD's or FRR's client and returns its output, which is empty if it is not installed.
 fn ask(program: &str, (option, path): (&str, &Option<PathBuf>), words: &[&str]) -> String {
     let mut command = Command::new(program);
     if let Some(path) = path {
@@ -58,7 +58,8 @@ fn ask(program: &str, (option, path): (&str, &Option<PathBuf>), words: &[&str]) 
     output.map(|one| String::from_utf8_lossy(&one.stdout).into_owned()).unwrap_or_default()
 }
 
-/// Reads BIRD's table of address, interface and state. Of several sessions, one that is up counts.
+/// Parses BIRD's table of address, interface and state. The neighbour is up if any of its sessions
+/// is up.
 fn in_bird(table: &str, neighbour: IpAddr) -> Option<State> {
     let rows = table.lines().filter_map(|line| {
         let mut words = line.split_whitespace();

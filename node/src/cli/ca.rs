@@ -1,4 +1,4 @@
-//! Replacing the cluster's CA, step by step on every member.
+//! `ca`: the steps that replace the cluster's certificate authority on each member.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Reaching a daemon: the local one by its socket, another by TLS.
+//! Connects to a daemon: to the local daemon over its Unix socket, or to a remote daemon over TLS.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) struct Target {
     connect: Option<(String, PathBuf)>,
 }
 
-/// A daemon's refusal, in its own words.
+/// An error status that a call to the daemon returned.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", words(.0))]
 pub(super) struct Answer(pub(super) tonic::Status);
@@ -30,7 +30,7 @@ pub(super) struct Answer(pub(super) tonic::Status);
 /// The request timeout: longer than any wait in the daemon.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
-/// The status of the largest configuration is several times as long as its document.
+/// The size limit of a response. The status JSON is several times as long as the configuration.
 const ANSWER_LIMIT: usize = 8 * MESSAGE_LIMIT;
 
 const ALIVE_EVERY: Duration = Duration::from_secs(5);
@@ -45,12 +45,12 @@ impl From<&Arguments> for Target {
 }
 
 impl Target {
-    /// For a call that may have to replicate a large configuration.
+    /// The same target with a longer timeout, for calls that may replicate a large configuration.
     pub(super) fn patient(&self) -> Self {
         Self { patience: LONGEST_CALL, ..self.clone() }
     }
 
-    /// Runs one conversation with the daemon.
+    /// Connects to the daemon, and runs `work` with the client.
     pub(super) fn call<T>(
         &self,
         work: impl AsyncFnOnce(ControlClient<Channel>) -> Result<T, tonic::Status>,
@@ -69,7 +69,7 @@ impl Target {
         &self.data_dir
     }
 
-    /// Whether the target is a remote daemon rather than the data directory's.
+    /// Whether the target is a remote daemon (`--connect`).
     pub(super) fn is_remote(&self) -> bool {
         self.connect.is_some()
     }
@@ -89,7 +89,7 @@ impl Target {
         }
         let path = Directory::control_socket(&self.data_dir)?;
         let shown = path.display().to_string();
-        // The address is not used: the connector knows where to go.
+        // The URL is a placeholder: the connector below opens the Unix socket.
         let endpoint = Endpoint::from_static("http://localhost").timeout(self.patience);
         let connect = service_fn(move |_| {
             let path = path.clone();
@@ -105,7 +105,8 @@ impl Target {
     }
 }
 
-/// A status with a source is a transport error, whose own message is uninformative.
+/// The message for a failed call. A status with a source is a transport error, whose own message is
+/// uninformative.
 fn words(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         None => status.message().to_owned(),

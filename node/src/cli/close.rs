@@ -1,6 +1,6 @@
-//! `close`: stops this node, or any former node on this machine, from answering for VIPs.
+//! `close`: stops this node, or any former node on this machine, from serving VIPs.
 //!
-//! Run by a service manager after the daemon exits, and when the package is removed.
+//! The service manager runs it after the daemon exits, and dpkg when the package is removed.
 
 use std::path::Path;
 
@@ -33,19 +33,20 @@ pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     guard::wait_for_predecessor(directory.path()).await?;
     let pins = pin_dir(&directory.identity());
     leftovers::outlast_leases(&pins).await;
-    // The BPF program may list VIPs that the log no longer has, and the log some that the program
-    // never had. So both sets are unbound, even if one fails.
+    // The fence and the Raft log may each list VIPs that the other lacks. Unbind both sets, even if
+    // the first step fails.
     let stripped = leftovers::strip_program(&pins, out::note).await;
     let journal = services_journal(&directory.identity());
     let cleared = journal.map(|journal| leasehold_dataplane::clear(&journal));
-    // Last, because it reads the log, and a damaged log can end the process.
+    // This step is last because it reads the Raft log, and a damaged log can end the process.
     let unbound = leftovers::unbind(directory).await;
     stripped?;
     unbound?;
     Ok(cleared??)
 }
 
-/// Needs no data directory: leftovers are found in the kernel and in `/run`.
+/// Cleans up after all nodes that ran here. Finds their state in the kernel and in `/run`, so it
+/// needs no data directory.
 async fn free_all() -> anyhow::Result<()> {
     if let Some(pid) = guard::presence::any_here() {
         bail!("a daemon runs here, whose guard is process {pid}: stop that daemon first");
@@ -54,7 +55,7 @@ async fn free_all() -> anyhow::Result<()> {
     for pins in Fence::all_below(Path::new(PINS))? {
         outcome = outcome.and(leftovers::abandon(&pins).await);
     }
-    // Absent: no director has run since the machine came up.
+    // The directory is missing if no director has run since boot.
     for journal in std::fs::read_dir(JOURNALS).into_iter().flatten().flatten() {
         outcome = outcome.and(leasehold_dataplane::clear(&journal.path()).map_err(Into::into));
     }

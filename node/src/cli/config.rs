@@ -46,7 +46,8 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         ..ApplyRequest::default()
     };
     let answer = submit(target, &config, request).or_else(|error| {
-        // The cluster does not have the file, so its faults carry no line numbers.
+        // The daemon's errors have no line numbers, because it never sees the file. Repeat its
+        // nftables check here to get them.
         let refusal = error.to_string();
         let Some((director, _)) = refusal.split_once(BEYOND_NFTABLES) else { return Err(error) };
         let all = match extension == Some("conf") {
@@ -81,7 +82,7 @@ pub(super) fn submit(
     Ok(answer.into_inner())
 }
 
-/// The configuration in force, and its revision.
+/// Fetches the current configuration and its revision.
 pub(super) fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
     let request = ExportRequest::default();
     let answer = target.call(async |mut client| client.export(request).await)?.into_inner();
@@ -190,23 +191,24 @@ fn accept(
 fn marked(diagnostics: &[&Diagnostic], texts: &[(&str, &str)]) -> Vec<String> {
     Diagnostic::all_marked(diagnostics, |file| match texts.iter().find(|(name, _)| *name == file) {
         Some((_, text)) => (*text).to_owned(),
-        // An included file.
+        // Not in `texts`, so it is an included file.
         None => read(Path::new(file)).unwrap_or_default(),
     })
 }
 
-/// The size limit of a configuration file; 10,000 virtual servers take a few MB. It keeps an
-/// endless input, such as a device, from being read for ever.
+/// The size limit of a configuration file; 10,000 virtual servers take a few MB. The limit stops
+/// the read of an endless input, such as a device.
 pub(super) const MAX_FILE: u64 = 16 << 20;
 
-/// Reads a text file. Undecodable bytes are reported at their position, unless in a comment.
+/// Reads a text file. The parser later reports bytes that are not UTF-8, unless they are in a
+/// comment.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let reading = || format!("reading {}", path.display());
     let file = std::fs::File::open(path).with_context(reading)?;
     read_open(&file).with_context(reading)
 }
 
-/// The same for an open file, which may be a pipe, as with a shell's process substitution.
+/// Like [`read`], for an open file. The file may be a pipe, as with a shell's process substitution.
 pub(super) fn read_open(file: &std::fs::File) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     file.take(MAX_FILE + 1).read_to_end(&mut bytes)?;

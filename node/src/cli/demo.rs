@@ -1,5 +1,5 @@
-//! `leasehold demo`: a cluster of this very program in network namespaces, and what a client sees
-//! of its failovers.
+//! `leasehold demo`: runs a cluster in network namespaces, and shows its failovers as a client sees
+//! them.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -75,7 +75,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The second network, with a web server on each of three hosts.
+/// Creates the back-end network, with three hosts that each run a web server.
 fn real_servers(cluster: &Cluster) -> anyhow::Result<(Lan, Vec<Web>)> {
     let back = Lan::new("back", "10.9.0.0/24", None)?;
     for (nth, node) in (11..).zip(cluster.nodes()) {

@@ -1,4 +1,4 @@
-//! `leasehold vs`, `rs add|set|rm`, `instance` and `global`: one change, one revision.
+//! `vs`, `rs add|set|rm`, `instance` and `global`: each edit creates one revision.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use super::words::{Kind, Said, misused};
 use crate::api::grpc::edit::{edited, read, with_words};
 use crate::support::out;
 
-/// Attempts after revision conflicts. One of several concurrent writers always succeeds.
+/// The number of attempts if revisions conflict. In each round, one concurrent writer succeeds.
 const TRIES: usize = 32;
 
-/// Reading changes nothing, so it may be repeated.
+/// How often a read of the configuration is retried while the leader is unavailable.
 const READS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -88,7 +88,7 @@ fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
     out::data(&lines.join("\n"))
 }
 
-/// Applies one edit to the configuration in force, even if others change it concurrently.
+/// Applies one edit to the current configuration. Concurrent changes by other clients are kept.
 pub(super) fn edit<K: Kind>(target: &Target, said: &Said<K>) -> anyhow::Result<()> {
     let word = |word| match word {
         Word::Flag { long, value } => edit_request::Word { option: Some(long), value },
@@ -125,7 +125,8 @@ pub(super) fn edit<K: Kind>(target: &Target, said: &Said<K>) -> anyhow::Result<(
     out::data(&done.to_string())
 }
 
-/// For a leader of version 0.1.0: fetches the configuration, edits it, and applies it.
+/// The fallback for a leader of version 0.1.0, which lacks the `Edit` call: fetches the
+/// configuration, edits it locally, and applies it.
 fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
     for _ in 0..TRIES {
         let (before, revision) = in_force(target)?;
@@ -134,7 +135,7 @@ fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResp
             if_revision: Some(revision),
             dry_run: request.dry_run,
             message: request.message.clone().unwrap_or_else(|| edited.done.clone()),
-            // `edited` has checked that already.
+            // The edit above has already checked `--allow-empty`.
             allow_empty: true,
             ..ApplyRequest::default()
         };
@@ -151,7 +152,7 @@ fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResp
     bail!("others changed the configuration each of {TRIES} times: nothing was changed; try again")
 }
 
-/// Reads the configuration in force, and retries during a change of leader.
+/// Fetches the current configuration, and retries during a change of leader.
 fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
     for _ in 0..READS {
         match config::in_force(target) {
@@ -171,7 +172,7 @@ fn told(dry_run: bool, answer: &ApplyResponse) -> String {
     }
 }
 
-/// Prints all faults but the last, which becomes the command's error message.
+/// Prints all lines of `error` but the last, and returns the last line as the command's error.
 fn one_by_one(error: anyhow::Error) -> anyhow::Error {
     let text = error.to_string();
     let Some((others, last)) = text.rsplit_once('\n') else { return error };

@@ -1,4 +1,4 @@
-//! `leasehold events`: what happened, the oldest first.
+//! `leasehold events`: prints the cluster's events, oldest first.
 
 use leasehold_proto::control::{EventsRequest, EventsResponse};
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! The examples in `--help` and in the manual pages. `examples.txt` has a paragraph for each: a
-//! caption, and a command line.
+//! The examples in `--help` and in the manual pages. Each example is a paragraph of `examples.txt`:
+//! a caption and a command line.
 
 use clap::Command;
 
@@ -18,7 +18,7 @@ pub(super) fn of(path: &str) -> impl Iterator<Item = Example> {
     })
 }
 
-/// Appends its examples to the help of every command that has no subcommands.
+/// Appends the examples to the help of every command that has no subcommands.
 pub(super) fn add_to_help(command: Command) -> Command {
     let path = command.get_name().to_owned();
     add(command, &path)

@@ -1,4 +1,4 @@
-//! `init` and `join`: they write the data directory and exit.
+//! `init` and `join`: both write the data directory and exit.
 
 use std::path::Path;
 use std::time::Duration;
@@ -61,7 +61,8 @@ pub(super) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
     ))
 }
 
-/// The unit serves the default data directory, if systemd runs here and has the unit.
+/// The command that starts the daemon: `systemctl` if systemd runs, the unit is installed and
+/// `data_dir` is the default; otherwise `leasehold run`.
 fn how_to_start(data_dir: &Path) -> String {
     let has_unit = |folder: &&str| Path::new(folder).join("leasehold.service").exists();
     let is_installed = Path::new("/run/systemd/system").exists()

@@ -45,8 +45,11 @@ enum Entry {
     Skipped(&'static str),
 }
 
-/// Checks the file's type before opening it, which may affect a device, and again after, since it
-/// may have been replaced. Reads without blocking: files in `/proc` may never end.
+/// Reads an included file.
+///
+/// The file's type is checked before the open, because opening a device can have side effects. It
+/// is checked again afterwards, in case the file was replaced. The read is non-blocking, because
+/// some files in `/proc` block for ever.
 fn text_of(path: &Path) -> Result<Entry, String> {
     let failed = |error: Error| format!("reading {}: {error}", path.display());
     match fs::metadata(path) {
@@ -70,7 +73,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
     text.map(Entry::Text).map_err(|error| format!("reading {}: {error:#}", path.display()))
 }
 
-/// Why keepalived would skip this directory entry too, if it would.
+/// The reason to skip this directory entry, as keepalived does; `None` for a readable text file.
 fn no_text(metadata: &fs::Metadata) -> Option<&'static str> {
     let kind = metadata.file_type();
     if kind.is_dir() {
@@ -88,9 +91,11 @@ fn no_text(metadata: &fs::Metadata) -> Option<&'static str> {
     }
 }
 
-/// The paths that `pattern` in the file `from` matches, in glob(3) order. The directory of `from`
-/// is taken literally. The `glob` crate's own walk would read it as a pattern, miss hidden names
-/// that are written out, and accept `**`, which glob(3) lacks.
+/// The paths that match `pattern`, in glob(3) order. A relative pattern starts at the directory of
+/// the file `from`.
+///
+/// The `glob` crate's own walk is unsuitable: it would treat that directory as a pattern, miss
+/// hidden files that the pattern names explicitly, and accept `**`, which glob(3) lacks.
 fn matches(from: &str, pattern: &str) -> Result<Vec<PathBuf>, String> {
     let start = if pattern.starts_with('/') {
         PathBuf::from("/")
@@ -112,8 +117,8 @@ fn matches(from: &str, pattern: &str) -> Result<Vec<PathBuf>, String> {
         }
         paths = next;
     }
-    // Literal components were not checked for existence yet. An inaccessible path is an error, not
-    // skipped: a partial configuration would remove VIPs.
+    // Components without wildcards have not been checked for existence yet. An inaccessible path is
+    // an error, because applying a partial configuration would remove VIPs.
     let mut there = Vec::new();
     for path in paths {
         match fs::symlink_metadata(&path) {
@@ -242,7 +247,7 @@ mod tests {
         ];
         assert_eq!(skipped, what);
         drop(socket);
-        // Where its dot is written, a hidden file is one like any other.
+        // A hidden file matches if the pattern has the leading dot.
         assert_eq!(names(&found(folder.path(), "conf.d/.*.swp").files), [".a.conf.swp"]);
         assert_eq!(names(&found(folder.path(), "conf.d/.a.conf.swp").files), [".a.conf.swp"]);
         assert_eq!(found(folder.path(), "conf.d/none*"), Included::default());
@@ -255,7 +260,7 @@ mod tests {
             let from = folder.path().join("keepalived.conf").display().to_string();
             Disk.include(&from, pattern)
         };
-        // It takes no room on the disk.
+        // A sparse file uses no disk space.
         let sparse = fs::File::create(folder.path().join("large.conf")).unwrap();
         sparse.set_len(MAX_FILE + 1).unwrap();
         let why = of("large.conf").unwrap_err();
@@ -269,7 +274,7 @@ mod tests {
         assert_eq!(skipped, [("/dev/zero".to_owned(), "a device".to_owned())]);
         std::os::unix::fs::symlink("/dev/zero", folder.path().join("zero")).unwrap();
         assert_eq!(of("zero").unwrap().skipped[0].1, "a device");
-        // The file itself, which keepalived has one of, is bounded too.
+        // The size limit also applies to the main keepalived.conf.
         let why = format!("{:#}", super::super::config::read(Path::new("/dev/zero")).unwrap_err());
         assert!(why.contains("/dev/zero") && why.contains("16777216"), "{why}");
     }

@@ -1,4 +1,4 @@
-//! `leasehold ipvs`: the kernel's table, laid out as `ipvsadm` does it.
+//! `leasehold ipvs`: prints the kernel's IPVS table in the layout of `ipvsadm`.
 
 use std::fmt::Write;
 
@@ -133,7 +133,7 @@ fn stats(of: &Value, numbers: Numbers) -> String {
     })
 }
 
-/// Eight columns at most, as `ipvsadm` shortens.
+/// Abbreviates a number to fit eight columns, as `ipvsadm` does.
 fn short(number: u64) -> String {
     match number {
         0..=99_999_999 => number.to_string(),

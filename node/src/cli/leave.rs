@@ -22,7 +22,7 @@ use crate::director::leftovers;
 use crate::support::out;
 use crate::support::paths::pin_dir;
 
-/// Enough for a daemon to hand over, run its notify scripts, send mail and exit.
+/// Enough time for a daemon to hand over, run its notify scripts, send mail and exit.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -58,7 +58,7 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
         }
         return out::data(&format!("{name} has left cluster {cluster}, and its data is wiped"));
     }
-    // No director is left that could answer beside this machine.
+    // This was the last director, so no other holder is left and the fence can be removed.
     if let Err(error) = runtime.block_on(leftovers::remove_fence(&pins)) {
         out::note(&format!("{error:#}"));
     }
@@ -137,7 +137,7 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
             && told != Some(pid)
             && is_daemon(pid)
         {
-            // It may have ended meanwhile.
+            // The process may have exited already.
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
             told = Some(pid);
         }
@@ -150,7 +150,7 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
     Ok(directory)
 }
 
-/// Tells the daemon from `close`, which also locks the data directory but exits by itself.
+/// Whether `pid` is the daemon. `close` also locks the data directory, but needs no signal to exit.
 fn is_daemon(pid: i32) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     line.split(|byte| *byte == 0).any(|word| word == b"run")

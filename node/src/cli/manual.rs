@@ -1,4 +1,4 @@
-//! `manual` and `completion`: manual pages and shell completions, made from the words of `--help`.
+//! `manual` and `completion`: generate manual pages and shell completions from the help texts.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ use super::args::Arguments;
 use super::examples;
 use crate::support::out;
 
-/// Commands for the administrator.
+/// The manual section for system administration commands.
 const SECTION: &str = "8";
 
 const EXIT_STATUS: [(&str, &str); 3] = [
@@ -58,7 +58,7 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     let man = Man::new(command.clone())
         .title(path(command).replace(' ', "-").to_uppercase())
         .section(SECTION)
-        // An empty date would vanish, and shift the fields after it.
+        // An empty date would be omitted from the title line, which shifts the later fields.
         .date("\\&")
         .source(concat!("Leasehold ", env!("CARGO_PKG_VERSION")))
         .manual("System Administration");

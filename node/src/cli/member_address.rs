@@ -1,5 +1,5 @@
-//! Where members are reached: `member address`, `join` on a machine that is a member already, and
-//! `recover --address` for a site whose machines all have other addresses.
+//! Commands that change members' addresses: `member address`, `join` on an existing member, and
+//! `recover --address` after a whole site was renumbered.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::support::out;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Returns what was done.
+/// Changes the address of `node`, and returns the message to print.
 pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Result<String> {
     check_address(address)?;
     let request = ChangeMemberRequest {
@@ -32,7 +32,7 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
         Ok(answer) => Ok(answer.into_inner().message),
         Err(refusal) if refusal.is::<Answer>() => Err(refusal),
         Err(silence) if target.is_remote() => Err(silence),
-        // No daemon answers. This node's own address can still be changed on disk.
+        // The daemon is not running. This node's own address can still be changed on disk.
         Err(silence) => match Identity::read(target.data_dir()) {
             Ok((settings, _)) if settings.name == node => note(target.data_dir(), node, address),
             Ok(_) | Err(_) => Err(silence),
@@ -50,7 +50,7 @@ fn note(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
 }
 
 /// Handles `join` on a machine that already belongs to the token's cluster but has a new address:
-/// changes the address, and leaves the token unused. False for any other machine.
+/// changes the address, and leaves the token unused. Returns false for any other machine.
 pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Result<bool> {
     let Ok((settings, identity)) = Identity::read(target.data_dir()) else { return Ok(false) };
     let same = settings.name == args.name && token.ca() == identity.ca_fingerprint();
@@ -76,7 +76,7 @@ fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<bool> {
     }))
 }
 
-/// Saves every member's new address, so that they find each other without a quorum.
+/// Saves every member's new address, so that the members find each other without a quorum.
 pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyhow::Result<()> {
     let mut directory = Directory::open(data_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -57,7 +57,7 @@ fn certificate(target: &Target, name: &str, role: ClientRole) -> anyhow::Result<
     out::data(&identity.authority()?.issue_client(name, rights).context("issuing")?.reveal())
 }
 
-/// Without a director to go `to`, priorities decide again.
+/// Pins `instance` to the director `to`. If `to` is `None`, removes the pin.
 pub(super) fn r#move(
     target: &Target,
     instance: String,
@@ -92,7 +92,7 @@ pub(super) fn silence(target: &Target, args: Silence) -> anyhow::Result<()> {
     ask(target, "asking the leader", args.output, async |mut client| client.silence(request).await)
 }
 
-/// Makes a call that changes something, and prints what was done.
+/// Makes a call that changes the cluster, and prints the daemon's confirmation.
 pub(super) fn ask(
     target: &Target,
     doing: &str,

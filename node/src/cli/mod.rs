@@ -1,5 +1,5 @@
-//! The command line. Words and exit codes are a contract: 0 done, 1 refused or failed with one
-//! line on stderr, 2 usage.
+//! The command line. Commands, options and exit codes are a stable interface. The exit code is 0
+//! for success, 1 for a refusal or failure (with one line on stderr), and 2 for a usage error.
 
 mod args;
 mod bfd;

@@ -1,4 +1,4 @@
-//! The status document as people read it: what is wrong first, then the tables.
+//! Renders the status JSON as text: problems first, then the tables.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(super) fn status(sheet: &mut Sheet, status: &Value) {
     virtual_servers(sheet, each(&status["virtual_servers"]));
 }
 
-/// The VIPs that nobody holds: one line for each reason.
+/// Lists the instances that no director serves, with one line per reason.
 fn unserved(sheet: &mut Sheet, status: &Value) {
     let lost = &status["cluster"]["no_quorum"];
     if let Some(since) = lost["since_unix_ms"].as_u64() {
@@ -71,7 +71,7 @@ fn notices(sheet: &mut Sheet, status: &Value) {
     }
 }
 
-/// The leader, or if there is none, the last known leader.
+/// The leader's name. If there is no leader, says so and names the last known leader.
 fn leader(cluster: &Value) -> String {
     if let Some(leader) = cluster["leader"].as_str() {
         return leader.to_owned();
@@ -123,7 +123,7 @@ fn instances(sheet: &mut Sheet, status: &Value) {
     sheet.table(&rows);
 }
 
-/// What tracking finds wrong: one line for each director and finding, however many instances have it.
+/// Lists tracking problems. Instances with the same problem on the same director share one line.
 fn tracking(sheet: &mut Sheet, status: &Value) {
     let mut found: BTreeMap<(&String, &str), Vec<&Value>> = BTreeMap::new();
     for instance in each(&status["instances"]) {
@@ -139,7 +139,7 @@ fn tracking(sheet: &mut Sheet, status: &Value) {
     }
 }
 
-/// What is wrong with adverts, as this node hears and sends them.
+/// Lists problems with the VRRP adverts that this node receives and sends.
 fn adverts(sheet: &mut Sheet, status: &Value) {
     for instance in each(&status["instances"]) {
         let (name, vrrp) = (word(&instance["name"]), &instance["vrrp"]);
@@ -157,7 +157,7 @@ fn adverts(sheet: &mut Sheet, status: &Value) {
     }
 }
 
-/// One line for each real server, under its virtual server's, with what is to be noted of it.
+/// Adds the table of virtual servers, each followed by one row per real server.
 pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<Item = &'a Value>) {
     let mut rows = vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "NOTE"])];
     let count = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
@@ -172,7 +172,7 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
                 plain(format!("  -> {}", word(&real["address"]))),
                 plain(word(&real["forward"])),
                 plain(count(&real["weight"])),
-                // Unlike a lease, a real server that is `held` is kept down.
+                // For a real server, `held` means that damping keeps it down.
                 if real["state"] == "held" {
                     (Tone::Warning, "held".to_owned())
                 } else {
@@ -195,7 +195,8 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
     }
 }
 
-/// Why a real server is down, any operator's override, and which directors disagree on its health.
+/// The NOTE column: why a real server is down, any override, and which directors disagree on its
+/// health.
 fn note(real: &Value) -> String {
     let mut notes = Vec::from_iter(real["why"].as_str().map(str::to_owned));
     if let Some(said) = real["override"].as_str() {
@@ -219,7 +220,7 @@ fn toned(state: &str) -> Cell {
     (tone, state.to_owned())
 }
 
-/// The first instance's name, and how many follow.
+/// The first instance's name and the number of further instances, as in "VI_1 and 2 more".
 fn some(instances: &[&Value]) -> String {
     let first = word(&instances[0]["name"]);
     match instances.len() - 1 {

@@ -10,10 +10,10 @@ use tonic::transport::Channel;
 
 use crate::support::out::StatusLine;
 
-/// A change that is quicker than this shows nothing.
+/// The refresh interval. A call that finishes sooner shows no progress line.
 const EVERY: Duration = Duration::from_millis(200);
 
-/// Awaits `change`, asking `node` for its progress meanwhile.
+/// Awaits `change`. Meanwhile, polls `node` and shows the progress of replication.
 pub(super) async fn during<T>(node: ControlClient<Channel>, change: impl Future<Output = T>) -> T {
     tokio::select! {
         done = change => done,
@@ -21,7 +21,7 @@ pub(super) async fn during<T>(node: ControlClient<Channel>, change: impl Future<
     }
 }
 
-/// Awaits `answer`, and says meanwhile what is being done.
+/// Awaits `answer`. Meanwhile, shows `doing` and the elapsed time.
 pub(super) async fn waiting<T>(doing: &str, answer: impl Future<Output = T>) -> T {
     tokio::select! {
         done = answer => done,

@@ -1,4 +1,4 @@
-//! `realserver up|down`: this machine as a real server.
+//! `realserver up|down`: configures this machine as a real server, or undoes that.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -10,7 +10,7 @@ use leasehold_dataplane::realserver::{RealServers, default_routes};
 use super::args::{RealServer, RealServerMode, RealServerOptions};
 use crate::support::out;
 
-/// Under `/run`, because it records kernel state, which a reboot resets.
+/// The state directory is under `/run`, because it records kernel state that a reboot resets.
 const STATE: &str = "/run/leasehold/realserver";
 
 pub(super) fn realserver(command: &RealServer) -> anyhow::Result<()> {

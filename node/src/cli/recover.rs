@@ -1,8 +1,8 @@
-//! `recover`: a new cluster from one member's data, after a majority is lost for good.
+//! `recover`: creates a new cluster from one member's data, after a majority is permanently lost.
 //!
-//! Nothing is changed until the operator has typed the names of the lost members. The new cluster
-//! has its own CA and id, so a lost member that returns can't disturb it. But enough of them could
-//! return to form the old cluster again, which this node can't prevent: hence the confirmation.
+//! The new cluster has its own CA and id, so a lost member that returns can't disturb it. But if a
+//! majority of the lost members returns, they form the old cluster again, and this node can't
+//! prevent that. Therefore nothing is changed until the operator has typed their names.
 
 use std::fs::File;
 use std::io::BufRead;
@@ -27,7 +27,7 @@ use crate::member::own_address;
 use crate::support::out;
 use crate::support::paths::pin_dir;
 
-/// A member that is up answers a handshake within this.
+/// The timeout of the TLS handshake that tests whether a member is up.
 const HANDSHAKE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -63,7 +63,8 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         check_address(&listen)?;
         own_address::check_here(&listen)?;
     }
-    // A path that ends in `..` has no file name from which to derive a sibling's.
+    // Canonicalize, because sibling directories are named after the last component, which could be
+    // `..`.
     let data_dir = &data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
     if is_mount_point(data_dir)? {
         bail!(
@@ -117,7 +118,7 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a
     Ok(others)
 }
 
-/// Refuses if another member answers: it may be part of a working cluster.
+/// Fails if another member is reachable, because it may be part of a working cluster.
 async fn refuse_living(identity: &Arc<Identity>, others: &Others<'_>) -> anyhow::Result<()> {
     for (id, member) in others {
         let endpoint = identity.endpoint(*id, &member.address)?;
@@ -151,7 +152,7 @@ fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
     ));
 }
 
-/// If this machine lacks its address, explains that the site may be renumbered rather than lost.
+/// If this machine lacks its listen address, notes that the site may only have been renumbered.
 fn explain_place(listen: &str, state: &State) {
     if let Some(gone) = own_address::lacks(listen) {
         let all: Vec<_> =
@@ -165,7 +166,7 @@ fn explain_place(listen: &str, state: &State) {
     }
 }
 
-/// Reads the names of the lost from stdin.
+/// Asks the operator to type the names of the lost members, and fails if they do not match.
 fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
     let names: Vec<_> = others.iter().map(|(_, one)| one.name.as_str()).collect();
     let expected = names.join(" ");
@@ -178,7 +179,7 @@ fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The lost cluster's fence would go on dropping the VIPs that the new one opens.
+/// Removes the old cluster's fence, which would keep dropping traffic for the new cluster's VIPs.
 async fn take_down(pin_dir: &Path) -> anyhow::Result<()> {
     leftovers::strip_program(pin_dir, out::note).await?;
     Fence::remove(pin_dir).context("removing the lost cluster's fence")
@@ -191,7 +192,7 @@ struct Made {
     name: String,
 }
 
-/// Makes the new node beside the old one.
+/// Creates the new cluster's data directory next to the old directory.
 fn rebuild(
     data_dir: &Path,
     old: &Directory,
@@ -209,12 +210,13 @@ fn rebuild(
     let peer = Peer { name: name.clone(), address: listen };
     let store = founded.directory.store();
     store::transplant(&store, (founded.node, peer), survey.last, state)?;
-    // From here on a missing store counts as lost. This also syncs the store's directory entry.
+    // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
+    // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;
     Ok(Made { path, cluster: founded.cluster, old_cluster, name })
 }
 
-/// Puts the new directory in the old one's place, and keeps the old one.
+/// Renames the old data directory to keep it, and moves the new directory into its place.
 fn swap(data_dir: &Path, made: &Made) -> anyhow::Result<()> {
     let kept = data_dir.with_added_extension(&made.old_cluster);
     let rename = |from: &Path, to: &Path| {

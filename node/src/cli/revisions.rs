@@ -1,4 +1,4 @@
-//! `history`, `diff` and `rollback`: the documents before the one in force.
+//! `history`, `diff` and `rollback`: commands for earlier revisions of the configuration.
 
 use std::time::Duration;
 
@@ -114,7 +114,7 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
                     let changed = changed.map_or_else(String::new, |text| format!("  [{text}]"));
                     format!("{number}  {time}  {author}{changed}  {message}").trim_end().to_owned()
                 }
-                // A kind of message from a later version.
+                // An unknown kind of message, from a newer daemon.
                 None => continue,
             };
             if let Err(error) = out::data(&line) {
@@ -209,7 +209,7 @@ fn items(changed: &Changed) -> Value {
     all.map(|one| json!({"kind": one.kind, "name": one.name, "what": what(one)})).collect()
 }
 
-/// The names of the changed items if they are few, or else their count.
+/// Lists the first few changed items, followed by the number of the remaining items.
 fn summary(changed: &Changed) -> String {
     const NAMED: usize = 4;
     let sign = |one: &changed::Item| match one.what() {

@@ -1,4 +1,4 @@
-//! `leasehold rs`: an operator's override of one real server.
+//! `leasehold rs`: dispatches the subcommands, and sets overrides of real servers.
 
 use leasehold_proto::control::OverrideRealServerRequest;
 use leasehold_proto::control::override_real_server_request::Word;
@@ -34,7 +34,7 @@ pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
     })
 }
 
-/// The last word, and those before it.
+/// Splits off the last argument.
 fn apart(words: &[String]) -> (&[String], &str) {
     words.split_last().map_or((&[], ""), |(last, before)| (before, last))
 }

@@ -1,4 +1,4 @@
-//! `run` and the guard it starts.
+//! `run`, which starts the daemon, and the hidden `guard` command.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::director::guard;
 use crate::director::guard::watchdog;
 use crate::support::{log, priority};
 
-/// So that a large `apply` does not hold up a `status`.
+/// Threads that serve the control API. With two, a large `apply` does not block `status`.
 const OPERATOR_THREADS: usize = 2;
 
 pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
@@ -51,8 +51,8 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     };
     let result = runtime.block_on(daemon::run(settings));
     operators.shutdown_timeout(Duration::from_secs(1));
-    // The last task closes the log, but a task that waits for a peer must not keep a stopped daemon
-    // alive.
+    // The last task to end closes the Raft log. The timeout keeps a task that waits for a peer from
+    // blocking the exit.
     runtime.shutdown_timeout(Duration::from_secs(3));
     last_words(result)
 }
@@ -72,8 +72,8 @@ pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
     }))
 }
 
-/// Flushes the log. If nobody reads it, exits at once: printing the final error would block for
-/// ever.
+/// Flushes the log. If that fails, exits at once: standard error is not being read, so printing the
+/// final error would block for ever.
 fn last_words(result: anyhow::Result<()>) -> anyhow::Result<()> {
     if !log::flush() {
         std::process::exit(i32::from(result.is_err()));

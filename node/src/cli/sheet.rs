@@ -1,5 +1,5 @@
-//! Lays text out for people: tables of 80 columns, and on a terminal colours and wrapped prose.
-//! Anywhere else a sentence stays on one line, for `grep`.
+//! Formats output as tables of 80 columns and lines of text. On a terminal, it adds colours and
+//! wraps the text. Otherwise each sentence stays on one line, for `grep`.
 
 use std::io::IsTerminal;
 
@@ -39,7 +39,7 @@ impl Sheet {
         Self { text: String::new(), has_colour: is_terminal && !declines, wraps: is_terminal }
     }
 
-    /// Adds an empty line, except at the start or after another.
+    /// Adds an empty line, except at the start or after another empty line.
     pub(super) fn gap(&mut self) {
         if !self.text.is_empty() && !self.text.ends_with("\n\n") {
             self.text.push('\n');
@@ -50,7 +50,7 @@ impl Sheet {
         self.after("", tone, text);
     }
 
-    /// `text` follows `margin`, and stays clear of it when it wraps.
+    /// Adds `margin` followed by `text`. Continuation lines are indented by the width of `margin`.
     pub(super) fn after(&mut self, margin: &str, tone: Tone, text: &str) {
         let room = if self.wraps { COLUMNS - width(margin) } else { usize::MAX };
         let blank = " ".repeat(width(margin));
@@ -61,7 +61,7 @@ impl Sheet {
         }
     }
 
-    /// A last cell that does not fit goes below its row.
+    /// Adds a table. If a row's last cell does not fit, it goes on a line of its own.
     pub(super) fn table<const N: usize>(&mut self, rows: &[[Cell; N]]) {
         let widest = |column: usize| rows.iter().map(|row| width(&row[column].1)).max();
         let widths: Vec<usize> = (0..N - 1).filter_map(widest).collect();
@@ -84,7 +84,8 @@ impl Sheet {
         }
     }
 
-    /// Control characters are blanked: the output of a check must not drive the terminal.
+    /// Appends `text` in colour. Control characters become spaces, so that a health check's output
+    /// can't send escape sequences to the terminal.
     fn paint(&mut self, tone: Tone, text: &str) {
         let code = match tone {
             Tone::Plain => None,

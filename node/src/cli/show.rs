@@ -36,7 +36,8 @@ pub(super) fn status(target: &Target, args: &Status) -> anyhow::Result<()> {
     }
 }
 
-/// A terminal is redrawn in place, and goes on being watched while the daemon restarts.
+/// Prints one update of `status --watch`. On a terminal, redraws in place and shows errors instead
+/// of failing, so the watch survives a daemon restart.
 fn watch_once(target: &Target) -> anyhow::Result<()> {
     let (mut sheet, rows) = (Sheet::for_stdout(), out::terminal_rows());
     sheet.say(Tone::Dim, &utc(unix_ms()));
@@ -61,7 +62,7 @@ pub(super) fn members(target: &Target, json: bool) -> anyhow::Result<()> {
     out::data(&sheet.text)
 }
 
-/// `name` is that of one virtual server, or empty for all.
+/// Lists the real servers of the virtual server `name`, or all real servers if `name` is empty.
 pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::Result<()> {
     let status = fetch(target)?;
     let all = overview::each(&status["virtual_servers"]);

@@ -1,5 +1,5 @@
-//! The words of `vs`, `rs`, `instance` and `global`: options as the table of edits has them, names
-//! and `KEY=VALUE`.
+//! Parses the arguments of `vs`, `rs`, `instance` and `global`: the options that [`flags`] lists,
+//! names, and `KEY=VALUE` settings.
 
 use std::marker::PhantomData;
 
@@ -16,7 +16,7 @@ pub(super) trait Kind {
     const VERB: Verb;
     /// The command's name as a user types it.
     const NAME: [&'static str; 2];
-    /// The positional arguments that follow its options.
+    /// The help text for the positional arguments.
     const WORDS: &'static str;
 }
 
@@ -24,9 +24,9 @@ pub(super) trait Kind {
 #[derive(Debug)]
 pub(super) struct Said<K> {
     pub(super) words: Vec<Word>,
-    /// Say what would happen, and change nothing.
+    /// Show what would happen, and change nothing.
     pub(super) dry_run: bool,
-    /// What the change is for.
+    /// The reason for the change, shown by `history`.
     pub(super) message: Option<String>,
     pub(super) json: bool,
     /// Allow removing the last instance.
@@ -165,7 +165,7 @@ impl<K: Kind> clap::FromArgMatches for Said<K> {
 /// Exits with a usage error, as clap does for any invalid argument.
 pub(super) fn misused(names: &[&str], why: &str) -> ! {
     let mut all = Arguments::command();
-    // Without this, a subcommand does not know its parent commands.
+    // `build` gives each subcommand its full name, which the usage line needs.
     all.build();
     let mut here = &mut all;
     for name in names {

@@ -1,4 +1,4 @@
-//! What the command line, the daemon and the guard share: output, logging, threads and time.
+//! Utilities shared by the command line, the daemon and the guard: output, logging, threads, time.
 
 pub(crate) mod log;
 pub(crate) mod out;

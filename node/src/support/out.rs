@@ -1,4 +1,4 @@
-//! The only place that prints: data to stdout, messages to stderr.
+//! All printing goes through this module: data to stdout, messages to stderr.
 
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
@@ -21,20 +21,20 @@ pub(crate) fn text(text: &str) -> anyhow::Result<()> {
     if text.is_empty() { Ok(()) } else { data(text) }
 }
 
-/// Prints what a command did: one line, or as JSON.
+/// Prints a command's confirmation, as a line of text or as JSON.
 pub(crate) fn done(message: &str, json: bool) -> anyhow::Result<()> {
     if json { data(&serde_json::json!({ "message": message }).to_string()) } else { data(message) }
 }
 
-/// The height of the terminal; absent if stdout is none.
+/// The height of the terminal; `None` if stdout is not a terminal.
 pub(crate) fn terminal_rows() -> Option<usize> {
     let stdout = std::io::stdout();
     let rows = rustix::termios::tcgetwinsize(&stdout).ok().filter(|_| stdout.is_terminal())?.ws_row;
-    // A serial line does not know its size.
+    // A serial console reports a size of 0.
     Some(if rows == 0 { 24 } else { rows.into() })
 }
 
-/// Overwrites the terminal with as much of `text` as it shows without scrolling.
+/// Redraws the terminal with as many lines of `text` as fit without scrolling.
 pub(crate) fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
     let (lines, room) = (text.lines().count(), rows.saturating_sub(2));
     let more = (lines > room).then(|| format!("and {} more lines", lines - room));
@@ -46,11 +46,11 @@ pub(crate) fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
 }
 
 pub(crate) fn note(text: &str) {
-    // Where stderr is closed there is nobody to tell.
+    // If stderr is closed, the error can't be reported anywhere.
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
-/// A line on a terminal's stderr that is overwritten in place, and erased in the end.
+/// A progress line on stderr that is overwritten in place, and erased on drop.
 #[derive(Default)]
 pub(crate) struct StatusLine {
     is_shown: bool,

@@ -1,8 +1,8 @@
-//! The replicated state for threads that need not wake for every log entry.
+//! A rate-limited watch channel, for threads that need not wake for every Raft log entry.
 //!
-//! The first change wakes readers at once; further changes within [`REST`] cause one more wake-up.
-//! So a burst of writes does not wake a dozen threads for each. A read always returns the newest
-//! state, never older than what the lease thread acts on.
+//! The first change wakes readers at once. Further changes within [`REST`] cause one more wake-up,
+//! so a burst of writes does not wake a dozen threads per write. Only wake-ups are delayed: a read
+//! always returns the newest state, the same that the lease thread sees.
 
 use leasehold_node_core::member::REST;
 use tokio::sync::watch::error::RecvError;
@@ -15,7 +15,8 @@ pub(crate) struct Paced<T> {
     newest: watch::Receiver<T>,
 }
 
-/// Follows `source` until it closes or all readers are gone. An unseen value counts as a change.
+/// Forwards the wake-ups of `source` until it closes or all readers are dropped. A value that
+/// `source` has not seen yet counts as a change.
 pub(crate) fn paced<T>(source: watch::Receiver<T>) -> Paced<T>
 where
     T: Send + Sync + 'static,
@@ -33,7 +34,7 @@ where
 
 impl<T> Paced<T> {
     /// # Errors
-    /// Where no more changes come.
+    /// If the sender was dropped.
     pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
         self.wake.changed().await
     }

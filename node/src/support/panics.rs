@@ -1,6 +1,7 @@
-//! A panic on any thread ends the process, and the guard and the fence finish the work.
+//! A panic on any thread ends the process. The guard and the fence then stop its VIPs.
 //!
-//! The hook never returns, so nothing unwinds: test builds behave as releases, which abort.
+//! The hook never returns, so nothing unwinds. Test builds thus behave like release builds, which
+//! abort.
 
 use std::time::Duration;
 
@@ -8,11 +9,12 @@ use leasehold_raft::store::take_damage_behind_panic;
 
 use crate::support::{log, out};
 
-/// How long the last words may take: standard error may be a pipe that nobody reads.
+/// The time limit for printing the panic: standard error may be a pipe that nobody reads.
 const SAID_WITHIN: Duration = Duration::from_millis(500);
 
-/// Installs the hook. A panic of the storage engine is a damaged log: one line of advice, and exit
-/// status 1. Any other is a bug: Rust's report, and an abort.
+/// Installs the panic hook. A panic in the storage engine means a damaged Raft log: the hook prints
+/// one line of advice and exits with 1. Any other panic is a bug: the hook prints Rust's report and
+/// aborts.
 pub(crate) fn end_the_process() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -31,7 +33,7 @@ fn end_after(end: fn() -> !, say: impl FnOnce()) -> ! {
         std::thread::sleep(SAID_WITHIN);
         end()
     });
-    // A process that can start no thread still says why it ends.
+    // If the timer thread could not be started, print the message anyway.
     drop(deadline);
     say();
     end()
@@ -55,12 +57,12 @@ mod tests {
 
     const IS_CHILD: &str = "LEASEHOLD_TEST_PANICS";
 
-    /// Runs the calling test again in a child process, which has the hook and does `work` in an
-    /// empty directory. Its standard error is read only when it has ended.
+    /// Runs the calling test again in a child process, which installs the hook and runs `work` in
+    /// an empty directory. The child's standard error is read only after it has exited.
     fn in_a_child(work: fn()) -> (ExitStatus, String) {
         if std::env::var_os(IS_CHILD).is_some() {
             end_the_process();
-            // Without the hook, this thread would outlive the other's panic.
+            // Without the hook, this thread would survive the panic in `work` and exit with 0.
             drop(std::thread::spawn(work).join());
             std::process::exit(0);
         }
@@ -101,12 +103,12 @@ mod tests {
         let (status, said) = in_a_child(|| {
             let path = Path::new("./log.redb");
             let mut engine = RedbEngine::create(path).unwrap();
-            // More than the engine's cache holds.
+            // Write more data than the engine's cache holds.
             let append = |index| Op::Append { index, record: vec![0; 1000] };
             engine.write(&(0..8000).map(append).collect::<Vec<_>>()).unwrap();
             let file = std::fs::File::options().write(true).open(path).unwrap();
             for page in (4096..file.metadata().unwrap().len()).step_by(4096) {
-                // The number of entries in the page.
+                // Corrupt the page's entry count.
                 file.write_all_at(&[0xff; 2], page + 2).unwrap();
             }
             drop(engine.read(0, 8000));

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use leasehold_raft::identity::Identity;
 
-/// Where every node of this machine pins its fence.
+/// The directory in which the nodes on this machine pin their fences.
 pub(crate) const PINS: &str = "/sys/fs/bpf/leasehold";
 
 pub(crate) fn pin_dir(identity: &Identity) -> PathBuf {
     Path::new(PINS).join(format!("{}-{}", identity.cluster(), identity.node()))
 }
 
-/// Holds each node's list of the services that it put into the kernel. A tmpfs, so a slow disk
-/// can't delay a takeover.
+/// The directory with each node's list of the services that it added to the kernel. It is on a
+/// tmpfs, so a slow disk can't delay a takeover.
 pub(crate) const JOURNALS: &str = "/run/leasehold";
 
 pub(crate) fn services_journal(identity: &Identity) -> anyhow::Result<PathBuf> {

@@ -1,9 +1,9 @@
-//! Raises the scheduling priority of the daemon and its guard, so that a machine with busy
-//! processors loses no lease. Scripts run below the daemon, so that they can't starve it either.
+//! Raises the scheduling priority of the daemon and its guard, so that CPU load does not cost a
+//! lease. Scripts run at a lower priority, so that they can't starve the daemon.
 //!
-//! With `--real-time`, the guard, the lease thread and the threads of Raft run in real time. Raft's
-//! threads also apply large configurations, so they give it up while the daemon is busy: they would
-//! keep the rest of the machine from the processors.
+//! With `--real-time`, the guard, the lease thread and Raft's threads get a real-time priority.
+//! Raft's threads lose that priority while the daemon is busy: they also apply large
+//! configurations, and would starve the rest of the machine.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,22 +17,22 @@ use rustix::process::{getpriority_process, setpriority_pgrp, setpriority_process
 
 use crate::support::sys;
 
-/// The nice value of the daemon's threads: each weighs thirty times as much as an ordinary one.
+/// The nice value of the daemon's threads: thirty times the scheduler weight of nice 0.
 const URGENT: i32 = -15;
-/// For scripts whose results decide who gets a lease: three times an ordinary weight, and a tenth
-/// of the daemon's.
+/// The nice value of scripts whose results decide who gets a lease: three times the weight of nice
+/// 0, and a tenth of the daemon's weight.
 const CHECKING: i32 = -5;
 const ORDINARY: i32 = 0;
 
 /// The daemon is busy if it uses more than `1 / BUSY_SHARE` of a processor for `BUSY_FOR`.
 const BUSY_SHARE: u32 = 3;
 const BUSY_FOR: Duration = Duration::from_millis(50);
-/// How long after that Raft's threads return to real time.
+/// Raft's threads return to real time after the daemon has not been busy for this long.
 const CALM_FOR: Duration = Duration::from_secs(2);
 
 static RAISED: AtomicBool = AtomicBool::new(false);
 static REAL_TIME: AtomicBool = AtomicBool::new(false);
-/// The workers of Raft's runtime.
+/// The thread ids of the workers of Raft's runtime.
 static WORKERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// Real-time priorities. All are low, so the kernel's interrupt threads come first.
@@ -43,11 +43,11 @@ pub(crate) enum Rank {
     Guard = 3,
 }
 
-/// Call this on the main thread before it starts others, which inherit the value. A nice value that
-/// an operator has set is left alone.
+/// Raises the daemon's priority, unless an operator has set a nice value. Call this on the main
+/// thread before starting other threads, which inherit the nice value.
 pub(crate) fn raise(real_time: bool) {
     REAL_TIME.store(real_time, Ordering::Relaxed);
-    // On Linux the nice value is per thread: this reads the caller's.
+    // On Linux the nice value is per thread, so this reads the calling thread's value.
     if getpriority_process(None) != Ok(ORDINARY) {
         return;
     }
@@ -56,8 +56,8 @@ pub(crate) fn raise(real_time: bool) {
         return;
     }
     RAISED.store(true, Ordering::Relaxed);
-    // A service has its own session. With sched_autogroup_enabled the kernel shares processors
-    // among sessions first, so the session's nice value must be set too.
+    // A systemd service is a session leader. With sched_autogroup_enabled, the kernel divides CPU
+    // time among sessions first, so the session's nice value must be set too.
     if getsid(None) == Ok(getpid()) {
         // Not every kernel has autogroups.
         let _ = fs::write("/proc/self/autogroup", URGENT.to_string());
@@ -74,20 +74,20 @@ fn is_raised() -> bool {
 
 /// Runs the guard in real time.
 pub(crate) fn raise_guard() {
-    // The daemon logs a refusal.
+    // If the kernel refuses real time, the daemon logs the warning.
     let _ = sys::set_real_time(gettid(), Some(Rank::Guard as i32));
 }
 
-/// Keeps the program's pages in memory from their first use on, so that a shortage of memory does
-/// not make a renewal wait for the disk. Call it early: later allocations stay unlocked, so that the
-/// allocator can return them.
+/// Locks the program's pages in memory once they are used, so that a renewal never waits for a page
+/// to be read from disk. Call this early: later allocations stay unlocked, so the allocator can
+/// return them to the kernel.
 pub(crate) fn lock_code() {
     if let Err(error) = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT) {
         tracing::info!(%error, "the program is not locked in memory");
     }
 }
 
-/// Runs the calling thread in real time, if the daemon is to.
+/// Gives the calling thread a real-time priority, if `--real-time` is set.
 pub(crate) fn make_real_time(rank: Rank) {
     if is_real_time()
         && let Err(error) = sys::set_real_time(gettid(), Some(rank as i32))
@@ -96,15 +96,17 @@ pub(crate) fn make_real_time(rank: Rank) {
     }
 }
 
-/// For each new thread of Raft's runtime. One that a real-time thread started has nice value 0.
+/// Raises the priority of a new thread of Raft's runtime. A thread that was started by a real-time
+/// thread has nice value 0.
 pub(crate) fn raise_thread() {
     if is_raised() {
-        // It was allowed for the main thread.
+        // The same call succeeded on the main thread, so it can't fail here.
         let _ = setpriority_process(None, URGENT);
     }
 }
 
-/// For each worker of Raft's runtime, whenever it goes to sleep. [`Load`] sets its policy.
+/// Registers the calling worker of Raft's runtime, so that [`Load`] can set its scheduling policy.
+/// Called whenever the worker parks.
 pub(crate) fn enlist_worker() {
     thread_local!(static ENLISTED: () = workers().push(gettid()));
     ENLISTED.with(|()| ());
@@ -125,7 +127,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// For the lease thread, which outranks the workers and wakes several times per ttl.
+    /// Samples the CPU load, and updates the workers' scheduling policy. Called by the lease
+    /// thread, which has a higher priority than the workers and wakes several times per ttl.
     pub(crate) fn look(&mut self) {
         let now = Instant::now();
         if !is_real_time() || self.sample.is_some_and(|(at, _)| now < at + BUSY_FOR) {
@@ -137,13 +140,14 @@ impl Load {
         let promoted = if is_calm { workers.len() } else { 0 };
         if std::mem::replace(&mut self.promoted, promoted) != promoted {
             for worker in workers.iter() {
-                // The lease thread has logged a refusal.
+                // If the kernel refuses real time, the lease thread has logged it already.
                 let _ = sys::set_real_time(*worker, is_calm.then_some(Rank::Raft as i32));
             }
         }
     }
 
-    /// Whether the daemon is calm, given that it has `used` so much CPU time in all.
+    /// Records `used`, the process's total CPU time. Returns true if the daemon has not been busy
+    /// for [`CALM_FOR`].
     fn handle_sample(&mut self, used: Duration, now: Instant) -> bool {
         let last = self.sample.replace((now, used));
         if last.is_some_and(|(at, before)| used.saturating_sub(before) * BUSY_SHARE > now - at) {
@@ -153,20 +157,20 @@ impl Load {
     }
 }
 
-/// Lowers the priority of a newly started program's process group. Not before the fork: that holds
-/// up every thread of the daemon, so it has to be quick.
+/// Lowers the priority of a newly started program's process group. This is done after the fork,
+/// because a fork blocks all of the daemon's threads and has to be quick.
 pub(crate) fn lower(group: Pid, is_patient: bool) {
     let nice = if is_patient { ORDINARY } else { CHECKING };
     if is_raised() {
-        // It may have ended already.
+        // The program may have exited already.
         let _ = setpriority_pgrp(rustix::process::Pid::from_raw(group.as_raw()), nice);
     }
 }
 
-/// Resets the calling thread, and those that it starts, to ordinary priority.
+/// Resets the calling thread to ordinary priority. Threads that it starts inherit that priority.
 pub(crate) fn lower_thread() {
     if is_raised() {
-        // Lowering needs no right, so it can't fail.
+        // Lowering the priority needs no privilege, so it can't fail.
         let _ = setpriority_process(None, ORDINARY);
     }
 }

@@ -8,8 +8,8 @@ use std::os::fd::AsRawFd;
 use nix::errno::Errno;
 use nix::unistd::Pid;
 
-/// Unmaps large blocks when they are freed. By default, each thread keeps up to 64 MiB for good
-/// once it has handled a large document.
+/// Makes glibc unmap large blocks when they are freed. By default, each thread that has handled a
+/// large document keeps up to 64 MiB permanently.
 pub(crate) fn free_eagerly() {
     #[cfg(target_env = "gnu")]
     for threshold in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
@@ -18,7 +18,8 @@ pub(crate) fn free_eagerly() {
     }
 }
 
-/// Returns all free pages. It stalls other threads' allocations, so call it before any lease is held.
+/// Returns all free heap pages to the kernel. This blocks allocations in other threads, so call it
+/// before any lease is held.
 pub(crate) fn trim() {
     // SAFETY: the call takes no pointer, and locks the allocator.
     #[cfg(target_env = "gnu")]
@@ -27,8 +28,8 @@ pub(crate) fn trim() {
     }
 }
 
-/// Gives `thread` this `SCHED_RR` priority, which what it starts does not inherit. `None` gives it
-/// the ordinary policy and its nice value back.
+/// Gives `thread` this `SCHED_RR` priority, which its children do not inherit. `None` restores the
+/// ordinary policy and the thread's nice value.
 pub(crate) fn set_real_time(thread: Pid, priority: Option<i32>) -> nix::Result<()> {
     let policy = priority.map_or(libc::SCHED_OTHER, |_| libc::SCHED_RR | libc::SCHED_RESET_ON_FORK);
     let (thread, priority) = (thread.as_raw(), priority.unwrap_or(0));
@@ -38,7 +39,7 @@ pub(crate) fn set_real_time(thread: Pid, priority: Option<i32>) -> nix::Result<(
     Errno::result(result).map(drop)
 }
 
-/// `WDIOC_SETTIMEOUT`. Returns the seconds that the driver chose.
+/// Sets a watchdog's timeout with `WDIOC_SETTIMEOUT`. Returns the seconds that the driver chose.
 pub(crate) fn set_watchdog_timeout(device: &File, seconds: u64) -> nix::Result<u64> {
     let request = nix::request_code_readwrite!(b'W', 6, size_of::<libc::c_int>());
     let mut seconds = libc::c_int::try_from(seconds).map_err(|_| Errno::EINVAL)?;

@@ -1,4 +1,4 @@
-//! Starts the daemon's threads, and ends the process when one of them can't go on.
+//! Starts the daemon's threads, and ends the process after a fatal error in any of them.
 
 use anyhow::Context;
 
@@ -6,7 +6,7 @@ use crate::support::log;
 
 pub(crate) type Thread = std::thread::JoinHandle<()>;
 
-/// A thread with a runtime of its own: nothing that blocks elsewhere holds it up.
+/// Starts a thread with its own Tokio runtime, so that blocking on other threads can't delay it.
 pub(crate) fn spawn<F, Fut>(name: &str, work: F) -> anyhow::Result<Thread>
 where
     F: FnOnce() -> Fut + Send + 'static,
@@ -18,7 +18,8 @@ where
     handle.with_context(|| format!("starting the {name} thread"))
 }
 
-/// Ends the process at once. The guard and the fence do the rest; a service manager starts anew.
+/// Logs `why` and exits at once. The guard and the fence stop the VIPs, and the service manager
+/// restarts the daemon.
 pub(crate) fn die(why: &str) -> ! {
     tracing::error!("{why}: ending, the guard takes over");
     log::flush();

@@ -1,8 +1,8 @@
-//! Instants as people read them: by the wall clock, in UTC, to the second.
+//! Formats Unix timestamps as UTC, to the second.
 
 use time::OffsetDateTime;
 
-/// `2026-11-21 14:25:01 UTC`; `-` for an instant that nobody noted.
+/// Formats as `2026-11-21 14:25:01 UTC`. Returns `-` if the time is unset (0) or out of range.
 pub(crate) fn utc(unix_ms: u64) -> String {
     let seconds = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
     match OffsetDateTime::from_unix_timestamp(seconds) {

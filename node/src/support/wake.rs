@@ -4,7 +4,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::BootNanos;
 use tokio::time::Instant;
 
-/// Resolves at the instant; never for `None`.
+/// Sleeps until `instant`, or for ever if it is `None`.
 pub(crate) async fn at(instant: Option<Instant>) {
     match instant {
         Some(instant) => tokio::time::sleep_until(instant).await,

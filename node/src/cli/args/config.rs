@@ -153,7 +153,7 @@ pub(crate) enum Rs {
     },
 }
 
-/// Words, as the name of a virtual server may be several: `fwmark 7`.
+/// A virtual server and a real server. The first may take several arguments, as in `fwmark 7`.
 #[derive(Debug, Args)]
 pub(crate) struct Named {
     /// The virtual server, as status shows it: ADDRESS:PORT[/udp|/sctp], fwmark N, group NAME; and

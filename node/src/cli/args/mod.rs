@@ -1,4 +1,4 @@
-//! The commands and their arguments. Their comments are the text of `--help` and of the manual
+//! The commands and their arguments. Their doc comments are the text of `--help` and of the manual
 //! pages; `examples.txt` adds the examples.
 
 mod config;
@@ -52,7 +52,7 @@ pub(super) struct Arguments {
     pub(super) certificate: Option<PathBuf>,
 }
 
-/// Of the commands that change something.
+/// The output option of the commands that change something.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Output {
     /// Print JSON.

@@ -87,7 +87,7 @@ pub(crate) struct Run {
     pub(crate) keepalived_metrics: bool,
 }
 
-/// Where the HTTP listener is, if there is one.
+/// The address of the HTTP listener; `None` if it is off.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Http(pub(crate) Option<SocketAddr>);
 

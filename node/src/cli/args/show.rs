@@ -73,7 +73,7 @@ impl Ipvs {
     }
 }
 
-/// Which numbers a table shows.
+/// Which counters the `ipvs` table shows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Numbers {
     Connections,

@@ -1,4 +1,4 @@
-//! `doctor`: examines, prints, and exits 1 where something will not work.
+//! The `doctor` command: runs the checks, prints the findings, and exits with 1 if a check fails.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
     });
     let told = match told {
         Ok((status, toml)) => {
-            // A daemon of an earlier version measures nothing.
+            // Older daemons do not support the timing measurement, so ignore a failure.
             let survey =
                 crate::cli::timing::survey(target).ok().map(|json| serde_json::from_str(&json));
             Ok(Told { status: serde_json::from_str(&status)?, toml, survey: survey.transpose()? })

@@ -64,7 +64,7 @@ fn kind(shown: &str, kind: FsType) -> Option<Finding> {
     })
 }
 
-/// The median and the longest time that a small write takes to be durable.
+/// Measures the median and the worst time to write and sync one block.
 fn syncs(data_dir: &Path) -> std::io::Result<(Duration, Duration)> {
     let mut file = tempfile::tempfile_in(data_dir)?;
     let mut took = Vec::new();

@@ -1,5 +1,5 @@
-//! Checks NAT's return path: real servers must reply through the director, which must forward the
-//! replies. Each part of that is configured outside Leasehold.
+//! Checks NAT's return path: real servers must reply through the director, and the director must
+//! forward the replies. Both are configured outside Leasehold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +18,7 @@ use super::Finding;
 /// The probe's timeout. A machine at the same site answers much sooner.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
-/// The most real servers to probe.
+/// The maximum number of real servers to probe.
 const ASKED: usize = 64;
 
 /// The VIP that clients connect to, and one of its NAT real servers.
@@ -36,7 +36,7 @@ pub(super) async fn examine(settings: &Settings, config: &Config, status: &Value
     found
 }
 
-/// Each TCP service by address that NAT serves, with its real servers.
+/// The VIP and real server pairs of all TCP virtual servers that use NAT, except fwmark services.
 fn pairs(config: &Config) -> BTreeSet<Pair> {
     let mut pairs = BTreeSet::new();
     for server in config.virtual_servers.iter().filter(|one| one.protocol == Protocol::Tcp) {
@@ -66,7 +66,8 @@ fn held(settings: &Settings, status: &Value) -> BTreeSet<IpAddr> {
     vips.filter_map(|vip| vip.as_str()?.split('/').next()?.parse().ok()).collect()
 }
 
-/// Firewall rules are not evaluated, so a dropping chain that has rules is only named.
+/// Finds forward chains whose policy is drop. Rules are not evaluated, so a chain that has rules
+/// only gets a warning.
 fn firewalls() -> Vec<Finding> {
     let chains = match firewall::forward_drops() {
         Ok(chains) => chains,
@@ -95,8 +96,8 @@ fn firewalls() -> Vec<Finding> {
     chains.iter().map(tell).collect()
 }
 
-/// Connects to each real server with the VIP as source. A server that answers this machine's own
-/// address but not the VIP routes its replies to clients elsewhere.
+/// Connects to each real server from this machine's own address, and then from the VIP. If only the
+/// first attempt succeeds, the server does not route its replies through this director.
 async fn ways_back(pairs: Vec<Pair>) -> Vec<Finding> {
     let mut asked = JoinSet::new();
     let count = pairs.len();

@@ -1,4 +1,4 @@
-//! Whether peers can reach this node, and will keep trusting its certificate.
+//! Checks this node's listen address and the expiry of its certificate.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,8 +10,8 @@ use super::{Finding, Verdict};
 use crate::member::own_address;
 use crate::support::utc::utc;
 
-/// Whether this machine has the address that its peers dial. A running daemon's result is
-/// preferred, since it knows the current members.
+/// Checks that this machine has the address that its peers connect to. Prefers the running daemon's
+/// result, because the daemon knows the current members.
 pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
     let Settings { name, listen, peers, node, .. } = settings;
     let notice = match status {
@@ -32,11 +32,11 @@ pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
     }
 }
 
-/// A certificate that expires within this should have been renewed long ago.
+/// A certificate that expires within this time is overdue for renewal.
 const LATE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// When this node's and the CA's certificates expire. Members still trust an expired CA, but other
-/// programs may not.
+/// Reports when this node's and the CA's certificates expire. Members still trust an expired CA,
+/// but other programs may not.
 pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
     let Ends { node, ca } = identity.ends();
     let mut dates = format!("ends on {}, the CA's on {}", day(node), day(ca));

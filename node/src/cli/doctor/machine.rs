@@ -1,4 +1,4 @@
-//! The kernel and what else runs on it.
+//! Checks the kernel, the clocks, the sysctls, and other programs that run on this machine.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ use super::Finding;
 /// Other programs that move addresses between machines.
 const RIVALS: [&str; 6] = ["keepalived", "ucarp", "vrrpd", "corosync", "pacemakerd", "kube-vip"];
 
-/// A tick of the slowest kernels is ten times this.
+/// The coarsest acceptable clock resolution. A kernel with HZ=100 has a tick of 10 ms.
 const COARSE: Duration = Duration::from_millis(1);
 
 pub(super) fn examine() -> Vec<Finding> {
@@ -50,7 +50,8 @@ fn fence() -> Finding {
     }
 }
 
-/// Other fences that guard one of these addresses here: a packet must pass them all.
+/// Finds fences of other nodes on this machine that cover one of `vips`. A packet must pass every
+/// fence, so these would drop the VIP's traffic.
 pub(super) fn other_fences(pin_dir: &Path, vips: &BTreeSet<IpAddr>) -> Vec<Finding> {
     match Fence::obstructing(pin_dir, |vip| vips.contains(&vip.address)) {
         Err(error) => vec![Finding::warning("fence", error.to_string())],
@@ -71,7 +72,7 @@ pub(super) fn other_fences(pin_dir: &Path, vips: &BTreeSet<IpAddr>) -> Vec<Findi
     }
 }
 
-/// Leases are measured in `CLOCK_BOOTTIME`, whatever the wall clock does.
+/// Checks the resolution of `CLOCK_BOOTTIME`, the clock that leases are measured with.
 fn clocksource() -> Finding {
     let path = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
     let source = fs::read_to_string(path).unwrap_or_default();
@@ -85,7 +86,7 @@ fn clocksource() -> Finding {
     Finding::ok("clock", format!("clocksource {source}, up for {} h", uptime.as_secs() / 3600))
 }
 
-/// The wall clock: for people, and for the expiry of tokens.
+/// Checks for an NTP client. The wall clock matters only for timestamps and the expiry of tokens.
 fn synchronised() -> Finding {
     let signs = ["/run/systemd/timesync/synchronized", "/run/chrony/chronyd.pid"];
     if signs.iter().any(|path| Path::new(path).exists()) {
@@ -149,9 +150,9 @@ fn rivals() -> Vec<Finding> {
     found
 }
 
-/// Findings about an interface that VIPs are bound to.
+/// Checks the sysctls of an interface that VIPs are bound to.
 pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
-    // Not /sys/class/net: that shows the network namespace in which it was mounted.
+    // Avoid /sys/class/net: it shows the network namespace in which sysfs was mounted.
     if nix::net::if_::if_nametoindex(interface).is_err() {
         let text = format!("there is no interface {interface}, which VIPs should go on");
         return vec![Finding::failure("sysctl", text)];

@@ -1,5 +1,5 @@
-//! `doctor`: what on this machine, and between it and its peers, would keep Leasehold from
-//! working, each with what to do about it. It changes nothing.
+//! `doctor`: finds problems on this machine, and between it and its peers, and suggests a remedy
+//! for each. The checks change nothing.
 
 pub(super) mod command;
 mod disk;
@@ -23,14 +23,14 @@ use serde_json::Value;
 
 use crate::support::paths::pin_dir;
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
     Ok,
-    /// It works, and something is worth knowing or doing.
+    /// Leasehold works, but the operator should know or do something.
     Warning,
-    /// It will not work, or not safely.
+    /// Leasehold will not work, or will not work safely.
     Failure,
 }
 
@@ -79,15 +79,15 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What a running daemon says.
+/// The data fetched from a running daemon.
 pub(crate) struct Told {
     pub(crate) status: Value,
-    /// The configuration in force, as TOML.
+    /// The current configuration, as TOML.
     pub(crate) toml: String,
     pub(crate) survey: Option<Survey>,
 }
 
-/// Runs all checks. `told` is an error if no daemon answers.
+/// Runs all checks. `report` is an error if the daemon could not be reached.
 pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<Finding> {
     let mut found = machine::examine();
     let node = match Identity::read(data_dir) {
@@ -135,7 +135,7 @@ fn describe(settings: &Settings) -> String {
     format!("{name} is node {node}, a {role}, of cluster {cluster}, at {listen}")
 }
 
-/// The interfaces that this node's VIPs go on.
+/// The interfaces that this node binds VIPs to.
 fn interfaces(settings: &Settings, config: &Config) -> BTreeSet<String> {
     let vips = config.instances.values().flat_map(|instance| {
         let vips = instance.vips();
@@ -168,8 +168,8 @@ fn daemon(status: &Value) -> Finding {
     }
 }
 
-/// The links, addresses and routes to clients that the daemon reports as missing. A director that
-/// has them holds the VIPs instead.
+/// Warns of each link, address or route to clients that the daemon reports as missing. A director
+/// that lacks none of them gets the VIPs instead.
 fn ways(status: &Value) -> Vec<Finding> {
     let Some(lacks) = status["node"]["lacks"].as_array() else { return Vec::new() };
     if lacks.is_empty() {

@@ -47,7 +47,8 @@ pub(super) async fn reach(
     found
 }
 
-/// The members as the daemon knows them, else as this node knew them when it joined.
+/// The other members, from the daemon's status. Without a daemon, uses the list that this node
+/// saved when it joined.
 fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, String)> {
     let Some(status) = status else {
         let known = settings.peers.iter().filter(|one| one.id != settings.node);
@@ -62,7 +63,8 @@ fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, St
     others.collect()
 }
 
-/// Probes the link for each VIP: at most one machine may reply, and none if this node holds it.
+/// Sends ARP or neighbour solicitations for each VIP. At most one other machine may reply, and none
+/// if this node holds the VIP.
 pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
     let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let mut held_here: Vec<IpAddr> = Vec::new();
@@ -72,7 +74,7 @@ pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) ->
         let ours = holder.is_some_and(|one| one["holder"] == settings.name);
         for vip in instance.vips() {
             let address = vip.address;
-            // A closed fence lets no solicitation for its address out.
+            // On a node that is not the holder, the fence drops solicitations for an IPv6 VIP.
             if address.is_ipv6() && !ours {
                 continue;
             }

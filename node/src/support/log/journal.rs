@@ -21,7 +21,7 @@ const VALUE_MAX: usize = 16 << 10;
 
 static NODE: OnceLock<String> = OnceLock::new();
 
-/// From now on every entry has this name in its field `NODE`.
+/// Sets the `NODE` field of all later journal entries.
 pub(crate) fn name_node(name: &str) {
     NODE.get_or_init(|| name.to_owned());
 }
@@ -29,8 +29,8 @@ pub(crate) fn name_node(name: &str) {
 pub(super) struct Journal(UnixDatagram);
 
 impl Journal {
-    /// Connects if standard error leads to the journal. The variable alone does not prove that: a
-    /// child inherits it even if its standard error is redirected.
+    /// Connects if standard error goes to the journal. `JOURNAL_STREAM` alone does not prove that:
+    /// a child inherits the variable even if its standard error is redirected.
     pub(super) fn connect() -> Option<Self> {
         let stderr = nix::sys::stat::fstat(io::stderr()).ok()?;
         let stream = std::env::var("JOURNAL_STREAM").ok()?;
@@ -41,7 +41,7 @@ impl Journal {
 
 impl Sink for Journal {
     fn send(&mut self, entry: &[u8]) -> io::Result<()> {
-        // By its path: the socket is a new one if journald's unit was restarted.
+        // Send to the path, because a restart of journald may replace the socket.
         self.0.send_to(entry, SOCKET).map(drop)
     }
 
@@ -90,7 +90,7 @@ impl Entry {
         self.bytes
     }
 
-    /// Uses the form with a length, in which a value may contain newlines.
+    /// Appends a field in the length-prefixed format, which allows newlines in the value.
     fn put(&mut self, name: &str, value: &str) {
         let value = &value[..value.floor_char_boundary(VALUE_MAX)];
         let length = (value.len() as u64).to_le_bytes();

@@ -1,4 +1,4 @@
-//! The log of daemon and guard: to the journal under systemd, and otherwise to standard error.
+//! Logging for the daemon and the guard: to the journal under systemd, otherwise to standard error.
 
 mod journal;
 mod queue;
@@ -30,19 +30,20 @@ pub(crate) fn start(level: Option<Level>) -> io::Result<()> {
     }
     let lines = fmt::layer()
         .with_writer(queue::start(io::stderr())?)
-        // The default panics if it can't write, and a full disk must not end the daemon.
+        // By default a failed write panics, and a full disk must not end the daemon.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     subscriber.with(lines).init();
     Ok(())
 }
 
-/// The environment variable that makes a child process log like this one.
+/// The environment variable that gives a child process the same log filter.
 pub(crate) fn environment() -> Option<(&'static str, &'static str)> {
     FILTER.get().map(|filter| (EnvFilter::DEFAULT_ENV, filter.as_str()))
 }
 
-/// A bare level is for Leasehold's own lines: at `debug` the libraries' would drown them.
+/// Builds the log filter. A bare `debug` or `trace` applies only to Leasehold's modules, because
+/// the libraries log too much at those levels.
 fn directives(level: Option<Level>, rust_log: Option<String>) -> String {
     let rust_log = rust_log.filter(|text| !text.is_empty() && EnvFilter::try_new(text).is_ok());
     let own = match (level, rust_log) {

@@ -1,7 +1,7 @@
 //! Non-blocking logging: standard error may be a pipe that nobody reads, and journald may hang.
 //!
-//! Logging only queues a line. One thread writes, and only that thread can block. Lines that don't
-//! fit into the queue are dropped, and their number is logged once writing resumes.
+//! A log call only queues the line. One thread writes the lines, and only that thread can block. If
+//! the queue is full, lines are dropped, and their number is logged once writing resumes.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Lines that may wait.
+/// The capacity of the queue, in lines.
 const WAITING: usize = 4096;
 
 /// How long an exiting process waits for its last lines to be written.
@@ -22,15 +22,15 @@ static LOST: AtomicU64 = AtomicU64::new(0);
 
 enum Message {
     Line(Vec<u8>),
-    /// Answered when all earlier lines are written.
+    /// The writer replies when all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
-/// Where the lines go.
+/// The destination of log lines.
 pub(super) trait Sink {
     fn send(&mut self, line: &[u8]) -> io::Result<()>;
 
-    /// Says how many lines were dropped.
+    /// Logs how many lines were dropped.
     fn report_loss(&mut self, count: u64) -> io::Result<()>;
 }
 
@@ -44,11 +44,11 @@ impl<W: Write> Sink for W {
     }
 }
 
-/// Where `tracing` writes.
+/// The writer given to `tracing`. It puts each line into the queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Queue;
 
-/// Starts the thread that writes.
+/// Starts the writer thread.
 pub(super) fn start(mut sink: impl Sink + Send + 'static) -> io::Result<Queue> {
     let (lines, received) = sync_channel(WAITING);
     let thread = std::thread::Builder::new().name("log".to_owned());
@@ -58,7 +58,7 @@ pub(super) fn start(mut sink: impl Sink + Send + 'static) -> io::Result<Queue> {
     Ok(Queue)
 }
 
-/// Waits a moment for what was logged to be written; false where nobody reads it.
+/// Waits briefly until all queued lines are written. Returns false if the writer is blocked.
 pub(crate) fn flush() -> bool {
     let Some(writer) = WRITER.get() else { return true };
     let (answer, written) = sync_channel(1);
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!(String::from_utf8(written).expect("text"), expected);
     }
 
-    /// As a pipe is whose reader has gone.
+    /// Behaves like a pipe whose reader has exited.
     struct Closed;
 
     impl Write for Closed {
