@@ -22,14 +22,14 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::channels::{Channels, Latest};
 use super::start::Http;
 use super::stop::{Running, Serving};
-use crate::api::grpc::admission::{AT_ONCE, AdmissionService};
-use crate::api::grpc::author::Authors;
+use crate::api::grpc::config::watch::{WATCHERS, Watching};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::peers::Peers;
-use crate::api::grpc::serve::{self, Services};
-use crate::api::grpc::standard;
-use crate::api::grpc::status::View;
-use crate::api::grpc::watch::{WATCHERS, Watching};
+use crate::api::grpc::forwarding::peers::Peers;
+use crate::api::grpc::members::admission::{AT_ONCE, AdmissionService};
+use crate::api::grpc::status::view::View;
+use crate::api::grpc::transport::author::Authors;
+use crate::api::grpc::transport::serve::{self, Services};
+use crate::api::grpc::transport::standard_services;
 use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::health::summary;
@@ -108,7 +108,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         Role::Witness => Vec::new(),
     };
     let (control, ending) = daemon.control(daemon.view(address.clone()), parts.unfit);
-    operators.spawn(crate::api::grpc::timing::tune(control.clone()));
+    operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
     tokio::spawn(crate::member::timing::keep(address.clone(), daemon.state.clone()));
     let serving = daemon.serve(control.clone(), ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
@@ -428,7 +428,7 @@ impl Daemon {
         let (peers_stop, local_stop) = (wait(stopped.clone()), wait(stopped));
         let health = {
             let group = group.clone();
-            standard::health(move || group.has_leader())
+            standard_services::health(move || group.has_leader())
         };
         let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
         let peers = tokio::spawn(async move {

@@ -9,7 +9,7 @@ use leasehold_raft::node::RaftNode;
 
 use super::Sources;
 use super::exposition::Exposition;
-use crate::api::grpc::presence::Presence;
+use crate::api::grpc::status::presence::Presence;
 
 pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence) {
     let state = &presence.state;

@@ -9,8 +9,8 @@ use leasehold_node_core::placement::effective;
 use leasehold_raft::state::{Lease, SILENCES_MS, Totals};
 
 use super::exposition::Exposition;
-use crate::api::grpc::presence::Presence;
-use crate::api::grpc::status::View;
+use crate::api::grpc::status::presence::Presence;
+use crate::api::grpc::status::view::View;
 use crate::director::vrrp::VrrpView;
 
 const LABEL: &str = "vrrp_instance";

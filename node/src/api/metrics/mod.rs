@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use leasehold_dataplane::fence::Gate;
 use tokio::sync::watch;
 
-use crate::api::grpc::status::View;
+use crate::api::grpc::status::view::View;
 use crate::director::notify::{Sink, Tallies};
 use crate::director::tracking::ScriptResults;
 use exposition::Exposition;

@@ -1,0 +1,137 @@
+//! Detects VIPs that are also a machine's own address: that machine would be cut off whenever
+//! another director holds the VIP.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use leasehold_model::{Config, Eligibility, Instance, NodeId};
+use leasehold_raft::state::State;
+use tokio::net::lookup_host;
+
+const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
+
+/// Refuses a configuration in which a VIP is a member's address: peers could not reach that member.
+pub(crate) fn refuse(config: &Config, state: &State) -> Option<String> {
+    let homes = config.homes();
+    state.members.values().find_map(|member| {
+        let address = member.address.parse::<SocketAddr>().ok()?.ip().to_canonical();
+        Some(taken(address, homes.of(address)?, &member.name))
+    })
+}
+
+/// The same for members that are known by a host name. Names are looked up only for a new VIP.
+pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<String> {
+    for member in state.members.values().filter(|one| one.address.parse::<SocketAddr>().is_err()) {
+        let (homes, before) = (config.homes(), state.config.homes());
+        config
+            .instances
+            .values()
+            .flat_map(Instance::vips)
+            .find(|vip| before.of(vip.address).is_none())?;
+        let resolved = tokio::time::timeout(RESOLVED_WITHIN, lookup_host(&member.address)).await;
+        for address in resolved.into_iter().flatten().flatten().map(|one| one.ip()) {
+            if let Some(instance) = homes.of(address) {
+                return Some(taken(address, instance, &member.name));
+            }
+        }
+    }
+    None
+}
+
+fn taken(address: IpAddr, instance: &str, member: &str) -> String {
+    format!(
+        "{address} of instance {instance} is the address by which its peers reach {member}: give \
+         the instance one that no machine has"
+    )
+}
+
+/// Refuses a VIP as a member's `address`, since a VIP moves with its instance.
+pub(crate) fn refuse_member(config: &Config, address: &str) -> Option<String> {
+    let ip = address.parse::<SocketAddr>().ok()?.ip().to_canonical();
+    let instance = config.homes().of(ip)?;
+    Some(format!("{ip} is a VIP of instance {instance}: give an address that stays on the machine"))
+}
+
+/// Warns of VIPs that a director reports as its machine's own address.
+pub(crate) fn warn<'a>(
+    config: &Config,
+    state: &State,
+    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+) -> Vec<String> {
+    let homes = config.homes();
+    let reports = state.members.iter().filter_map(|(node, member)| Some((member, report(*node)?)));
+    let own = reports.flat_map(|(member, report)| {
+        report.own_addresses.iter().filter_map(|address| {
+            let (name, instance) = (&member.name, homes.of(*address)?);
+            Some(format!(
+                "{address} of instance {instance} is {name}'s own address already: {name} answers \
+                 nobody there while another director holds it"
+            ))
+        })
+    });
+    own.collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use leasehold_model::Role;
+    use leasehold_node_config::document;
+    use leasehold_raft::state::Member;
+
+    use super::*;
+
+    fn config(vip: &str) -> Config {
+        let text = format!(
+            "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
+             virtual_ipaddress = [\"192.0.2.1/24\"]\nvirtual_ipaddress_excluded = [\"{vip}\"]\n"
+        );
+        document::parse_toml("s.toml", &text).0.expect("a document")
+    }
+
+    pub(crate) fn state(address: &str) -> State {
+        let member = Member {
+            name: "ds2".to_owned(),
+            address: address.to_owned(),
+            role: Role::Director,
+            drained: false,
+            votes: true,
+            incarnation: 1,
+            format: 1,
+        };
+        State { members: [(NodeId(2), member)].into(), ..State::default() }
+    }
+
+    #[test]
+    fn the_address_that_peers_use_is_no_vip() {
+        let refused = |vip, address| refuse(&config(vip), &state(address));
+        let why = refused("192.0.2.12/32", "192.0.2.12:7400").expect("a refusal");
+        assert!(why.contains("instance web") && why.contains("reach ds2"), "{why}");
+        assert!(refused("2001:db8::12/64", "[2001:db8::12]:7400").is_some());
+        let refused_member = |address| refuse_member(&config("192.0.2.12/32"), address);
+        assert!(refused_member("192.0.2.12:7400").is_some());
+        assert_eq!(refused_member("192.0.2.13:7400"), None);
+        assert_eq!(refused("192.0.2.13/32", "192.0.2.12:7400"), None);
+        assert_eq!(refused("192.0.2.12/32", "ds2.example:7400"), None);
+    }
+
+    #[tokio::test]
+    async fn nor_is_the_address_that_a_members_name_stands_for() {
+        let (mut config, state) = (config("192.0.2.12/32"), state("localhost:7400"));
+        assert_eq!(refuse_by_name(&config, &state).await, None);
+        config.instances.get_mut("web").unwrap().virtual_ipaddress[0].address =
+            [127, 0, 0, 1].into();
+        assert!(refuse_by_name(&config, &state).await.is_some());
+    }
+
+    #[test]
+    fn another_address_of_a_machine_is_warned_of() {
+        let report = Eligibility {
+            own_addresses: [IpAddr::from([192, 0, 2, 12])].into(),
+            ..Eligibility::default()
+        };
+        let state = state("198.51.100.12:7400");
+        let warned = |vip| warn(&config(vip), &state, |_| Some(&report));
+        assert!(warned("192.0.2.12/24")[0].contains("ds2's own address already"));
+        assert_eq!(warned("192.0.2.13/24"), Vec::<String>::new());
+    }
+}

@@ -1,0 +1,45 @@
+//! Whether every director's kernel can serve what a configuration asks for.
+
+use leasehold_model::{Config, Dataplane, Role};
+use leasehold_node_config::document;
+use leasehold_node_core::leader::Reports;
+use leasehold_raft::state::State;
+
+/// In a refusal, this follows the director and precedes the list of settings.
+pub(crate) const BEYOND_NFTABLES: &str = " has no IPVS, which these settings need:";
+/// A refusal travels in a header, which clients limit to a few kilobytes.
+const LISTED: usize = 12;
+
+/// Whether the configuration needs IPVS on every director.
+pub(crate) fn needs_ipvs(config: &Config) -> bool {
+    match config.global.dataplane {
+        Dataplane::Nftables => false,
+        Dataplane::Ipvs => !config.virtual_servers.is_empty(),
+        Dataplane::Auto => what_nftables_lacks(config).is_some(),
+    }
+}
+
+/// Refuses a configuration that needs IPVS if a director reports that it has none.
+pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Option<String> {
+    let without = state.members.iter().find(|(node, member)| {
+        let report = reports.get(**node);
+        member.role == Role::Director
+            && report.is_some_and(|one| one.eligibility.ipvs == Some(false))
+    });
+    let (_, member) = without?;
+    Some(match what_nftables_lacks(config) {
+        Some(why) => format!("the kernel of {}{BEYOND_NFTABLES}\n{why}", member.name),
+        None => format!(
+            "the kernel of {} has no IPVS: install its module ip_vs, or set dataplane = \"auto\"",
+            member.name
+        ),
+    })
+}
+
+fn what_nftables_lacks(config: &Config) -> Option<String> {
+    let faults = document::check_backend(config, Dataplane::Nftables);
+    let mut errors = faults.into_iter().filter(|one| one.is_error()).map(|one| one.message);
+    let mut lines: Vec<_> = errors.by_ref().take(LISTED).collect();
+    lines.extend(errors.next().map(|_| "and more".to_owned()));
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}

@@ -1,0 +1,33 @@
+//! Whether every member's disk can take one more configuration.
+
+use leasehold_model::{Eligibility, NodeId};
+use leasehold_raft::state::State;
+
+/// Refuses a change if a member reports a full disk: a member exits if its log can't grow.
+pub(crate) fn refuse<'a>(
+    state: &State,
+    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+) -> Option<String> {
+    state.members.iter().find_map(|(node, member)| {
+        let why = report(*node)?.full.as_ref()?;
+        Some(format!("the disk of {} has no room for another configuration: {why}", member.name))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::grpc::config::checks::addresses::tests::state;
+
+    #[test]
+    fn a_member_with_a_full_disk_is_named() {
+        let mut report = Eligibility::default();
+        let state = state("192.0.2.12:7400");
+        assert_eq!(refuse(&state, |_| Some(&report)), None);
+        report.full = Some("free 3 MiB at /var/lib/leasehold".to_owned());
+        let why = "the disk of ds2 has no room for another configuration: free 3 MiB at \
+                   /var/lib/leasehold";
+        assert_eq!(refuse(&state, |_| Some(&report)).as_deref(), Some(why));
+        assert_eq!(refuse(&state, |_| None), None);
+    }
+}

@@ -1,0 +1,37 @@
+//! Compares the interfaces of a configuration with those that the directors report.
+
+use leasehold_model::{Config, Eligibility, Instance, NodeId, Role};
+use leasehold_node_core::placement::{Bar, wire_of};
+use leasehold_node_core::plan::missing_interfaces;
+use leasehold_raft::state::State;
+
+/// One warning for each missing interface. Not a refusal: the interface may be created later.
+pub(crate) fn warn<'a>(
+    config: &'a Config,
+    state: &'a State,
+    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+) -> Vec<String> {
+    let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
+    let heard: Vec<_> = directors
+        .filter_map(|(node, member)| Some((member.name.as_str(), &report(*node)?.interfaces_up)))
+        .collect();
+    missing_interfaces(config, &heard)
+}
+
+/// Refuses a shared instance that every director has on a link with neighbours: none would serve it.
+pub(crate) fn refuse_shared<'a>(
+    config: &Config,
+    state: &State,
+    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+) -> Option<String> {
+    let directors = || state.members.iter().filter(|(_, member)| member.role == Role::Director);
+    let why = |(name, instance): (&String, &Instance)| {
+        // Every director has `lo`, so an empty list is from a version that does not report them.
+        let knows = |one: &&Eligibility| !one.without_neighbours.is_empty();
+        let wires = directors()
+            .map(|(node, member)| wire_of(instance, &member.name, report(*node).filter(knows)?));
+        let wire = *wires.collect::<Option<Vec<_>>>()?.first()?;
+        Some(format!("{name} is shared, but {}", Bar::Neighbours(wire.to_owned())))
+    };
+    config.instances.iter().filter(|(_, one)| one.shared).find_map(why)
+}

@@ -1,0 +1,41 @@
+//! Adds to the answer to a change which VIPs another cluster serves.
+
+use std::time::Duration;
+
+use leasehold_model::Revision;
+use leasehold_node_core::placement::vips_in_use;
+use tokio::time::Instant;
+
+use crate::api::grpc::config::commit::Attempt;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::wait::LOOK_AGAIN;
+
+/// How long an answer waits for the directors' probes. Later results show in `status`.
+const PROBED_WITHIN: Duration = Duration::from_secs(3);
+
+impl ControlService {
+    /// A change that `changes_instances` may add VIPs. Its answer waits for directors that
+    /// hear another cluster, or have only just begun to listen.
+    pub(crate) async fn warn_of_other_clusters(
+        &self,
+        attempt: Attempt,
+        changes_instances: bool,
+    ) -> Attempt {
+        let Some(mut answer) = attempt? else { return Ok(None) };
+        let (revision, until) =
+            (Revision(answer.get_ref().revision), Instant::now() + PROBED_WITHIN);
+        loop {
+            let (state, reports) = (self.state(), self.view.governor.reports());
+            let members = state.members.keys().filter_map(|node| reports.get(*node));
+            let reports = members.map(|report| &report.eligibility);
+            let is_probing = reports.clone().any(|report| report.probes_other_clusters(revision));
+            if !(changes_instances && is_probing) || Instant::now() >= until {
+                let warnings =
+                    vips_in_use(reports).into_iter().map(|line| format!("warning: {line}"));
+                answer.get_mut().warnings.extend(warnings);
+                return Ok(Some(answer));
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+}

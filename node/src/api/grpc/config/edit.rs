@@ -1,0 +1,85 @@
+//! Runs an editing command on the leader, so that only the command's words travel.
+
+use leasehold_model::Config;
+use leasehold_node_config::edit::{Edit, Edited, Noun, Verb, Word};
+use leasehold_proto::control::{ApplyResponse, EditRequest, edit_request};
+use tonic::Status;
+
+use super::apply::check_message;
+use super::commit::{Attempt, Wanted};
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::invalid;
+use crate::api::grpc::forwarding::reply;
+
+impl ControlService {
+    pub(crate) async fn edit_once(&self, request: &EditRequest) -> Attempt {
+        if let Some(mut leader) = self.leader().await? {
+            let answer = leader.edit(request.clone()).await;
+            return reply::either(request.dry_run, answer, "history").map(Some);
+        }
+        let Some(turn) = self.turn().await else { return Ok(None) };
+        let before = &turn.base.config;
+        let edited = edited(request, before)?;
+        let message = request.message.as_ref().unwrap_or(&edited.done).clone();
+        check_message(&message)?;
+        let config = edited.config.clone();
+        if let Some(why) = self.refusal(&config.excerpt(&config.affected_since(before))).await {
+            return Err(Status::failed_precondition(why));
+        }
+        let wanted = Wanted { config, if_revision: None, author: request.author.clone(), message };
+        let answer = if request.dry_run {
+            self.dry_run(wanted).await?
+        } else {
+            self.put_in(turn, wanted).await?
+        };
+        Ok(answer.map(|answer| answer.map(|answer| with_words(answer, edited))))
+    }
+}
+
+/// The result of the command on `before`. A refusal has one line for each fault.
+pub(crate) fn edited(request: &EditRequest, before: &Config) -> Result<Edited, Status> {
+    let edited = read(request)?.of_config(before);
+    let edited = edited.map_err(|faults| invalid(&faults.0))?;
+    if edited.config.instances.is_empty() && !before.instances.is_empty() && !request.allow_empty {
+        return Err(Status::invalid_argument(
+            "it is the last instance, and every VIP would go: if that is meant, say --allow-empty",
+        ));
+    }
+    Ok(edited)
+}
+
+/// Adds the command's own summary and warnings to the cluster's answer.
+pub(crate) fn with_words(mut answer: ApplyResponse, edited: Edited) -> ApplyResponse {
+    answer.warnings.extend(edited.warnings.iter().map(|warning| format!("warning: {warning}")));
+    ApplyResponse { summary: edited.done, ..answer }
+}
+
+/// Checks the command's words, whatever the configuration.
+pub(crate) fn read(request: &EditRequest) -> Result<Edit, Status> {
+    let (noun, verb) = request.command.split_once(' ').unwrap_or_default();
+    let unknown = || {
+        Status::invalid_argument(format!(
+            "{:?} is no editing command, as \"rs set\" is",
+            request.command
+        ))
+    };
+    let noun = match noun {
+        "vs" => Noun::VirtualServer,
+        "rs" => Noun::RealServer,
+        "instance" => Noun::Instance,
+        "global" if verb == "set" => Noun::Global,
+        _ => return Err(unknown()),
+    };
+    let verb = match verb {
+        "add" => Verb::Add,
+        "set" => Verb::Set,
+        "rm" => Verb::Rm,
+        _ => return Err(unknown()),
+    };
+    let word = |edit_request::Word { option, value }| match option {
+        Some(long) => Word::Flag { long, value },
+        None => Word::Plain(value.unwrap_or_default()),
+    };
+    let words: Vec<Word> = request.words.iter().cloned().map(word).collect();
+    Edit::of(noun, verb, &words).map_err(|why| Status::invalid_argument(why.to_string()))
+}

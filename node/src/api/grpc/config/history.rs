@@ -1,0 +1,100 @@
+//! The document in force, those before it, and how each came to be.
+
+use leasehold_model::Revision;
+use leasehold_node_config::document;
+use leasehold_proto::control::control_client::ControlClient;
+use leasehold_proto::control::{
+    self, ExportRequest, ExportResponse, HistoryRequest, HistoryResponse,
+};
+use leasehold_raft::network::Transport;
+use leasehold_raft::state::Revised;
+use tonic::{Response, Status};
+
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::forwarding::reply;
+
+/// The hint to give if no leader can be confirmed.
+pub(super) const HISTORY_ELSE: &str = "see what this node has with `leasehold history --local`";
+
+impl ControlService {
+    pub(crate) async fn read_document(
+        &self,
+        request: ExportRequest,
+    ) -> Result<Response<ExportResponse>, Status> {
+        if !request.local {
+            let otherwise = "see what this node has with `leasehold export --local`";
+            if let Some(mut leader) = self.proven_leader(otherwise).await?
+                && !self.has_document(&mut leader, request.revision).await?
+            {
+                return reply::question(leader.export(request).await);
+            }
+        }
+        let state = self.state();
+        let revised = match request.revision {
+            None => state.in_force(),
+            Some(asked) => {
+                state.revised(Revision(asked)).map_err(|why| Status::not_found(why.to_string()))?
+            }
+        };
+        Ok(Response::new(ExportResponse {
+            toml: document::to_toml(revised.config),
+            revision: revised.revision.0,
+            origin: Some(told(&revised)),
+        }))
+    }
+
+    /// Whether this follower has the revision, or else the one in force. Fetching a large document
+    /// from the leader would delay heartbeats on a narrow link.
+    async fn has_document(
+        &self,
+        leader: &mut ControlClient<Transport>,
+        revision: Option<u64>,
+    ) -> Result<bool, Status> {
+        let latest = leader.history(HistoryRequest { local: false, limit: 1 }).await;
+        let latest = reply::question(latest)?.into_inner().revisions;
+        let latest = Revision(latest.first().map_or(0, |one| one.number));
+        let mut state = self.raft.state();
+        let arrived = state.wait_for(|state| state.revision >= latest);
+        let Ok(Ok(state)) = tokio::time::timeout(self.raft.timing().ttl, arrived).await else {
+            return Ok(false);
+        };
+        Ok(revision.is_none_or(|asked| state.revised(Revision(asked)).is_ok()))
+    }
+
+    pub(crate) async fn read_history(
+        &self,
+        request: HistoryRequest,
+    ) -> Result<Response<HistoryResponse>, Status> {
+        if !request.local
+            && let Some(mut leader) = self.proven_leader(HISTORY_ELSE).await?
+        {
+            return reply::question(leader.history(request).await);
+        }
+        let limit = match request.limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        };
+        let state = self.state();
+        let revisions = state.revisions().rev().take(limit).map(|one| told(&one)).collect();
+        let incoming_percent = state.draft.as_ref().map(|draft| draft.percent.into());
+        Ok(Response::new(HistoryResponse {
+            revisions,
+            dropped: state.dropped().0,
+            incoming_percent,
+        }))
+    }
+}
+
+pub(super) fn told(one: &Revised<'_>) -> control::Revision {
+    let number = one.revision.0;
+    let Some(origin) = one.origin else {
+        return control::Revision { number, ..control::Revision::default() };
+    };
+    control::Revision {
+        number,
+        author: origin.note.author.clone(),
+        at_unix_ms: origin.at_unix_ms,
+        message: origin.note.message.clone(),
+        bytes: origin.note.bytes,
+    }
+}

@@ -1,0 +1,70 @@
+//! Finds the leader, to forward a call to it.
+
+use std::time::Duration;
+
+use leasehold_proto::control::control_client::ControlClient;
+use leasehold_raft::network::Transport;
+use leasehold_raft::node::NotLeader;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::wait::LOOK_AGAIN;
+
+/// An election completes within this, if there is a quorum.
+const LEADER_WITHIN: Duration = Duration::from_secs(5);
+
+impl ControlService {
+    /// A client of the leader, which alone receives the members' reports; `None` if this node
+    /// leads. Waits for an election in progress.
+    pub(crate) async fn leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
+        let mut leadership = self.raft.leadership();
+        let until = Instant::now() + LEADER_WITHIN;
+        loop {
+            let now = leadership.borrow_and_update().clone();
+            if now.is_leader {
+                return Ok(None);
+            }
+            let why = match (now.leader, now.leader_address) {
+                (Some(node), Some(address)) => match self.peers.reach(node, &address).await {
+                    Ok(client) => return Ok(Some(client)),
+                    Err(error) => format!("node {node} leads, and does not answer: {error}"),
+                },
+                (Some(_), None) | (None, _) => "no leader is known".to_owned(),
+            };
+            if Instant::now() >= until {
+                let why =
+                    self.view.no_quorum().map_or(why, |lost| format!("no quorum: {}", lost.voters));
+                return Err(Status::unavailable(format!(
+                    "{why}; is a majority of the members up? `leasehold status` tells"
+                )));
+            }
+            let _ = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
+        }
+    }
+
+    /// A client of the leader, or `None` if a quorum has just confirmed that this node leads.
+    /// Without that check, a newer leader might have committed changes that this node has not seen.
+    pub(crate) async fn proven_leader(
+        &self,
+        otherwise: &str,
+    ) -> Result<Option<ControlClient<Transport>>, Status> {
+        let mut leadership = self.raft.leadership();
+        let until = Instant::now() + LEADER_WITHIN;
+        loop {
+            leadership.mark_unchanged();
+            if let Some(leader) = self.leader().await? {
+                return Ok(Some(leader));
+            }
+            let Err(error) = self.raft.confirm().await else { return Ok(None) };
+            // Another node leads; `leadership` will name it in a moment.
+            let moved = matches!(error, NotLeader::Follows { .. });
+            let news = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
+            let stays = news.is_err() && leadership.borrow().is_leader && !moved;
+            if stays || Instant::now() >= until {
+                let why = format!("{error}: try again, or {otherwise}");
+                return Err(Status::unavailable(why));
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Passes a large `apply` on to the leader as its changes, in a parcel that delays no heartbeat.
+
+use leasehold_model::{Change, Config, Revision};
+use leasehold_proto::control::control_client::ControlClient;
+use leasehold_proto::control::{ApplyRequest, ApplyResponse};
+use leasehold_raft::network::Transport;
+use leasehold_raft::state::{State, is_small};
+use serde::{Deserialize, Serialize};
+use tonic::{Code, Response, Status};
+
+use super::reply;
+use crate::api::grpc::control::ControlService;
+
+#[derive(Serialize, Deserialize)]
+struct Relayed {
+    /// The revision that the changes apply to; 0 is the empty configuration.
+    base: Revision,
+    changes: Vec<Change>,
+}
+
+impl ControlService {
+    /// Takes the configuration out of a request.
+    pub(crate) async fn take_config(&self, request: &mut ApplyRequest) -> Result<Config, Status> {
+        let invalid = |error| Status::invalid_argument(format!("the configuration: {error}"));
+        let json = std::mem::take(&mut request.config);
+        let Some(parcel) = request.parcel.take() else {
+            let mut config: Config = serde_json::from_slice(&json).map_err(invalid)?;
+            config.virtual_servers.normalize();
+            return Ok(config);
+        };
+        let json = self.raft.collect(parcel).await?;
+        let Relayed { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
+        let config = match base {
+            Revision(0) => Config::default().with(&changes),
+            _ => self.state().revised(base).ok().and_then(|base| base.config.with(&changes)),
+        };
+        config.ok_or_else(|| Status::not_found(format!("the leader does not keep revision {base}")))
+    }
+
+    pub(crate) async fn relay(
+        &self,
+        mut leader: ControlClient<Transport>,
+        request: &ApplyRequest,
+        config: &Config,
+    ) -> Result<Response<ApplyResponse>, Status> {
+        let mut answer = leader.apply(self.carrying(request, config, &self.state()).await?).await;
+        if answer.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
+            answer = leader.apply(self.carrying(request, config, &State::default()).await?).await;
+        }
+        reply::either(request.dry_run, answer, "history")
+    }
+
+    /// `request` with `config` in it, or with the parcel that has its changes from `base`.
+    async fn carrying(
+        &self,
+        request: &ApplyRequest,
+        config: &Config,
+        base: &State,
+    ) -> Result<ApplyRequest, Status> {
+        let leadership = self.raft.leadership().borrow().clone();
+        let mut parcel = None;
+        if let Some((node, address)) = leadership.leader.zip(leadership.leader_address)
+            && !is_small(config)
+        {
+            let changes = config.changes_since(&base.config);
+            let relayed = json(&Relayed { base: base.revision, changes })?;
+            parcel = self.raft.upload(node, &address, relayed).await.map_err(|status| {
+                let why = status.message();
+                Status::unavailable(format!(
+                    "not done, nothing changed: the way to the leader broke ({why}); try again"
+                ))
+            })?;
+        }
+        // With a parcel this is `null`. A version without parcels refuses that, whereas it would
+        // take an empty field for an empty configuration.
+        let config = json(&parcel.is_none().then_some(config))?;
+        Ok(ApplyRequest { config, parcel, ..request.clone() })
+    }
+}
+
+pub(crate) fn json(value: &impl Serialize) -> Result<Vec<u8>, Status> {
+    serde_json::to_vec(value)
+        .map_err(|error| Status::internal(format!("encoding the configuration: {error}")))
+}

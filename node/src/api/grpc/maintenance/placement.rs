@@ -1,0 +1,90 @@
+//! Handles `leasehold move`, `unpin`, `drain` and `undrain`.
+
+use std::sync::Arc;
+
+use leasehold_model::GroupId;
+use leasehold_proto::control::{Done, DrainRequest, MoveRequest};
+use leasehold_raft::state::{Command, State};
+use tonic::{Response, Status};
+
+use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::errors::{named, no_instance};
+use crate::api::grpc::forwarding::reply;
+
+impl ControlService {
+    pub(crate) async fn move_instance(
+        &self,
+        request: MoveRequest,
+    ) -> Result<Response<Done>, Status> {
+        if request.unpin {
+            return self.unpin(request).await;
+        }
+        if let Some(mut leader) = self.leader().await? {
+            return reply::change(leader.r#move(request).await, "status");
+        }
+        let MoveRequest { instance, to, author, .. } = request;
+        let state = self.state();
+        let group = movable(&state, &instance)?;
+        let node = named(&state, &to)?;
+        self.hear_all().await;
+        self.patiently(|_| self.view.can_hold(&instance, node)).await?;
+        self.propose_for(&author, Command::Pin { group, node }).await?;
+        let there = |state: &Arc<State>| {
+            state.leases.get(&group).is_some_and(|lease| lease.holder == Some(node))
+        };
+        let pending = || {
+            format!(
+                "{instance} has not reached {to} yet, and will go there as soon as {to} can hold \
+                 it: `leasehold unpin {instance}` or `drain {to}` calls that off"
+            )
+        };
+        self.wait(there, pending).await?;
+        Ok(done(format!("{instance} is on {to}")))
+    }
+
+    async fn unpin(&self, request: MoveRequest) -> Result<Response<Done>, Status> {
+        let MoveRequest { instance, to, author, .. } = request;
+        if !to.is_empty() {
+            return Err(Status::invalid_argument("set either `to` or `unpin`, not both"));
+        }
+        let state = self.state();
+        let group = movable(&state, &instance)?;
+        let command = Command::Unpin { group };
+        if let Some(why) = state.not_understood(&command) {
+            return Err(Status::failed_precondition(why));
+        }
+        self.propose_for(&author, command).await?;
+        Ok(done(format!("priorities decide where {instance} is")))
+    }
+
+    pub(crate) async fn drain_node(
+        &self,
+        request: DrainRequest,
+        author: &str,
+    ) -> Result<Response<Done>, Status> {
+        let DrainRequest { node: name, drain } = request;
+        let node = named(&self.state(), &name)?;
+        let entry = self.propose_for(author, Command::Drain { node, drained: drain }).await?;
+        if !drain {
+            return Ok(done(format!("{name} may hold instances again")));
+        }
+        // A follower that lags may not know yet what the node holds.
+        let empty =
+            |state: &Arc<State>| state.applied >= entry.index && state.held_by(node).is_empty();
+        let why = || format!("{name} is drained, and still holds what no other director can");
+        self.wait(empty, why).await?;
+        Ok(done(format!("{name} holds nothing and will be given nothing")))
+    }
+}
+
+/// The group of an instance or sync group that has one holder.
+fn movable(state: &State, name: &str) -> Result<GroupId, Status> {
+    let group = state.group_named(name).ok_or_else(|| no_instance(state, name))?;
+    if state.owner(group).is_some() {
+        return Err(Status::failed_precondition(format!(
+            "{name} is shared: every fit director serves it, so it can't be moved; `leasehold \
+             drain` takes a director out"
+        )));
+    }
+    Ok(group)
+}

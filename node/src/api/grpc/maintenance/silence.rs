@@ -1,0 +1,40 @@
+//! Begins and ends a silence for maintenance.
+
+use leasehold_proto::control::{Done, SilenceRequest};
+use leasehold_raft::clock::unix_ms;
+use leasehold_raft::state::{Command, MESSAGE_MAX, Silence};
+use tonic::{Response, Status};
+
+use crate::api::grpc::control::{ControlService, done};
+use crate::support::utc::utc;
+
+/// A week. A silence that is forgotten must end by itself.
+const SECONDS_MAX: u64 = 604_800;
+
+impl ControlService {
+    pub(crate) async fn set_silence(
+        &self,
+        request: SilenceRequest,
+        author: &str,
+    ) -> Result<Response<Done>, Status> {
+        let SilenceRequest { seconds, message } = request;
+        if seconds > SECONDS_MAX {
+            return Err(Status::invalid_argument("a silence lasts 7 days at most"));
+        }
+        if message.len() > MESSAGE_MAX || message.contains(char::is_control) {
+            let why = format!("the message is one line of at most {MESSAGE_MAX} bytes");
+            return Err(Status::invalid_argument(why));
+        }
+        let until_unix_ms = unix_ms() + seconds * 1000;
+        let silence = Silence { until_unix_ms, author: author.to_owned(), message };
+        let command = Command::Silence((seconds > 0).then_some(silence));
+        if let Some(why) = self.state().not_understood(&command) {
+            return Err(Status::failed_precondition(why));
+        }
+        self.propose_for(author, command).await?;
+        Ok(done(match seconds {
+            0 => "mail and alerts are sent again".to_owned(),
+            _ => format!("mail and alerts wait until {}", utc(until_unix_ms)),
+        }))
+    }
+}

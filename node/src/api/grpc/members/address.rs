@@ -1,0 +1,104 @@
+//! `member address`: where a member is reached.
+
+use std::time::Duration;
+
+use leasehold_model::NodeId;
+use leasehold_proto::control::{ChangeMemberRequest, Done};
+use leasehold_raft::identity::check_address;
+use leasehold_raft::state::{Command, State};
+use tonic::{Code, Response, Status};
+
+use crate::api::grpc::config::checks::addresses;
+use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::errors::{heard, named};
+use crate::api::grpc::forwarding::reply;
+
+/// How long to wait for the log to record the new address.
+const RECORDED_WITHIN: Duration = Duration::from_secs(10);
+
+/// A member that is up at its recorded address answers within this.
+const HANDSHAKE: Duration = Duration::from_secs(1);
+
+/// The error message for a `ChangeMember` request that specifies no change.
+pub(super) const UNSPECIFIED: &str = "promote, demote or remove?";
+
+impl ControlService {
+    /// A reachable member first listens on the new address itself: only its machine knows whether
+    /// it has that address. For an unreachable member, the log records it and the member follows
+    /// later.
+    pub(crate) async fn change_address(
+        &self,
+        request: ChangeMemberRequest,
+    ) -> Result<Response<Done>, Status> {
+        let ChangeMemberRequest { node: name, address, .. } = &request;
+        check_address(address).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let state = self.state();
+        let node = named(&state, name)?;
+        let taken = state.address_taken(node, address);
+        if let Some(why) = taken.or_else(|| addresses::refuse_member(&state.config, address)) {
+            return Err(Status::failed_precondition(why));
+        }
+        // Without a leader this state may predate an upgrade, so leave the check to the log.
+        let command = Command::Address { node, address: address.clone() };
+        if self.raft.has_leader()
+            && let Some(why) = state.not_understood(&command)
+        {
+            return Err(Status::failed_precondition(why));
+        }
+        if node == self.raft.node() {
+            let listening = self.view.address.listen(address.clone()).await;
+            listening.map_err(|error| Status::failed_precondition(format!("{name}: {error:#}")))?;
+            return Ok(done(self.recorded(node, name, address).await));
+        }
+        if let Some(mut leader) = self.leader().await? {
+            return reply::change(leader.change_member(request).await, "status")
+                .map_err(older_leader);
+        }
+        if let Some(answer) = self.ask_itself(&state, node, &request).await {
+            return answer;
+        }
+        heard(self.raft.propose(command).await)?;
+        Ok(done(format!("{name} is looked for at {address} now")))
+    }
+
+    /// Forwards the request to the member itself. `None` if it is unreachable at its old address.
+    async fn ask_itself(
+        &self,
+        state: &State,
+        node: NodeId,
+        request: &ChangeMemberRequest,
+    ) -> Option<Result<Response<Done>, Status>> {
+        let member = state.members.get(&node)?;
+        let reached =
+            tokio::time::timeout(HANDSHAKE, self.peers.reach(node, &member.address)).await;
+        let mut itself = reached.ok()?.ok()?;
+        Some(reply::change(itself.change_member(request.clone()).await, "status"))
+    }
+
+    /// Waits for the log to record the address, and returns a message with the outcome.
+    async fn recorded(&self, node: NodeId, name: &str, address: &str) -> String {
+        let mut state = self.raft.state();
+        let there = state.wait_for(|state| {
+            state.members.get(&node).is_some_and(|member| member.address == address)
+        });
+        match tokio::time::timeout(RECORDED_WITHIN, there).await {
+            Ok(Ok(_)) => format!("{name} is reached at {address}"),
+            Ok(Err(_)) | Err(_) => self.view.address.notice().unwrap_or_else(|| {
+                format!(
+                    "{name} listens at {address}, and tells the others as soon as a majority of \
+                     the members can be reached"
+                )
+            }),
+        }
+    }
+}
+
+/// A leader too old to know address changes reads the request as unspecified: say so instead.
+fn older_leader(status: Status) -> Status {
+    if status.code() == Code::InvalidArgument && status.message() == UNSPECIFIED {
+        return Status::failed_precondition(
+            "the leader runs a version that changes no addresses: upgrade it first",
+        );
+    }
+    status
+}

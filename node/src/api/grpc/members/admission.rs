@@ -1,0 +1,128 @@
+//! Admits a machine that presents a join token.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use leasehold_model::NodeId;
+use leasehold_proto::peer::admission_server::Admission;
+use leasehold_proto::peer::{JoinRequest, JoinResponse};
+use leasehold_raft::identity::{
+    Caller, Identity, KnownPeer, Refusals, SigningRequest, Token, answer_join, caller,
+    check_address, check_name,
+};
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::{Command, Outcome};
+use tokio::sync::Semaphore;
+use tonic::{Request, Response, Status};
+
+use crate::api::grpc::config::checks::addresses;
+use crate::api::grpc::errors::heard;
+
+pub(crate) struct AdmissionService {
+    pub(crate) raft: RaftNode,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) refusals: Refusals,
+    pub(crate) at_once: Semaphore,
+}
+
+/// The most concurrent joins. A refusal costs an unknown client time, and this node almost nothing.
+pub(crate) const AT_ONCE: usize = 16;
+
+/// How long to wait for a token just created on another node to be replicated here.
+const KNOWN_WITHIN: Duration = Duration::from_secs(1);
+
+#[tonic::async_trait]
+impl Admission for AdmissionService {
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        if request.get_ref().token.is_empty()
+            && let Ok(Caller::Node(member)) = caller(&request, self.identity.cluster())
+        {
+            return self.renew(member, &request.into_inner()).map(Response::new);
+        }
+        let stranger = request.remote_addr();
+        let answer = self.admit(request.into_inner()).await;
+        match &answer {
+            Ok(joined) => tracing::info!(?stranger, id = joined.node, "a machine joined"),
+            Err(refusal) => {
+                if let Some(unlogged) = self.refusals.due(Instant::now()) {
+                    let why = refusal.message();
+                    tracing::warn!(?stranger, why, unlogged, "a join was refused");
+                }
+            }
+        }
+        answer.map(Response::new)
+    }
+}
+
+impl AdmissionService {
+    async fn admit(&self, request: JoinRequest) -> Result<JoinResponse, Status> {
+        let refused =
+            |error: &dyn std::fmt::Display| Status::failed_precondition(error.to_string());
+        // Run the checks that need no token first, so that a failure does not use it up.
+        self.identity.authority().map_err(|error| refused(&error))?;
+        let busy = |_| Status::resource_exhausted("too many machines are joining: try again");
+        let _slot = self.at_once.try_acquire().map_err(busy)?;
+        let token: Token = request.token.parse().map_err(|error| refused(&error))?;
+        if token.ca() != self.identity.ca_fingerprint() {
+            return Err(Status::failed_precondition("the token is of another cluster"));
+        }
+        check_name(&request.name).map_err(|error| refused(&error))?;
+        check_address(&request.address).map_err(|error| refused(&error))?;
+        let config = self.raft.state().borrow().config.clone();
+        if let Some(why) = addresses::refuse_member(&config, &request.address) {
+            return Err(Status::failed_precondition(why));
+        }
+        let signing = SigningRequest::parse(&request.csr).map_err(|error| refused(&error))?;
+        self.expect(&token.secret_hash()).await?;
+        let JoinRequest { name, address, .. } = request;
+        let command = Command::Admit {
+            token_hash: token.secret_hash(),
+            name: name.clone(),
+            address: address.clone(),
+        };
+        let proposed = heard(self.raft.propose(command).await)?;
+        let Outcome::Admitted { node, role } = proposed.outcome else {
+            return Err(Status::internal("an admission was answered with something else"));
+        };
+        let mut state = self.raft.state();
+        let state = state
+            .wait_for(|state| state.applied >= proposed.index)
+            .await
+            .map_err(|_| Status::unavailable("this node is stopping"))?
+            .clone();
+        let known = |(id, one): (&_, &leasehold_raft::state::Member)| KnownPeer {
+            id: *id,
+            name: one.name.clone(),
+            address: one.address.clone(),
+        };
+        let members: Vec<_> = state.members.iter().map(known).collect();
+        let timing = crate::member::timing::stored(&state, self.raft.timing());
+        answer_join(&self.identity, &signing, node, role, &members, &timing)
+            .map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl AdmissionService {
+    /// Issues a new certificate to a member that authenticated with its current one.
+    fn renew(&self, member: NodeId, request: &JoinRequest) -> Result<JoinResponse, Status> {
+        if !self.raft.state().borrow().members.contains_key(&member) {
+            return Err(Status::permission_denied(format!("node {member} is not a member")));
+        }
+        let signed = SigningRequest::parse(&request.csr)
+            .and_then(|signing| self.identity.authority()?.sign(&signing, member));
+        let certificate_pem =
+            signed.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(JoinResponse { node: member.0, certificate_pem, ..JoinResponse::default() })
+    }
+
+    /// Waits for the token to appear in the state, so that an unknown token causes no log write.
+    async fn expect(&self, hash: &str) -> Result<(), Status> {
+        let mut state = self.raft.state();
+        let known = state.wait_for(|state| state.tokens.contains_key(hash));
+        match tokio::time::timeout(KNOWN_WITHIN, known).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+            Err(_) => Err(Status::failed_precondition("the token is unknown, or was used before")),
+        }
+    }
+}

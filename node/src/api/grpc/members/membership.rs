@@ -1,0 +1,136 @@
+//! Promotes, demotes and removes members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::NodeId;
+use leasehold_proto::control::change_member_request::Change;
+use leasehold_proto::control::{ChangeMemberRequest, Done};
+use leasehold_raft::state::{Command, State};
+use tonic::{Response, Status};
+
+use super::address;
+use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::errors::named;
+use crate::api::grpc::forwarding::reply;
+use crate::api::grpc::wait::{DONE_WITHIN, LOOK_AGAIN};
+use crate::member::membership;
+
+/// How long a member that is to leave may take to hand over what it holds.
+const VACATED_WITHIN: Duration = Duration::from_secs(3);
+
+impl ControlService {
+    pub(crate) async fn change_membership(
+        &self,
+        request: ChangeMemberRequest,
+    ) -> Result<Response<Done>, Status> {
+        if let Some(mut leader) = self.leader().await? {
+            return reply::change(leader.change_member(request).await, "status");
+        }
+        let change = request.change();
+        let (name, author) = (request.node.clone(), &request.author);
+        let state = self.state();
+        let node = named(&state, &name)?;
+        match change {
+            Change::Promote => {
+                self.propose_for(author, Command::Vote { node, votes: true }).await?;
+                self.membership(node, true).await?;
+                Ok(done(format!("{name} votes")))
+            }
+            Change::Demote | Change::Remove if self.raft.node() == node => {
+                self.let_go(&name).await?;
+                let mut leader = self.leader().await?.ok_or_else(|| {
+                    Status::aborted(format!("{name} was elected once more: try again"))
+                })?;
+                reply::change(leader.change_member(request).await, "status")
+            }
+            Change::Demote => {
+                self.patiently(|asked| self.can_lose(node, asked)).await?;
+                self.propose_for(author, Command::Vote { node, votes: false }).await?;
+                self.membership(node, false).await?;
+                Ok(done(format!("{name} no longer votes")))
+            }
+            Change::Remove => {
+                self.patiently(|asked| self.can_lose(node, asked)).await?;
+                let drained = self.vacate(node, author).await?;
+                self.propose_for(author, Command::Remove { node }).await.map_err(|status| {
+                    let why = status.message();
+                    let kept = format!("{name} is drained: `leasehold undrain {name}` ends that");
+                    if drained {
+                        Status::new(status.code(), format!("{why}; {kept}"))
+                    } else {
+                        status
+                    }
+                })?;
+                self.membership(node, false).await?;
+                Ok(done(format!(
+                    "{name} is no member any more: wipe its data directory, which holds keys of \
+                     the cluster"
+                )))
+            }
+            Change::Address | Change::Unspecified => {
+                Err(Status::invalid_argument(address::UNSPECIFIED))
+            }
+        }
+    }
+
+    /// This node, which leads, hands leadership over before it loses its vote.
+    async fn let_go(&self, name: &str) -> Result<(), Status> {
+        let node = self.raft.node();
+        let mut leadership = self.raft.leadership();
+        let Some(to) = self.raft.successor() else {
+            return Err(Status::failed_precondition(format!("{name} is the only voter")));
+        };
+        self.raft
+            .transfer_leadership(to)
+            .await
+            .map_err(|error| Status::failed_precondition(format!("{name} leads: {error}")))?;
+        let elsewhere = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != node));
+        match tokio::time::timeout(DONE_WITHIN, elsewhere).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(Status::failed_precondition(format!(
+                "{name} leads, and no other voter took over: nothing was changed"
+            ))),
+        }
+    }
+
+    /// Refuses if the quorum needs `node`'s vote. Counts only members that answered within `since`.
+    fn can_lose(&self, node: NodeId, since: Duration) -> Result<(), Status> {
+        if !self.raft.members().voters.contains_key(&node) {
+            return Ok(());
+        }
+        match membership::needs(&self.raft, since, node) {
+            Some(why) => Err(Status::failed_precondition(why)),
+            None => Ok(()),
+        }
+    }
+
+    /// Drains `node`, so that other directors take its leases now: after its removal they would
+    /// have to wait for the leases to expire. True if this call drained it.
+    async fn vacate(&self, node: NodeId, author: &str) -> Result<bool, Status> {
+        let empty = |state: &Arc<State>| state.held_by(node).is_empty();
+        if empty(&self.state()) {
+            return Ok(false);
+        }
+        self.propose_for(author, Command::Drain { node, drained: true }).await?;
+        let mut state = self.raft.state();
+        // Leases that remain after the timeout are those that no other director can take.
+        let _ = tokio::time::timeout(VACATED_WITHIN, state.wait_for(empty)).await;
+        Ok(true)
+    }
+
+    /// Waits until Raft's voter set includes or excludes `node`, as `votes` says.
+    async fn membership(&self, node: NodeId, votes: bool) -> Result<(), Status> {
+        let settled = async {
+            while self.raft.members().voters.contains_key(&node) != votes {
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
+        };
+        let limit = membership::settled(&self.raft.timing()) + DONE_WITHIN;
+        tokio::time::timeout(limit, settled).await.map_err(|_| {
+            Status::deadline_exceeded(
+                "it is recorded, and will be done as soon as the member has caught up",
+            )
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! The events that this node knows, once or as they happen.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::Revision;
+use leasehold_node_core::events::{Filter, Outbox, known, tell, unseen};
+use leasehold_proto::control::{EventsRequest, EventsResponse};
+use leasehold_raft::state::{Account, Cause, Event, State};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Response, Status};
+
+use crate::api::grpc::config::watch::until_stop;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::no_instance;
+
+/// Messages that may wait for one reader.
+const AHEAD: usize = 16;
+
+/// The minimum time between two checks for new events.
+const LOOKS_APART: Duration = Duration::from_millis(100);
+
+/// How long a follower's next move waits for the leader's account of it.
+const ACCOUNT_WITHIN: Duration = Duration::from_secs(2);
+
+type Answer = Result<EventsResponse, Status>;
+
+pub(crate) type Stream = ReceiverStream<Answer>;
+
+struct Reader {
+    request: EventsRequest,
+    state: watch::Receiver<Arc<State>>,
+    outbox: watch::Receiver<Outbox>,
+    sender: mpsc::Sender<Answer>,
+}
+
+impl ControlService {
+    pub(crate) fn read_events(&self, request: EventsRequest) -> Result<Response<Stream>, Status> {
+        let state = self.state();
+        if !request.instance.is_empty() && Filter::new(&state, &request.instance).is_none() {
+            return Err(no_instance(&state, &request.instance));
+        }
+        let seat = self.watching.seat()?;
+        let (sender, stream) = mpsc::channel(AHEAD);
+        let (state, outbox) = (self.raft.state(), self.view.outbox.clone());
+        let reader = Reader { request, state, outbox, sender: sender.clone() };
+        let ending = self.watching.ending.clone();
+        tokio::spawn(async move {
+            until_stop(reader.run(), sender, ending).await;
+            drop(seat);
+        });
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
+
+impl Reader {
+    /// Ends early if the client or the daemon is gone.
+    async fn run(mut self) -> Option<()> {
+        let (mut revision, mut seen) = self.look(Revision(0));
+        self.send(&seen).await?;
+        while self.request.follow {
+            tokio::select! {
+                changed = self.state.changed() => changed.ok()?,
+                changed = self.outbox.changed() => changed.ok()?,
+            }
+            let until = Instant::now() + ACCOUNT_WITHIN;
+            loop {
+                tokio::time::sleep(LOOKS_APART).await;
+                let (latest, all) = self.look(revision);
+                let new = unseen(&all, &seen);
+                if Instant::now() >= until || !new.iter().any(|event| awaits_account(event)) {
+                    self.send(&new).await?;
+                    (revision, seen) = (latest, all);
+                    break;
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// The revision in force, and the events without the revisions up to `told`.
+    fn look(&mut self, told: Revision) -> (Revision, Vec<Arc<Event>>) {
+        let outbox = self.outbox.borrow_and_update().clone();
+        let state = self.state.borrow_and_update().clone();
+        (state.revision, known(&state, &outbox, told))
+    }
+
+    async fn send(&self, events: &[Arc<Event>]) -> Option<()> {
+        let EventsRequest { since_unix_ms, instance, .. } = &self.request;
+        let state = self.state.borrow().clone();
+        let filter = match instance.is_empty() || events.is_empty() {
+            true => None,
+            false => Some(Filter::new(&state, instance)?),
+        };
+        for event in events.iter().filter(|event| event.at_unix_ms >= *since_unix_ms) {
+            let answer = match &filter {
+                None => answer(event),
+                Some(filter) => match filter.pass(event) {
+                    Some(event) => answer(&event),
+                    None => continue,
+                },
+            };
+            self.sender.send(answer).await.ok()?;
+        }
+        Some(())
+    }
+}
+
+fn awaits_account(event: &Event) -> bool {
+    event.as_move().is_some_and(|moved| moved.to.is_some() && moved.cause != Cause::Created)
+        && event.account == Account::default()
+}
+
+fn answer(event: &Event) -> Answer {
+    let told = tell(event);
+    let json = serde_json::to_string(&told).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(EventsResponse { json, at_unix_ms: event.at_unix_ms, text: told.text })
+}

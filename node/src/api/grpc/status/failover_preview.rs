@@ -1,0 +1,48 @@
+//! The leader's outlook, made here or fetched from there.
+
+use std::time::Duration;
+
+use leasehold_node_core::leader::Situation;
+use leasehold_node_core::placement::Outlook;
+use leasehold_proto::control::{OutlookRequest, OutlookResponse};
+use tonic::{Response, Status};
+
+use crate::api::grpc::control::ControlService;
+
+/// After this timeout, the status is shown without the outlook.
+const FETCHED_WITHIN: Duration = Duration::from_millis(300);
+
+impl ControlService {
+    pub(crate) fn read_outlook(&self) -> Result<Response<OutlookResponse>, Status> {
+        let outlook =
+            self.own_outlook().ok_or_else(|| Status::unavailable("this node does not lead"))?;
+        let json =
+            serde_json::to_string(&outlook).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(OutlookResponse { json }))
+    }
+
+    /// Absent without a leader that answers at once and knows the call.
+    pub(crate) async fn fetch_outlook(&self) -> Option<Outlook> {
+        let leadership = self.raft.leadership().borrow().clone();
+        if leadership.is_leader || !self.raft.has_leader() {
+            return self.own_outlook();
+        }
+        let fetch = async {
+            let leader = self.peers.reach(leadership.leader?, leadership.leader_address.as_ref()?);
+            let answer = leader.await.ok()?.outlook(OutlookRequest {}).await.ok()?;
+            serde_json::from_str(&answer.into_inner().json).ok()
+        };
+        tokio::time::timeout(FETCHED_WITHIN, fetch).await.ok()?
+    }
+
+    /// Absent unless this node leads, with a quorum behind it.
+    fn own_outlook(&self) -> Option<Outlook> {
+        let leads = self.raft.leadership().borrow().is_leader;
+        if !leads || !self.raft.has_leader() {
+            return None;
+        }
+        let (state, reports) = (self.state(), self.view.governor.reports());
+        let situation = Situation::new(&state, &reports, |_, _| false);
+        Some(Outlook::of(&situation.directors(), &situation.slots(), self.raft.node()))
+    }
+}

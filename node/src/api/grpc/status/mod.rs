@@ -1,0 +1,62 @@
+//! The read-only calls: `Status`, `Explain`, `KernelTable`, `Events` and the failover preview.
+
+pub(super) mod events;
+mod failover_preview;
+mod kernel_table;
+pub(crate) mod presence;
+pub(crate) mod view;
+pub(crate) mod virtual_servers;
+
+use leasehold_proto::control::{
+    ExplainRequest, ExplainResponse, KernelTableResponse, StatusRequest, StatusResponse,
+};
+use tonic::{Response, Status};
+
+use super::control::ControlService;
+use super::forwarding::reply;
+
+impl ControlService {
+    pub(super) async fn read_status(
+        &self,
+        request: StatusRequest,
+    ) -> Result<Response<StatusResponse>, Status> {
+        if request.members_only {
+            return Ok(Response::new(StatusResponse { json: self.view.members() }));
+        }
+        let outlook = self.fetch_outlook().await;
+        let json = self.view.status(outlook.as_ref());
+        let json = json.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(StatusResponse { json }))
+    }
+
+    pub(super) async fn explain_instance(
+        &self,
+        request: ExplainRequest,
+    ) -> Result<Response<ExplainResponse>, Status> {
+        let leader = self.leader().await;
+        // A leader that has lost its quorum still considers itself the leader.
+        if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
+            return Err(Status::unavailable(format!(
+                "this node can't hold {}, and without a quorum nobody can: {}",
+                request.instance, lost.voters
+            )));
+        }
+        if let Some(mut leader) = leader? {
+            return reply::question(leader.explain(request).await);
+        }
+        self.hear_all().await;
+        let instance = request.instance;
+        let (json, text) = self.view.explain(&instance).await?;
+        Ok(Response::new(ExplainResponse { json, text }))
+    }
+
+    pub(super) async fn read_kernel_table(&self) -> Result<Response<KernelTableResponse>, Status> {
+        let state = self.state();
+        let read = tokio::task::spawn_blocking(move || kernel_table::read(&state.config)).await;
+        match read {
+            Ok(Ok(table)) => Ok(Response::new(KernelTableResponse { json: table.to_string() })),
+            Ok(Err(error)) => Err(Status::failed_precondition(kernel_table::refusal(&error))),
+            Err(error) => Err(Status::internal(error.to_string())),
+        }
+    }
+}

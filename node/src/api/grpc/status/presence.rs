@@ -1,0 +1,137 @@
+//! Which members are up and which instances are served, as far as this node can tell.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use leasehold_model::{GroupId, Instance, NodeId};
+use leasehold_node_core::events::NoQuorum;
+use leasehold_node_core::leader::Reports;
+use leasehold_node_core::placement::Prospect;
+use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
+
+use super::view::View;
+
+/// A snapshot of the cluster as this node sees it.
+pub(crate) struct Presence {
+    pub(crate) state: Arc<State>,
+    pub(crate) no_quorum: Option<NoQuorum>,
+    node: NodeId,
+    source: Source,
+}
+
+/// How this node knows of the others.
+enum Source {
+    /// This node leads, and receives their reports.
+    Reports(Arc<Reports>),
+    /// The leader records missing members in the journal.
+    Journal,
+    /// This node has no quorum, and polls each member. The set has those that don't answer.
+    Asking(BTreeSet<NodeId>),
+    /// An election is under way, or a member runs a version that can't read the journal.
+    Nothing,
+}
+
+impl View {
+    pub(crate) fn presence(&self) -> Presence {
+        let state = self.raft.state().borrow().clone();
+        let (no_quorum, leads) = (self.no_quorum(), self.raft.leadership().borrow().is_leader);
+        let source = if no_quorum.is_some() {
+            Source::Asking(self.raft.silent_peers())
+        } else if leads {
+            Source::Reports(self.governor.reports())
+        } else if self.raft.has_leader() && state.format_read() >= EVENTS {
+            Source::Journal
+        } else {
+            Source::Nothing
+        };
+        Presence { state, no_quorum, node: self.node, source }
+    }
+
+    pub(crate) fn no_quorum(&self) -> Option<NoQuorum> {
+        let lost = self.no_quorum.borrow().clone();
+        lost.filter(|_| !self.raft.has_leader())
+    }
+}
+
+impl Presence {
+    /// Absent if this node can't tell.
+    pub(crate) fn is_up(&self, node: NodeId, member: &Member) -> Option<bool> {
+        match &self.source {
+            _ if node == self.node => Some(true),
+            Source::Reports(reports) => Some(reports.get(node).is_some()),
+            Source::Journal => Some(
+                member.incarnation > 0 && !self.state.journal.absent.contains_key(&member.name),
+            ),
+            Source::Asking(silent) => Some(!silent.contains(&node)),
+            Source::Nothing => None,
+        }
+    }
+
+    /// Since when a member is missing, if the journal has that.
+    pub(super) fn absence(&self, node: NodeId, member: &Member) -> Option<&Absence> {
+        let absence = self.state.journal.absent.get(&member.name);
+        absence.filter(|_| self.is_up(node, member) != Some(true))
+    }
+
+    /// A member's `state` in the status document.
+    pub(super) fn word(&self, node: NodeId, member: &Member) -> &'static str {
+        let is_stopping = node != self.node
+            && matches!(&self.source, Source::Reports(reports)
+                if reports.get(node).is_some_and(|one| one.eligibility.stopping));
+        match self.is_up(node, member) {
+            _ if member.drained => "drained",
+            Some(true) if is_stopping => "stopping",
+            Some(true) => "up",
+            Some(false) => "silent",
+            None => "unknown",
+        }
+    }
+
+    /// Every instance with its lease, by name. Of a shared instance's leases it is this node's if
+    /// that is held, or else one that is served.
+    pub(crate) fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
+        let mut all: Vec<_> = self.state.instances().chain(self.state.shared()).collect();
+        all.sort_by_key(|(name, .., lease)| {
+            (*name, lease.holder != Some(self.node), !self.is_served(lease))
+        });
+        all.dedup_by_key(|(name, ..)| *name);
+        all
+    }
+
+    /// The directors that serve a shared instance; absent for other instances.
+    pub(super) fn holders(&self, instance: &str) -> Option<Vec<String>> {
+        let shares = self.state.shares.get(instance)?.iter();
+        let served = shares.filter(|(_, group)| {
+            self.state.leases.get(group).is_some_and(|one| self.is_served(one))
+        });
+        Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
+    }
+
+    /// Whether there is a quorum, and the lease has a holder that is not known to be absent. The
+    /// log keeps a lost holder until it is replaced.
+    pub(crate) fn is_served(&self, lease: &Lease) -> bool {
+        let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
+        self.no_quorum.is_none()
+            && holder.is_some_and(|(node, one)| self.absence(node, one).is_none())
+    }
+
+    /// Why nobody serves this lease; absent if somebody does.
+    pub(super) fn unserved(&self, lease: &Lease, prospect: Option<&Prospect>) -> Option<String> {
+        if self.is_served(lease) {
+            return None;
+        }
+        if let Some(lost) = &self.no_quorum {
+            return Some(format!("no quorum: {}", lost.voters));
+        }
+        let lost = lease.holder.map(|node| format!("{} is lost", self.state.name_of(node)));
+        let next = match prospect {
+            Some(Prospect::Next(next)) => format!("{next} is about to get it"),
+            Some(Prospect::Nobody(bars)) if bars.is_empty() => {
+                "there is no other director".to_owned()
+            }
+            Some(Prospect::Nobody(bars)) => format!("no director is eligible ({bars})"),
+            None => "the leader has given it to nobody; `leasehold explain` tells why".to_owned(),
+        };
+        Some(lost.map_or_else(|| next.clone(), |lost| format!("{lost}, and {next}")))
+    }
+}

@@ -1,0 +1,328 @@
+//! The status document and `explain`.
+
+use std::collections::BTreeMap;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::service::Health;
+use leasehold_dataplane::vrrp::wire::Reason;
+use leasehold_model::{Down, Eligibility, GroupId, NodeId, Role};
+use leasehold_node_core::events::{NoQuorum, Outbox};
+use leasehold_node_core::leader::Situation;
+use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::placement::{self, Outlook, Prospect};
+use leasehold_node_core::real_servers::{self, Witness};
+use leasehold_node_lease::governor;
+use leasehold_raft::clock::unix_ms;
+use leasehold_raft::node::{Leadership, RaftNode};
+use leasehold_raft::state::{Lease, Member, State};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tonic::Status;
+
+use super::presence::Presence;
+use super::virtual_servers;
+use crate::api::grpc::errors::no_instance;
+use crate::director::health::summary::Reasons;
+use crate::director::lease::Lateness;
+use crate::director::services::Loads;
+use crate::director::vrrp::{InstanceView, VrrpView};
+use crate::member::address;
+
+/// What this node can say of the cluster and of itself.
+#[derive(Clone)]
+pub(crate) struct View {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) incarnation: u64,
+    pub(crate) is_director: bool,
+    pub(crate) raft: RaftNode,
+    pub(crate) governor: governor::Handle,
+    pub(crate) open: watch::Receiver<OpenLeases>,
+    pub(crate) lateness: watch::Receiver<Lateness>,
+    pub(crate) health: watch::Receiver<Health>,
+    pub(crate) reasons: watch::Receiver<Reasons>,
+    pub(crate) no_quorum: watch::Receiver<Option<NoQuorum>>,
+    pub(crate) outbox: watch::Receiver<Outbox>,
+    pub(crate) down: watch::Receiver<Option<Down>>,
+    pub(crate) loads: watch::Receiver<Loads>,
+    pub(crate) vrrp: watch::Receiver<VrrpView>,
+    pub(crate) eligibility: watch::Receiver<Eligibility>,
+    pub(crate) address: address::Handle,
+}
+
+#[derive(serde::Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    rest: Value,
+    virtual_servers: virtual_servers::Facts<'a>,
+}
+
+impl View {
+    fn timing(&self, state: &State) -> Value {
+        let timing = state.timing(self.raft.timing());
+        let longer = state.retimed.and_then(|one| one.longer);
+        json!({
+            "profile": timing.name(),
+            "auto": state.retimed.is_some_and(|one| one.auto),
+            "ttl_ms": timing.ttl.as_millis(),
+            "renew_ms": timing.renew_interval.as_millis(),
+            "longer_ttl_ms": longer.map(|one| one.ttl.as_millis()),
+        })
+    }
+
+    /// Without an outlook, the document lacks what only the leader knows.
+    pub(crate) fn status(&self, outlook: Option<&Outlook>) -> serde_json::Result<String> {
+        let presence = self.presence();
+        let state = &presence.state;
+        let witnesses = self.witnesses(state);
+        // Copies, so that no writer is blocked while the document is serialized.
+        let vrrp = self.vrrp.borrow().clone();
+        let health = self.health.borrow().clone();
+        let reasons = self.reasons.borrow().clone();
+        let loads = self.loads.borrow().clone();
+        let virtual_servers = virtual_servers::Facts {
+            config: &state.config,
+            overrides: &state.overrides,
+            health: &health,
+            reasons: &reasons,
+            loads: &loads,
+            witnesses: &witnesses,
+        };
+        let mut rest = self.membership(&presence, &witnesses, outlook);
+        rest["instances"] = self.instances(&presence, &vrrp, outlook).into();
+        rest["vrrp_unknown"] = json!(by_reason(&vrrp.unknown));
+        serde_json::to_string(&Document { rest, virtual_servers })
+    }
+
+    /// The document without instances and virtual servers.
+    pub(super) fn members(&self) -> String {
+        let presence = self.presence();
+        self.membership(&presence, &self.witnesses(&presence.state), None).to_string()
+    }
+
+    fn membership(
+        &self,
+        presence: &Presence,
+        witnesses: &[Witness<'_>],
+        outlook: Option<&Outlook>,
+    ) -> Value {
+        let state = &presence.state;
+        let leadership = self.raft.leadership().borrow().clone();
+        let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
+        let last_leader = last_leader.map(|one| &one.name);
+        let heard_ms = self.raft.leader_heard_ago().map(|ago| ago.as_millis());
+        let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
+            json!({
+                "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
+                "text": voters.to_string(),
+            })
+        });
+        let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
+        let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
+        json!({
+            "cluster": {
+                "id": state.cluster, "leader": last_leader.filter(|_| self.raft.has_leader()),
+                "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
+                "term": leadership.term, "revision": state.revision, "applied": state.applied,
+                "no_quorum": no_quorum, "timing": self.timing(state),
+                "silence": state.silence_at(unix_ms()),
+                "warnings": outlook.map(|outlook| &outlook.warnings),
+            },
+            "node": {
+                "id": self.node, "name": self.name, "removed": *self.raft.removed().borrow(),
+                "unreached": self.is_unreached(&leadership),
+                "lease_thread_late": self.lateness.borrow().json(),
+                "notice": self.address.notice(), "disk_full": full,
+                "lacks": ways.map(|ways| placement::complaints(&ways, name)),
+            },
+            "nodes": self.nodes(presence, witnesses, outlook),
+        })
+    }
+
+    fn nodes(
+        &self,
+        presence: &Presence,
+        witnesses: &[Witness<'_>],
+        outlook: Option<&Outlook>,
+    ) -> Vec<Value> {
+        let voters = self.raft.members().voters;
+        let node = |(id, member): (&NodeId, &Member)| {
+            json!({
+                "id": id, "name": member.name, "address": member.address,
+                "role": member.role, "voter": voters.contains_key(id),
+                "state": presence.word(*id, member), "absent": presence.absence(*id, member),
+                "drained": member.drained,
+                "real_servers_down": down_count(witnesses, &member.name),
+                "troubles": outlook.and_then(|outlook| outlook.troubles.get(&member.name)),
+            })
+        };
+        presence.state.members.iter().map(node).collect()
+    }
+
+    fn instances(
+        &self,
+        presence: &Presence,
+        vrrp: &VrrpView,
+        outlook: Option<&Outlook>,
+    ) -> Vec<Value> {
+        let state = &presence.state;
+        let mut tracking = self.tracking(state);
+        let prospects = outlook.map(Outlook::by_group).unwrap_or_default();
+        let instances = presence.instances().into_iter().map(|(name, group, instance, lease)| {
+            let vips: Vec<_> =
+                instance.vips().map(|vip| format!("{}/{}", vip.address, vip.prefix)).collect();
+            let (held, left) = self.lease_state(group, lease);
+            let prospect = prospects.get(&group).copied();
+            let mut described = json!({
+                "name": name, "group": group, "epoch": lease.epoch, "vips": vips,
+                "holder": lease.holder.and_then(|id| state.members.get(&id)).map(|one| &one.name),
+                "state": held, "lease_ms_left": left,
+                "unserved": presence.unserved(lease, prospect),
+                "since_unix_ms": lease.since_unix_ms, "cause": lease.cause,
+                "vrrp": vrrp.instances.get(name).map(adverts),
+                "tracking": tracking.remove(name).unwrap_or_default(),
+            });
+            if let Some(holders) = presence.holders(name) {
+                described["holders"] = json!(holders);
+            }
+            match prospect.filter(|_| !instance.shared) {
+                Some(Prospect::Next(next)) => described["next"] = json!(next),
+                Some(Prospect::Nobody(why)) => described["no_next"] = json!(why),
+                None => {}
+            }
+            described
+        });
+        instances.collect()
+    }
+
+    /// The faults and remarks of tracking, by instance and director. Only the leader hears the others.
+    fn tracking<'a>(&self, state: &'a State) -> BTreeMap<String, BTreeMap<&'a str, Vec<String>>> {
+        let (reports, own) = (self.governor.reports(), self.eligibility.borrow().clone());
+        let mut all: BTreeMap<String, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+        for (id, member) in state.members.iter() {
+            let report: &Eligibility = match reports.get(*id) {
+                _ if *id == self.node => &own,
+                Some(report) => &report.eligibility,
+                None => continue,
+            };
+            for (instance, text) in report.faults.iter().chain(&report.remarks) {
+                let directors = all.entry(instance.clone()).or_default();
+                directors.entry(&member.name).or_default().push(text.clone());
+            }
+        }
+        all
+    }
+
+    /// Each director's health check results, as far as known here: only the leader receives the
+    /// other directors' reports.
+    fn witnesses<'a>(&self, state: &'a State) -> Vec<Witness<'a>> {
+        let reports = self.governor.reports();
+        let directors = state.members.iter().filter(|(_, one)| one.role == Role::Director);
+        let witness = |(id, member): (&NodeId, &'a Member)| {
+            let down = if *id == self.node {
+                self.down.borrow().clone()
+            } else {
+                reports.get(*id).and_then(|one| one.eligibility.down.clone())
+            };
+            Witness { name: &member.name, down }
+        };
+        directors.map(witness).collect()
+    }
+
+    /// The holder itself knows its deadline; others know what the log says.
+    fn lease_state(&self, group: GroupId, lease: &Lease) -> (&'static str, Option<u128>) {
+        match lease.holder {
+            None => ("unassigned", None),
+            Some(holder) if holder != self.node => ("assigned", None),
+            Some(_) => {
+                let open = self.open.borrow();
+                let mine = open.get(&group).filter(|one| one.epoch == lease.epoch);
+                match mine.map(|one| one.until.since(boot_now())) {
+                    Some(left) if !left.is_zero() => ("held", Some(left.as_millis())),
+                    Some(_) | None => ("waiting", Some(0)),
+                }
+            }
+        }
+    }
+
+    pub(crate) async fn explain(&self, instance: &str) -> Result<(String, String), Status> {
+        let state = self.raft.state().borrow().clone();
+        let Some(group) = state.group_named(instance) else {
+            return Err(no_instance(&state, instance));
+        };
+        let told = self.governor.explain(group).await;
+        let told = told.ok_or_else(|| Status::unavailable("this node does not lead any more"))?;
+        let disagreements = self.disagreements(&state, group);
+        let encoded = serde_json::to_value(&told).and_then(|mut json| {
+            json["disagreements"] = serde_json::to_value(&disagreements)?;
+            serde_json::to_string(&json)
+        });
+        let json = encoded
+            .map_err(|error| Status::internal(format!("encoding the explanation: {error}")))?;
+        Ok((json, told.to_string() + &real_servers::text(&disagreements)))
+    }
+
+    /// The real servers of this group on whose health the directors disagree.
+    fn disagreements(&self, state: &State, group: GroupId) -> Vec<real_servers::Disagreement> {
+        let lease = state.leases.get(&group).filter(|_| state.owner(group).is_none());
+        let holder = lease.and_then(|lease| lease.holder);
+        let holder = holder.and_then(|id| state.members.get(&id)).map(|one| one.name.as_str());
+        let names: Vec<_> = state.all_groups().filter(|(_, one)| **one == group).collect();
+        let served = |instance: &str| names.iter().any(|(name, _)| *name == instance);
+        real_servers::disagreements(&state.config, &self.witnesses(state), holder, served)
+    }
+
+    /// Whether the leader answers this node's requests, but can't reach this node with its own.
+    fn is_unreached(&self, leadership: &Leadership) -> bool {
+        let told = self.raft.is_told(leadership.term, self.raft.silence() * 2);
+        !leadership.is_leader && !told && self.raft.has_leader()
+    }
+
+    /// Whether this leader has a report from every member.
+    pub(crate) fn hears_all(&self) -> bool {
+        let reports = self.governor.reports();
+        self.raft.state().borrow().members.keys().all(|node| reports.get(*node).is_some())
+    }
+
+    /// Refuses a move that the leader knows to be futile.
+    pub(crate) fn can_hold(&self, instance: &str, node: NodeId) -> Result<(), Status> {
+        let state = self.raft.state().borrow().clone();
+        let reports = self.governor.reports();
+        let situation = Situation::new(&state, &reports, |_, _| false);
+        let (directors, slots) = (situation.directors(), situation.slots());
+        let director = directors.iter().position(|one| one.node == node);
+        let slot = slots.iter().find(|one| Some(one.group) == state.group_named(instance));
+        let (Some(director), Some(slot)) = (director, slot) else {
+            return Err(no_instance(&state, instance));
+        };
+        let standings = placement::Reach::of(&directors, &slots).standings(slot);
+        match standings[director].bars.first() {
+            Some(bar) => {
+                let name = directors[director].name;
+                Err(Status::failed_precondition(format!("{name}: {bar}")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// How many real servers a member finds down; absent where it is not known here.
+fn down_count(witnesses: &[Witness<'_>], name: &str) -> Option<usize> {
+    let down = witnesses.iter().find(|one| one.name == name)?.down.as_ref()?;
+    Some(down.named.len() + usize::try_from(down.unnamed).unwrap_or(usize::MAX))
+}
+
+/// What this node counted of an instance's adverts.
+fn adverts(one: &InstanceView) -> Value {
+    json!({
+        "sent": one.sent, "heard": one.heard, "dropped": by_reason(&one.dropped),
+        "unsent": one.unsent,
+        "foreign_master": one.foreign.map(|(source, priority)| {
+            json!({ "address": source, "priority": priority })
+        }),
+    })
+}
+
+fn by_reason(counts: &BTreeMap<Reason, u64>) -> Value {
+    counts.iter().map(|(reason, count)| (reason.name().to_owned(), json!(count))).collect()
+}

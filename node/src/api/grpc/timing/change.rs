@@ -1,0 +1,85 @@
+//! Changes the cluster's timing: for an operator, and by itself after `timing --auto`.
+
+use leasehold_node_core::survey::{SURVEY_EVERY, Tuner};
+use leasehold_proto::control::{Done, SetTimingRequest};
+use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::state::{Choice, Command};
+use tokio::time::{sleep, timeout};
+use tonic::{Response, Status};
+
+use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::wait::{DONE_WITHIN, LOOK_AGAIN};
+
+impl ControlService {
+    pub(crate) async fn change_timing(
+        &self,
+        request: SetTimingRequest,
+        author: &str,
+    ) -> Result<Response<Done>, Status> {
+        let named = (request.profile != "auto").then(|| request.profile.parse::<Profile>());
+        let named = named.transpose().map_err(|why| Status::invalid_argument(why.to_string()))?;
+        let (choice, current) = (named.map_or(Choice::Auto, |_| Choice::Manual), self.timing());
+        if let Some(why) = self.state().not_understood(&self.retime(current, choice)) {
+            return Err(Status::failed_precondition(why));
+        }
+        let survey = self.survey_all().await;
+        let (bears, profile) = (survey.bears(), named.unwrap_or_else(|| survey.bears()));
+        let timing = Timing::profile(profile);
+        if let Some(why) = survey.objection(&current, profile) {
+            return Err(Status::failed_precondition(format!("the timing stays {current}: {why}")));
+        }
+        let index = self.propose_for(author, self.retime(timing, choice)).await?.index;
+        let mut said = format!("the timing is {timing}");
+        if timeout(DONE_WITHIN + current.ttl, self.until_in_force(index)).await.is_err() {
+            said += "; the longer ttl counts until every holder has it: `leasehold timing` tells";
+        }
+        if choice == Choice::Auto {
+            said += "; from now on it follows what the leader measures";
+        } else if timing.slack < survey.slack_needed() && bears != profile {
+            said += &format!("; as measured now, this site bears {bears}");
+        }
+        Ok(done(said))
+    }
+
+    /// Until the change at `index` is complete in the log and in this node's Raft.
+    async fn until_in_force(&self, index: u64) {
+        let is_in_force = || {
+            let (state, running) = (self.state(), self.raft.timing());
+            let timings = [state.timing(running), state.longest_timing(running)];
+            state.applied >= index && timings == [running; 2]
+        };
+        while !is_in_force() {
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// The timing in this node's log.
+    fn timing(&self) -> Timing {
+        self.state().timing(self.raft.timing())
+    }
+
+    fn retime(&self, to: Timing, choice: Choice) -> Command {
+        Command::Retime { from: Box::new(self.timing()), to: Box::new(to), choice }
+    }
+}
+
+/// Keeps the timing to what the site bears, while this node leads and the timing is automatic.
+pub(crate) async fn tune(control: ControlService) {
+    let mut tuner = Tuner::default();
+    loop {
+        sleep(SURVEY_EVERY).await;
+        let is_auto = control.state().retimed.is_some_and(|one| one.auto);
+        if !is_auto || !control.raft.leadership().borrow().is_leader {
+            tuner = Tuner::default();
+            continue;
+        }
+        let survey = control.survey_all().await;
+        let Some(profile) = tuner.handle_survey(&survey, &control.timing()) else { continue };
+        let [round_trip, sync, late] = survey.worst();
+        tracing::warn!(?round_trip, ?sync, ?late, "changing the timing to {profile}");
+        let command = control.retime(Timing::profile(profile), Choice::Measured);
+        if let Err(status) = control.propose_for(&control.view.name, command).await {
+            tracing::warn!("the timing was not changed: {}", status.message());
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Measures round trips, syncs and lateness: on this member, and by asking all others.
+
+use std::time::{Duration, Instant};
+
+use futures::future::{join, join_all};
+use leasehold_model::NodeId;
+use leasehold_node_core::survey::{Conditions, Survey};
+use leasehold_proto::control::{SurveyRequest, SurveyResponse};
+use leasehold_raft::state::Member;
+use serde_json::json;
+use tokio::time::timeout;
+use tonic::{Response, Status};
+
+use crate::api::grpc::control::ControlService;
+
+const SAMPLES: usize = 5;
+/// A disk that needs longer for all samples counts as taking this long for one.
+const SYNCS_WITHIN: Duration = Duration::from_secs(2);
+/// A member that needs longer to measure counts as silent.
+const MEASURED_WITHIN: Duration = Duration::from_secs(8);
+
+impl ControlService {
+    pub(crate) async fn answer_survey(
+        &self,
+        request: SurveyRequest,
+    ) -> Result<Response<SurveyResponse>, Status> {
+        let survey = match request.local {
+            true => Survey { members: [(self.view.name.clone(), self.measure().await)].into() },
+            false => self.survey_all().await,
+        };
+        let json = json!({ "bears": survey.bears(), "members": survey.members }).to_string();
+        Ok(Response::new(SurveyResponse { json }))
+    }
+
+    pub(super) async fn survey_all(&self) -> Survey {
+        let ask = async |(node, member): (NodeId, Member)| {
+            let conditions = match node == self.view.node {
+                true => self.measure().await,
+                false => timeout(MEASURED_WITHIN, self.ask(node, &member)).await.ok().flatten(),
+            };
+            (member.name, conditions)
+        };
+        Survey { members: join_all(self.started().map(ask)).await.into_iter().collect() }
+    }
+
+    /// The members that have run. One that was only admitted has no conditions yet.
+    fn started(&self) -> impl Iterator<Item = (NodeId, Member)> + use<> {
+        self.state().members.clone().into_iter().filter(|(_, member)| member.incarnation > 0)
+    }
+
+    async fn ask(&self, node: NodeId, member: &Member) -> Option<Conditions> {
+        let mut client = self.peers.reach(node, &member.address).await.ok()?;
+        let answer = client.survey(SurveyRequest { local: true }).await.ok()?;
+        let survey: Survey = serde_json::from_str(&answer.get_ref().json).ok()?;
+        survey.members.into_values().next()?
+    }
+
+    /// `None` if the disk fails.
+    async fn measure(&self) -> Option<Conditions> {
+        let others = self.started().filter(|(node, _)| *node != self.view.node);
+        let round_trips = join_all(others.map(|(node, member)| self.round_trip(node, member)));
+        let syncs = timeout(SYNCS_WITHIN, longest(|| self.disk.sync()));
+        let (round_trips, sync) = join(round_trips, syncs).await;
+        Some(Conditions {
+            round_trips_us: round_trips.into_iter().collect(),
+            sync_us: sync.unwrap_or(Some(micros(SYNCS_WITHIN)))?,
+            late_us: micros(self.view.lateness.borrow().recent()),
+            unfit: self.unfit.clone(),
+        })
+    }
+
+    async fn round_trip(&self, node: NodeId, member: Member) -> (String, Option<u64>) {
+        let reach = || self.peers.reach(node, &member.address);
+        // The first call may have to connect.
+        let time = if reach().await.is_ok() { longest(reach).await } else { None };
+        (member.name, time)
+    }
+}
+
+/// The longest of several attempts, in microseconds. `None` if one fails.
+async fn longest<T, E, F: Future<Output = Result<T, E>>>(attempt: impl Fn() -> F) -> Option<u64> {
+    let mut longest = Duration::ZERO;
+    for _ in 0..SAMPLES {
+        let begun = Instant::now();
+        attempt().await.ok()?;
+        longest = longest.max(begun.elapsed());
+    }
+    Some(micros(longest))
+}
+
+fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
+}

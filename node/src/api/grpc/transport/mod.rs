@@ -1,0 +1,9 @@
+//! Accepts connections, limits them, and authenticates and authorizes their calls.
+
+pub(crate) mod author;
+mod handshakes;
+mod limiter;
+mod on_runtime;
+mod rights;
+pub(crate) mod serve;
+pub(crate) mod standard_services;

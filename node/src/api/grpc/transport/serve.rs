@@ -1,0 +1,120 @@
+//! Where the services are reached: the node's TLS port and its unix socket.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use leasehold_model::NodeId;
+use leasehold_node_lease::{LeaseService, calling_node};
+use leasehold_proto::control::control_server::ControlServer;
+use leasehold_proto::peer::admission_server::AdmissionServer;
+use leasehold_proto::peer::lease_server::LeaseServer;
+use leasehold_raft::identity::{Caller, Gate, Identity, counts};
+use leasehold_raft::network::server_builder;
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::State;
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::UnixListenerStream;
+use tonic::Request;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
+use tonic_health::pb::health_server::{Health, HealthServer};
+
+use super::limiter::{self, ConnectionLimiter};
+use super::on_runtime::OnRuntime;
+use super::rights::Checked;
+use super::standard_services;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::members::admission::AdmissionService;
+
+/// The largest message: a configuration of 16384 VIPs with room to spare.
+pub(crate) const MESSAGE_LIMIT: usize = 32 * 1024 * 1024;
+
+/// Enough to replicate the largest configuration over a narrow link.
+pub(crate) const LONGEST_CALL: Duration = Duration::from_secs(600);
+
+/// A join is a token, a name, an address and a request for a certificate.
+const JOIN_LIMIT: usize = 16 * 1024;
+
+/// Calls at a time on one connection.
+const STREAMS: u32 = 256;
+
+pub(crate) struct Services {
+    pub(crate) raft: RaftNode,
+    pub(crate) lease: LeaseService,
+    pub(crate) admission: AdmissionService,
+    pub(crate) control: ControlService,
+    /// Where operators' calls run.
+    pub(crate) operators: tokio::runtime::Handle,
+    pub(crate) state: watch::Receiver<Arc<State>>,
+}
+
+/// Wraps `gate`: once it authorizes a call, `door` no longer counts the connection as a stranger's.
+fn recognising<M>(door: &ConnectionLimiter, mut gate: Gate<M>) -> impl Interceptor + Clone + use<M>
+where
+    M: Fn(NodeId) -> bool + Clone,
+{
+    let door = door.clone();
+    move |request: Request<()>| {
+        let request = gate.call(request)?;
+        let ends = request.local_addr().zip(request.remote_addr());
+        if let (Some(ends), Some(caller)) = (ends, request.extensions().get::<Caller>()) {
+            door.recognise(ends, caller);
+        }
+        Ok(request)
+    }
+}
+
+/// Serves until `stop`. Binding has happened before: an address in use is a refusal to start.
+pub(crate) async fn peers(
+    listeners: mpsc::Receiver<TcpListener>,
+    identity: &Identity,
+    services: Services,
+    health: HealthServer<impl Health>,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    let state = services.state;
+    let door = ConnectionLimiter::default();
+    let is_member = move |node| counts(&state.borrow(), node);
+    let nodes = recognising(&door, identity.require_node(is_member.clone()));
+    let anyone = recognising(&door, identity.require_any(is_member));
+    let raft = services.raft.raft_service(Some(Arc::new(calling_node)));
+    let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
+    let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
+    let control = Checked(OnRuntime { service: control, runtime: services.operators });
+    let admission = AdmissionServer::new(services.admission).max_decoding_message_size(JOIN_LIMIT);
+    server_builder()
+        .max_concurrent_streams(Some(STREAMS))
+        .tls_config(identity.server_config())
+        .context("setting up TLS")?
+        .add_service(InterceptedService::new(raft, nodes.clone()))
+        .add_service(InterceptedService::new(lease, nodes))
+        .add_service(admission)
+        .add_service(InterceptedService::new(control, anyone.clone()))
+        .add_service(InterceptedService::new(health, anyone.clone()))
+        .add_service(InterceptedService::new(standard_services::reflection()?, anyone))
+        .serve_with_incoming_shutdown(limiter::open(listeners, door), stop)
+        .await
+        .context("serving peers")
+}
+
+pub(crate) async fn local(
+    listener: UnixListener,
+    control: ControlService,
+    health: HealthServer<impl Health>,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    // Re-register the listener on this runtime, so that it does not wake Raft's threads.
+    let listener =
+        listener.into_std().and_then(UnixListener::from_std).context("the control socket")?;
+    let control = ControlServer::new(control).max_decoding_message_size(MESSAGE_LIMIT);
+    Server::builder()
+        .add_service(control)
+        .add_service(health)
+        .add_service(standard_services::reflection()?)
+        .serve_with_incoming_shutdown(UnixListenerStream::new(listener), stop)
+        .await
+        .context("serving the control socket")
+}

@@ -1,0 +1,59 @@
+//! Waits with a timeout, for the members' reports or for a change of state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_raft::state::State;
+use tonic::Status;
+
+use super::control::ControlService;
+
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
+
+/// How long `move` and `drain` wait to see it done.
+pub(super) const DONE_WITHIN: Duration = Duration::from_secs(10);
+
+impl ControlService {
+    /// Waits for every member's report, up to a ttl after the election: a new leader has none yet.
+    pub(super) async fn hear_all(&self) {
+        let elected = self.raft.leadership().borrow().since;
+        while boot_now().since(elected) < self.raft.timing().ttl && !self.view.hears_all() {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// Retries a check that depends on hearing from members, for up to two ttls: just after a start
+    /// or an election, their answers are still to come. `look` is passed the time since the first
+    /// attempt.
+    pub(super) async fn patiently(
+        &self,
+        look: impl Fn(Duration) -> Result<(), Status>,
+    ) -> Result<(), Status> {
+        let begun = boot_now();
+        loop {
+            let asked = boot_now().since(begun);
+            let answer = look(asked);
+            if answer.is_ok() || asked >= self.raft.timing().ttl * 2 {
+                return answer;
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    pub(super) async fn wait(
+        &self,
+        done: impl FnMut(&Arc<State>) -> bool,
+        otherwise: impl Fn() -> String,
+    ) -> Result<(), Status> {
+        let mut state = self.raft.state();
+        match tokio::time::timeout(DONE_WITHIN, state.wait_for(done)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+            Err(_) => Err(Status::deadline_exceeded(format!(
+                "{}; `leasehold explain` tells why",
+                otherwise()
+            ))),
+        }
+    }
+}
