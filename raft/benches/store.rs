@@ -1,7 +1,7 @@
-//! How long an append takes until it is durable, and how many entries a second that makes; and what
-//! as many bytes at the end of a file that grows take.
+//! Measures the latency and throughput of durable log appends. As a baseline, it also appends and
+//! syncs the same records to a plain file.
 //!
-//! `cargo bench -p leasehold-raft --bench store [-- DIR]`; the directory decides which disk.
+//! `cargo bench -p leasehold-raft --bench store [-- DIR]`; DIR selects the disk.
 
 #![expect(clippy::print_stdout, reason = "the figures are the output")]
 #![expect(clippy::unwrap_used, reason = "a benchmark that can't go on has failed")]
@@ -18,7 +18,8 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 
 const ENTRIES: u64 = 4000;
 
-/// About 200 bytes as a record: a grant is a little less, a token a little more.
+/// An entry of about 200 bytes when encoded. Real grants are a little smaller, and tokens a little
+/// larger.
 fn entry(index: u64) -> Entry {
     let command = Command::AddToken {
         hash: "0123456789abcdef".repeat(4),

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use leasehold_model::BootNanos;
 
-/// Terms kept one by one; older ones are folded together.
+/// How many terms are tracked separately. Older terms are merged into `Inner::floor`.
 const TERMS_KEPT: usize = 4;
 
 /// The record of acknowledgements.
@@ -21,12 +21,13 @@ pub(crate) struct Acks {
 
 #[derive(Debug)]
 struct Inner {
-    /// The latest acknowledgement that is not in `terms`. Those from before the process started are
-    /// unknown, so its start counts as an acknowledgement.
+    /// The latest acknowledgement that is not in `terms`. Acknowledgements from before the process
+    /// started are unknown, so the start time counts as one.
     floor: BootNanos,
     /// The latest acknowledgement of the leader of each term.
     terms: BTreeMap<u64, BootNanos>,
-    /// Messages handed to consensus and not answered yet: they may be accepted already.
+    /// The term and arrival time of each message that Raft is still handling. Raft may have
+    /// accepted it already.
     pending: BTreeMap<u64, (u64, BootNanos)>,
     next: u64,
 }
@@ -38,7 +39,8 @@ impl Acks {
         Arc::new(Self { inner: Mutex::new(inner) })
     }
 
-    /// A message of the leader of `term` arrived at `at` and is about to be handed to consensus.
+    /// Records a message from the leader of `term` that arrived at `at`. Call before passing the
+    /// message to Raft.
     pub(crate) fn begin(self: &Arc<Self>, term: u64, at: BootNanos) -> PendingAck {
         let mut inner = self.lock();
         let id = inner.next;
@@ -56,7 +58,7 @@ impl Acks {
         known.chain(pending).fold(inner.floor, BootNanos::max)
     }
 
-    /// When the leader of `term` last sent something, if it ever did.
+    /// When the last message from the leader of `term` arrived, if any did.
     pub(crate) fn latest_of(&self, term: u64) -> Option<BootNanos> {
         let inner = self.lock();
         let pending = inner.pending.values().filter(|(of, _)| *of == term).map(|(_, at)| *at);
@@ -64,7 +66,7 @@ impl Acks {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every critical section leaves the maps whole, also where it panics.
+        // Poisoning is harmless: the maps stay consistent even if a critical section panics.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,8 +86,8 @@ impl Acks {
     }
 }
 
-/// One message between its arrival and its answer. Where the answer stays unknown (the call was
-/// cancelled), it counts as acknowledged.
+/// A leader's message that Raft is handling. It counts as acknowledged unless Raft refuses it, even
+/// if the call is cancelled.
 #[derive(Debug)]
 pub(crate) struct PendingAck {
     acks: Arc<Acks>,

@@ -1,4 +1,4 @@
-//! Runs work that would hold up the runtime's heartbeats on another thread.
+//! Runs blocking work on another thread, so that it does not delay heartbeats.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 pub(crate) async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    // The simulation has one thread, and another would make its runs differ.
+    // The simulation is single-threaded. A second thread would make it non-deterministic.
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return call();
     }

@@ -1,9 +1,9 @@
-//! The one clock that leases are measured with.
+//! The clock that leases are measured with, and the wall clock.
 
 use leasehold_model::BootNanos;
 use nix::time::{ClockId, clock_gettime};
 
-/// Now, by `CLOCK_BOOTTIME`.
+/// The current time of `CLOCK_BOOTTIME`.
 #[must_use]
 pub fn boot_now() -> BootNanos {
     let now =
@@ -13,7 +13,7 @@ pub fn boot_now() -> BootNanos {
     BootNanos(seconds * 1_000_000_000 + nanos)
 }
 
-/// Milliseconds of the Unix epoch, for people to read and for tokens to expire by.
+/// Milliseconds since the Unix epoch, for display and for token expiry.
 #[must_use]
 pub fn unix_ms() -> u64 {
     std::time::SystemTime::now()

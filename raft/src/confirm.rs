@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::node::NotLeader;
 
-/// Waiters that may queue; beyond it a caller waits for room.
+/// The capacity of the queue of waiting callers. Further callers block until there is space.
 const WAITERS: usize = 4096;
 
 #[derive(Clone, Debug)]
@@ -19,8 +19,9 @@ pub(crate) struct Confirmer {
 }
 
 impl Confirmer {
-    /// A confirmer and the task that serves it, which ends with the last confirmer.
-    /// `round` must begin its proof when it is first polled, not earlier.
+    /// Returns a confirmer and the task that serves it. The task ends when the last clone of the
+    /// confirmer is dropped. The future from `round` must not start the round before it is first
+    /// polled.
     pub(crate) fn new<R, F>(round: R) -> (Self, impl Future<Output = ()> + Send + 'static)
     where
         R: Fn() -> F + Send + Sync + 'static,
@@ -50,7 +51,7 @@ where
     while asked.recv_many(&mut waiting, WAITERS).await > 0 {
         let verdict = round().await;
         for waiter in waiting.drain(..) {
-            // A waiter that gave up in the meantime needs no answer.
+            // The send fails only if the waiter has given up.
             let _ = waiter.send(verdict.clone());
         }
     }

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// From a proposal on the leader until it is committed and applied there.
+/// The time from a proposal on the leader until it is committed and applied there.
 pub static COMMIT: Latency = Latency::new();
 
-/// Applying one batch of committed entries.
+/// The time to apply one batch of committed entries.
 pub static APPLY: Latency = Latency::new();
 
 /// The upper bounds of the buckets, in microseconds. One more bucket counts all that took longer.
@@ -30,7 +30,7 @@ impl Latency {
         self.sum_us.fetch_add(took, Ordering::Relaxed);
     }
 
-    /// The count of each bucket alone, and the sum of all that was counted.
+    /// Returns the count of each bucket (not cumulative), and the sum of all samples.
     #[must_use]
     pub fn read(&self) -> ([u64; BOUNDS_US.len() + 1], Duration) {
         let counts = self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));

@@ -1,7 +1,7 @@
-//! One member's part in the Raft group: openraft with what Leasehold asks of it.
+//! One member's Raft node: a wrapper around openraft.
 //!
-//! Nothing here decides who may hold a lease. It commits entries, proves leadership, tells what
-//! it acknowledged to whom, and moves leadership when it is asked to.
+//! It commits entries, confirms leadership, reports when it last acknowledged a leader, and
+//! transfers leadership on request. It does not decide who may hold a lease.
 
 mod acknowledged;
 mod compact;
@@ -52,13 +52,14 @@ use crate::store::Opened;
 use crate::types::Peer;
 use engine::Frame;
 
-/// openraft on the product's store. It is not generic, so that this crate alone compiles it.
+/// openraft on Leasehold's store. The type is not generic, so that only this crate compiles
+/// openraft's code.
 pub(crate) type Raft = openraft::Raft<TypeConfig, lent::Lent>;
 
 /// A single-node election waits only for the disk, which may be slow on a busy machine.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Why a group did not start, or was not founded.
+/// Why Raft did not start, or a cluster could not be founded.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -93,7 +94,7 @@ impl NotLeader {
     }
 }
 
-/// A handle on the group; clones share it.
+/// A handle on this member's Raft node. Clones share the same node.
 #[derive(Clone)]
 pub struct RaftNode {
     inner: Arc<Inner>,
@@ -114,7 +115,7 @@ struct Inner {
     reach: Arc<LeaderDiscovery>,
     acks: Arc<Acks>,
     inbox: Arc<Inbox>,
-    /// The task that replaces the engine.
+    /// The task that replaces the engine when the timing changes.
     replacing: OnceLock<AbortHandle>,
 }
 
@@ -138,7 +139,8 @@ impl RaftNode {
         store: Opened,
         channels: Arc<dyn Channels>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        // Every caller would compile the body of an `async fn` again, and with it all of openraft.
+        // Boxed, because every calling crate would otherwise compile the `async fn` body again, and
+        // with it all of openraft.
         Box::pin(Self::start_on(settings, store, channels))
     }
 
@@ -154,8 +156,8 @@ impl RaftNode {
             channels,
             leadership: watch::Sender::default(),
             removed: watch::Sender::default(),
-            // Whatever was acknowledged before now counts as acknowledged now, and nothing is
-            // acknowledged before openraft runs.
+            // Earlier acknowledgements are unknown, so the current time counts as one. That is
+            // safe, because nothing is acknowledged until openraft runs.
             acks: Acks::new(boot_now()),
             reach: Arc::default(),
         };
@@ -216,7 +218,7 @@ impl RaftNode {
         if !matches!(tokio::time::timeout(FOUNDED_WITHIN, elected).await, Ok(Ok(_))) {
             return Err(no_leader);
         }
-        // Until the first entry, which names the members, is committed, no other may be added.
+        // No other entry may be added until the first one, the initial membership, is committed.
         let first = engine.raft.wait(Some(FOUNDED_WITHIN));
         match first.applied_index_at_least(Some(0), "the first entry").await {
             Ok(_) => Ok(()),
@@ -229,8 +231,8 @@ impl RaftNode {
         self.inner.node
     }
 
-    /// The timing that Raft runs with. It follows the log's after a moment, and stays the same
-    /// during one leadership of this node.
+    /// The timing that Raft is running with. It follows a change in the log after a short delay,
+    /// and never changes during one leadership of this node.
     #[must_use]
     pub fn timing(&self) -> Timing {
         self.inner.engines.borrow().settings.timing
@@ -240,7 +242,7 @@ impl RaftNode {
         self.inner.engines.borrow().clone()
     }
 
-    /// How long a connection between members may be silent before it is given up.
+    /// How long a connection between members may go without a response before it is closed.
     #[must_use]
     pub fn silence(&self) -> Duration {
         self.engine().settings.silence()
@@ -258,16 +260,17 @@ impl RaftNode {
         self.inner.leadership.clone()
     }
 
-    /// Proves, by a round of answers from a quorum that began after this call, that this node
-    /// leads, and that its state holds everything committed before.
+    /// Confirms that this node leads, with a quorum round that begins after this call. On success,
+    /// the applied state includes every entry committed before the call.
     pub async fn confirm(&self) -> Result<(), NotLeader> {
         let engine = self.engine();
-        // Twice: a call may have to wait for the round under way before its own begins.
+        // Twice the limit, because the call may have to wait for the current round before its own
+        // begins.
         engine.confirmer.confirm(engine.settings.confirm_limit() * 2).await
     }
 
-    /// Resolves when consensus has died in this process, with the reason. The process must end
-    /// then: it would look alive and do nothing.
+    /// Resolves with the reason when Raft has failed fatally. The process must then exit, or it
+    /// would appear healthy while doing nothing.
     pub async fn fatal(&self) -> String {
         let mut engines = self.inner.engines.clone();
         loop {
@@ -279,7 +282,7 @@ impl RaftNode {
         }
     }
 
-    /// Stops consensus. A leader that has peers should have transferred its leadership before.
+    /// Stops Raft. A leader with peers should transfer its leadership first.
     pub async fn shutdown(&self) {
         self.inner.end_tasks();
         self.engine().stop().await;

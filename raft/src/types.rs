@@ -16,7 +16,7 @@ openraft::declare_raft_types!(
         R = Answer,
         NodeId = u64,
         Node = Peer,
-        // At most one leader a term, as in the Raft paper.
+        // At most one leader per term, as in the Raft paper.
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
 );
 
@@ -24,14 +24,14 @@ openraft::declare_raft_types!(
 pub type Entry = <TypeConfig as RaftTypeConfig>::Entry;
 /// What a node voted for, and whether a quorum did.
 pub type Vote = <TypeConfig as RaftTypeConfig>::Vote;
-/// What makes log ids of different leaders differ: the term.
+/// Identifies the leader in a log id, by its term.
 pub type CommittedLeaderId = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
 pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Peer>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Peer>;
 
-/// A log entry's content, in the form openraft wants it: shared by all its copies, and made JSON
-/// once, for the disk and for each peer. A member that follows keeps the JSON it was sent.
+/// A log entry's content. All clones share it, and it is serialised to JSON only once, for the disk
+/// and every peer. A follower keeps the JSON that it received unchanged.
 #[derive(Clone)]
 pub struct Proposal(Arc<Content>);
 
@@ -93,7 +93,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry gave. Blank and membership entries give none.
+/// The outcome of applying an entry. `None` for blank and membership entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Answer(pub Option<state::Outcome>);

@@ -1,8 +1,8 @@
-//! The part of consensus that is Leasehold's own, as pure functions.
+//! Leasehold's own consensus logic, without I/O.
 //!
-//! [`lease`] is the protocol by which a director may answer for a VIP; [`state`] is what the
-//! log's entries make of the replicated state; [`hearing`] is whether a leader should go on
-//! leading. None of them knows openraft, a socket or a clock.
+//! [`lease`] is the protocol that lets a director answer for a VIP. [`state`] applies log entries
+//! to the replicated state. [`reachability`] decides when a leader should transfer its leadership.
+//! None of them uses openraft, a socket or a clock.
 
 pub use leasehold_model as model;
 

@@ -1,24 +1,27 @@
 //! Detects a leader that its members cannot reach.
 //!
 //! A partition can be one-way: a firewall on the leader's machine may block incoming connections
-//! but pass its outgoing ones and their replies. Its heartbeats are answered, so no election
-//! starts, yet no renewal arrives: every lease but its own expires. The leader detects members that
-//! reply but never send a request, and transfers the leadership to a voter that the others reach.
+//! but pass outgoing ones and their replies. The leader's heartbeats succeed, so no election
+//! starts. But no renewal arrives, so every lease except the leader's own expires. The leader
+//! therefore detects members that reply but never send a request, and transfers the leadership to
+//! another voter.
 //!
 //! If only some members cannot reach the leader, as when one pair of machines is partitioned, they
-//! ask their peers who leads. The leadership then goes to the voter that hears most of them. That
-//! voter may miss other members, so a node waits twice as long before each further transfer.
+//! ask their peers who leads. The leadership then goes to the voter that most of those members
+//! reach. Other members may be unable to reach that voter, so a node doubles its delay before each
+//! further transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{Backoff, BootNanos, NodeId};
 
-/// A transfer did not help if the node leads again within this many times its current wait.
+/// A transfer counts as unsuccessful if this node leads again within this multiple of its current
+/// delay.
 const AGAIN_WITHIN: u32 = 8;
 const DOUBLINGS_MAX: u32 = 10;
 
-/// What a leader knows of another member, on its own clock.
+/// The leader's record of its traffic with another member. Times are on the leader's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contact {
     /// When the leader sent the latest message that the member answered.
@@ -35,13 +38,14 @@ pub struct LeaderReachability {
     ttl: Duration,
     term: Option<u64>,
     looked: BootNanos,
-    /// Since when each member has answered without a gap, as far as this leader was awake.
+    /// Since when each member has replied continuously. Reset when this leader stalls.
     answers: BTreeMap<NodeId, BootNanos>,
-    /// For each member that this leader does not hear: since when another member hears it.
+    /// For each member that does not reach this leader: since when it has reached another voter.
     missed: BTreeMap<NodeId, BootNanos>,
     /// When this node last transferred the leadership, and to which voter.
     let_go: Option<(BootNanos, NodeId)>,
-    /// Consecutive transfers for members that other voters hear and this leader does not.
+    /// The number of consecutive transfers made for members that reach another voter but not this
+    /// leader. Each one doubles the delay.
     doublings: u32,
 }
 
@@ -68,14 +72,15 @@ impl LeaderReachability {
         contacts: &BTreeMap<NodeId, Contact>,
         now: BootNanos,
     ) -> Option<NodeId> {
-        // A leader that was just elected, or slept, has had no time to hear anyone.
+        // A leader that was just elected or has stalled has had no time to receive requests.
         if self.term != Some(term) || now.since(self.looked) > self.ttl / 2 {
             self.term = Some(term);
             self.answers.clear();
             self.missed.clear();
         }
         self.looked = now;
-        // Shorter than the ttl, so a dead member drops out before it could count as silent.
+        // Shorter than the ttl, so that a dead member is dropped before it could be mistaken for
+        // one that replies but sends no requests.
         let recent = self.ttl * 3 / 4;
         let answers = |one: &Contact| one.answered.is_some_and(|at| now.since(at) < recent);
         self.answers = contacts
@@ -85,7 +90,7 @@ impl LeaderReachability {
             .collect();
         let votes = |node: &NodeId| voter_sets.iter().all(|set| set.contains(node));
         let voters: Vec<NodeId> = self.answers.keys().copied().filter(votes).collect();
-        // Without this node, which the next leader may not reach.
+        // The quorum must not count this node, which the next leader may be unable to reach.
         let quorum = |set: &BTreeSet<NodeId>| {
             let up = set.iter().filter(|node| self.answers.contains_key(node)).count();
             up > set.len() / 2
@@ -130,7 +135,7 @@ impl LeaderReachability {
         self.ttl
     }
 
-    /// Members that kept answering the leader, but sent it no request for a ttl.
+    /// Members that kept replying to the leader, but sent it no request for a whole ttl.
     fn silent(&self, contacts: &BTreeMap<NodeId, Contact>, now: BootNanos) -> BTreeSet<NodeId> {
         let heard = |node: &NodeId| contacts.get(node).and_then(|one| one.heard);
         let silent = self.answers.iter().filter(|(node, since)| {
@@ -148,7 +153,8 @@ mod tests {
     const TTL: Duration = Duration::from_millis(1000);
     const STEP: u64 = 150;
 
-    /// Node 1 leads; the others are heard or not, and answer or not.
+    /// A cluster led by node 1. The members in `answering` reply to it, and those in `calling` send
+    /// it requests.
     struct Office {
         hearing: LeaderReachability,
         term: u64,
@@ -176,7 +182,8 @@ mod tests {
             BootNanos(self.now_ms * 1_000_000)
         }
 
-        /// Looks on for so long; says who is to lead instead, and after how many milliseconds.
+        /// Polls for up to `for_ms`. Returns the chosen successor, if any, and the elapsed
+        /// milliseconds.
         fn run(&mut self, for_ms: u64) -> Option<(NodeId, u64)> {
             let begun = self.now_ms;
             while self.now_ms < begun + for_ms {
@@ -270,7 +277,8 @@ mod tests {
         while office.now_ms < end {
             if office.run(600_000).is_some() {
                 moves += 1;
-                // The next leader missed others, and gave the office back.
+                // Other members could not reach the next leader, so it transferred the leadership
+                // back.
                 office.term += 2;
                 office.now_ms += 2000;
             }

@@ -1,4 +1,4 @@
-//! Histograms that record nothing, in the place of the crate `base2histogram`.
+//! A replacement for the crate `base2histogram`, with histograms that record nothing.
 //!
 //! openraft records its batch sizes with that crate, even though only its feature `runtime-stats`
 //! can read them. The first histogram builds the bucket tables of all sixteen widths: 24 MiB, three
@@ -27,7 +27,7 @@ impl<T> Histogram<T> {
     }
 }
 
-/// The percentiles of no samples.
+/// Percentile statistics that are always zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     pub samples: u64,

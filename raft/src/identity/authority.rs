@@ -1,4 +1,4 @@
-//! The cluster's own certificate authority: one key that says who is who.
+//! The cluster's certificate authority, which signs node and client certificates.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,11 +20,11 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const NODE_VALIDITY: Duration = YEAR.saturating_mul(10);
 /// Validity of client certificates, which cannot be revoked and only expire.
 const CLIENT_VALIDITY: Duration = YEAR;
-/// 2026-01-01. A machine whose clock says that it is earlier has lost the time, and a
-/// certificate counted from there would end before it is used.
+/// 2026-01-01. A clock that shows an earlier date is wrong, and a certificate whose validity was
+/// counted from that date might already have expired.
 const NO_EARLIER_THAN: Duration = Duration::from_secs(1_767_225_600);
 
-/// The CA's certificate and key. Whoever has it can be any node of the cluster.
+/// The CA's certificate and key. Anyone who has the key can impersonate any node of the cluster.
 pub struct Authority {
     cluster: String,
     certificate_pem: String,
@@ -49,7 +49,7 @@ impl Authority {
         Ok(Self { cluster, certificate_pem: certificate.pem(), fingerprint, issuer })
     }
 
-    /// The CA whose key this is, among those in `certificate_pem`.
+    /// Loads the CA in `certificate_pem` whose certificate matches `key_pem`.
     pub(super) fn load(
         cluster: &str,
         certificate_pem: &str,
@@ -87,12 +87,13 @@ impl Authority {
         self.fingerprint
     }
 
-    /// The CA's key. It leaves this process for a file of mode 0600, or for a joining director.
+    /// The CA's private key. It may only be written to a file of mode 0600, or sent to a joining
+    /// director.
     pub(super) fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// A certificate for `node`, whatever names the request asked for.
+    /// Issues a certificate for `node`. Names in the request are ignored.
     pub fn sign(&self, request: &SigningRequest, node: NodeId) -> Result<String, Error> {
         self.node_certificate(&request.0, node)
     }
@@ -110,7 +111,7 @@ impl Authority {
         Ok(params.signed_by(key, &self.issuer)?.pem())
     }
 
-    /// A key and certificate for a person or program that commands the cluster from afar.
+    /// Issues a key and certificate for a person or program that manages the cluster remotely.
     pub fn issue_client(&self, name: &str, rights: Rights) -> Result<ClientCertificate, Error> {
         names::check_client(name)?;
         let key = new_key()?;
@@ -136,14 +137,15 @@ impl fmt::Debug for Authority {
 pub struct SigningRequest(PublicKey);
 
 impl SigningRequest {
-    /// Check a PKCS#10 request. Only its key counts: what names it claims is not even looked at.
+    /// Parses and verifies a PKCS#10 request. Only its key is used; its names are ignored.
     pub fn parse(der: &[u8]) -> Result<Self, Error> {
         let der = CertificateSigningRequestDer::from(der);
         let request = CertificateSigningRequestParams::from_der(&der)
             .map_err(|_| Error::SigningRequest("it cannot be read, or its signature is wrong"))?;
         let key = request.public_key;
-        // The signature's algorithm alone does not tell the curve; an uncompressed point's length
-        // does. Keys are made on P-256; builds with a later rcgen made some on P-384.
+        // The signature algorithm does not identify the curve, but the length of the uncompressed
+        // point does. This version generates P-256 keys; builds with a later rcgen generated P-384
+        // keys.
         let curves = [(&rcgen::PKCS_ECDSA_P256_SHA256, 65), (&rcgen::PKCS_ECDSA_P384_SHA384, 97)];
         let drawn = (key.algorithm(), key.der_bytes().len());
         if curves.contains(&drawn) {
@@ -154,7 +156,7 @@ impl SigningRequest {
     }
 }
 
-/// What `--connect` needs, to be kept in one file of mode 0600.
+/// The credentials for `--connect`. They belong in one file of mode 0600.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
     pub(super) ca_pem: String,
@@ -163,13 +165,13 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// The file's content: certificate, key and the CA to trust. Holds a secret.
+    /// The content of the credentials file: certificate, private key and trusted CA. It is secret.
     #[must_use]
     pub fn reveal(&self) -> String {
         format!("{}{}{}", self.certificate_pem, self.key_pem, self.ca_pem)
     }
 
-    /// Read back what [`Self::reveal`] gave.
+    /// Parses the output of [`Self::reveal`].
     pub fn parse(text: &str) -> Result<Self, Error> {
         let (mut certificates, keys) = pem::certificates_and_keys(text);
         let Ok([key_pem]) = <[String; 1]>::try_from(keys) else {
@@ -191,12 +193,13 @@ impl fmt::Debug for ClientCertificate {
     }
 }
 
-/// A key on a curve that every version signs for. rcgen's own choice changes with its version.
+/// Generates a P-256 key, which every version can sign. rcgen's default curve depends on its
+/// version.
 pub(super) fn new_key() -> Result<KeyPair, Error> {
     Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
 }
 
-/// A joiner's key, and the request for its certificate in DER.
+/// Generates a joining node's key, and its certificate signing request in DER.
 pub(super) fn key_and_request() -> Result<(KeyPair, Vec<u8>), Error> {
     let key = new_key()?;
     let request = request(&key)?;
@@ -217,7 +220,7 @@ fn params(common_name: &str, validity: Duration) -> CertificateParams {
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    // A machine that starts with its clock in the past must still find its cluster.
+    // Valid from 1970, so that a machine whose clock is behind can still connect to its cluster.
     params.not_before = epoch;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     params.not_after = epoch + now.max(NO_EARLIER_THAN) + validity;

@@ -20,12 +20,12 @@ pub enum Caller {
     Node(NodeId),
     /// Holds a client certificate of this name.
     Client(String, Rights),
-    /// Came over the control socket, which only the daemon's own user can open.
+    /// Connected over the control socket, which only the daemon's own user can open.
     Local,
 }
 
-/// Who sent `request`, which came over the control socket or over TLS with
-/// [`Identity::server_config`].
+/// Identifies the sender of `request`, which must have arrived over the control socket or over TLS
+/// with [`Identity::server_config`].
 pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> {
     if request.extensions().get::<UdsConnectInfo>().is_some() {
         return Ok(Caller::Local);
@@ -47,18 +47,18 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
     }
 }
 
-/// Whether `node`'s certificate counts, as far as `state` tells.
+/// Whether `node`'s certificate is accepted, according to `state`.
 ///
-/// A node's id is the log index that admitted it, so a state that has not come so far cannot know
-/// it: such a node is let in, or a member that lags could never hear a newer leader. An id that
-/// the state has passed and does not list was removed. Node 1 is the exception, named before the
-/// log has an index for it: until the founding entry is applied, everybody counts.
+/// A node's id is the log index of its admission. An id above the applied index is accepted,
+/// because otherwise a lagging member would reject a newer leader. A lower id that is not a member
+/// belongs to a removed node. Node 1 gets its id before the log has an entry for it, so every node
+/// is accepted until the founding entry is applied.
 #[must_use]
 pub fn counts(state: &State, node: NodeId) -> bool {
     state.cluster.is_empty() || state.members.contains_key(&node) || node.0 > state.applied
 }
 
-/// An interceptor that lets known callers through and leaves the [`Caller`] in the request's
+/// An interceptor that admits authenticated callers, and stores the [`Caller`] in the request's
 /// extensions.
 #[derive(Clone)]
 pub struct Gate<M> {
@@ -69,8 +69,9 @@ pub struct Gate<M> {
 }
 
 impl Identity {
-    /// A gate for nodes that `is_member` vouches for (see [`counts`]). It is asked on every call,
-    /// so a removed node is out at once, its open connections too.
+    /// An interceptor that admits only nodes for which `is_member` is true (see
+    /// [`is_accepted_node`]). It checks every call, so a removed node is refused at once, even on
+    /// open connections.
     pub fn require_node<M>(&self, is_member: M) -> Gate<M>
     where
         M: Fn(NodeId) -> bool + Clone,
@@ -78,7 +79,8 @@ impl Identity {
         self.gate(true, is_member)
     }
 
-    /// A gate for nodes that `is_member` vouches for, for clients and for the control socket.
+    /// An interceptor that admits nodes for which `is_member` is true, clients, and the control
+    /// socket.
     pub fn require_any<M>(&self, is_member: M) -> Gate<M>
     where
         M: Fn(NodeId) -> bool + Clone,
@@ -124,7 +126,8 @@ impl<M: Fn(NodeId) -> bool> Interceptor for Gate<M> {
     }
 }
 
-/// Rate-limits the logging of refused callers, so that a stranger can't fill the log.
+/// Rate-limits the logging of refused callers, so that an unauthenticated caller cannot fill the
+/// log.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<Recent>);
 
@@ -144,7 +147,7 @@ impl Refusals {
         }
     }
 
-    /// If another line may be logged now: the number of refusals suppressed since the last one.
+    /// If a line may be logged now, returns the number of refusals suppressed since the last line.
     pub fn due(&self, now: Instant) -> Option<u64> {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if recent.logged.is_some_and(|last| now.duration_since(last) < Self::QUIET) {

@@ -1,13 +1,13 @@
-//! The data directory: everything that makes this machine a certain node.
+//! The data directory, which holds a node's identity, settings and Raft store.
 //!
 //! ```text
-//! node.json      settings; written last, so a directory without it is no node yet
-//! ca.pem         the cluster's CA, and its successor while one takes its place
-//! ca-key.pem     its key, on directors
+//! node.json      settings; written last, so the node exists only once this file does
+//! ca.pem         the cluster's CA, and its successor while the CA is being replaced
+//! ca-key.pem     the CA's key, on directors
 //! node.pem       this node's certificate
-//! node-key.pem   its key, which never leaves this directory
+//! node-key.pem   this node's key, which never leaves this directory
 //! store/         Raft's log, vote and snapshots
-//! lock           flock; the process id of who runs on the directory
+//! lock           flock; holds the id of the process that uses the directory
 //! guard.lock     flock of the daemon's guard
 //! control.sock   where local clients reach the daemon
 //! ```
@@ -37,10 +37,10 @@ const LOCK: &str = "lock";
 const SOCKET: &str = "control.sock";
 const GUARD_LOCK: &str = "guard.lock";
 
-/// `sockaddr_un.sun_path`, less the final zero.
+/// The size of `sockaddr_un.sun_path`, without the terminating NUL.
 const SOCKET_PATH_LIMIT: usize = 107;
 
-/// A node's data directory, ours alone until dropped.
+/// A node's data directory, locked against other processes until this value is dropped.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -50,7 +50,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Open an existing node's directory and check that all in it belongs together.
+    /// Opens an existing node's directory, and checks that its settings, keys and certificates
+    /// match.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         require_node(dir)?;
         let lock = files::lock(dir)?;
@@ -77,13 +78,14 @@ impl Directory {
         Arc::clone(&self.identity)
     }
 
-    /// Where the Raft store lives. The store makes it.
+    /// The directory of the Raft store, which the store itself creates.
     #[must_use]
     pub fn store(&self) -> PathBuf {
         self.path.join("store")
     }
 
-    /// Change the settings on disk: the known peers, as a rule. Unchanged ones cost no write.
+    /// Changes the settings and saves them, usually to update the known peers. Writes nothing if
+    /// they are unchanged.
     pub fn update(&mut self, change: impl FnOnce(&mut Settings)) -> Result<(), Error> {
         let mut settings = self.settings.clone();
         change(&mut settings);
@@ -105,8 +107,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Listen on the control socket. A socket that is there already is a dead daemon's, since
-    /// the lock is ours.
+    /// Listens on the control socket. An existing socket file is replaced: this process holds the
+    /// directory's lock, so the file was left by a dead daemon.
     pub fn listen_for_clients(&self) -> Result<UnixListener, Error> {
         let path = Self::control_socket(&self.path)?;
         match fs::remove_file(&path) {
@@ -121,8 +123,8 @@ impl Directory {
         Ok(listener)
     }
 
-    /// Removes the node from this machine: its log, then its keys. The directory stays, and another
-    /// node may be made in it.
+    /// Removes the node from this machine: first its log, then its keys. The directory itself
+    /// stays, and can be used for a new node.
     ///
     /// After an interrupted wipe, no daemon starts from the directory.
     pub fn wipe(self) -> Result<(), Error> {
@@ -135,7 +137,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Where a client finds the daemon of `dir`.
+    /// The path of the control socket in `dir`.
     pub fn control_socket(dir: &Path) -> Result<PathBuf, Error> {
         let path = dir.join(SOCKET);
         if path.as_os_str().as_bytes().len() > SOCKET_PATH_LIMIT {
@@ -153,7 +155,7 @@ fn gone(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// A node's proof of who it is: certificate, key and the CA of its cluster.
+/// A node's TLS credentials: its certificate, its key and its cluster's CA.
 pub struct Identity {
     pub(super) cluster: String,
     pub(super) node: NodeId,
@@ -168,7 +170,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Read without the lock, beside a running daemon.
+    /// Reads the identity without locking the directory, so it works while the daemon runs.
     pub fn read(dir: &Path) -> Result<(Settings, Self), Error> {
         require_node(dir)?;
         read(dir)
@@ -184,13 +186,13 @@ impl Identity {
         self.node
     }
 
-    /// What join tokens carry, and joiners trust.
+    /// The CA's fingerprint. Join tokens carry it, so that a joining node can verify the cluster.
     #[must_use]
     pub fn ca_fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.ca)
     }
 
-    /// The CA, if this node may sign for it: every director may, a witness may not.
+    /// The CA, if this node has its key. Directors have the key; witnesses do not.
     pub fn authority(&self) -> Result<&Authority, Error> {
         self.authority.as_ref().ok_or(Error::NoAuthority)
     }
@@ -259,7 +261,7 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
     Ok((settings, identity))
 }
 
-/// A directory that is locked and will be a node's, once its settings are written.
+/// A locked directory in which a node is being created. Writing the settings completes it.
 #[derive(Debug)]
 pub(super) struct Claim {
     path: PathBuf,
@@ -267,13 +269,13 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Take a directory that is absent, empty, or left over from an attempt that did not end.
+    /// Locks a directory that is absent, empty, or left over from an unfinished attempt.
     pub(super) fn take(dir: &Path) -> Result<Self, Error> {
         refuse_occupied(dir)?;
         refuse_foreign(dir)?;
         files::make_private_directory(dir)?;
         let lock = files::lock(dir)?;
-        // Another attempt may have ended between the first look and the lock.
+        // Check again: another attempt may have finished before this process got the lock.
         refuse_occupied(dir)?;
         Ok(Self { path: dir.to_owned(), lock })
     }
@@ -282,7 +284,7 @@ impl Claim {
         files::write(&self.path, name, content.as_bytes())
     }
 
-    /// Writes the settings, which makes the directory a node's.
+    /// Writes the settings, which completes the node's directory.
     pub(super) fn finish(self, settings: &Settings) -> Result<Directory, Error> {
         self.write(SETTINGS, &settings.to_text())?;
         Directory::with_lock(&self.path, self.lock)

@@ -1,4 +1,4 @@
-//! What can be wrong with a node's identity, in words for the operator.
+//! Errors about a node's identity and data directory, worded for the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -90,7 +90,7 @@ impl Error {
     }
 }
 
-/// What to do about the failures that an operator can mend.
+/// The remedy to append to the message, for I/O errors that an operator can fix.
 fn hint(error: &io::Error) -> &'static str {
     let kind = error.kind();
     if kind == io::ErrorKind::PermissionDenied {

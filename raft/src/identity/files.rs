@@ -1,4 +1,4 @@
-//! Files that a crash leaves either old or new: never half.
+//! File helpers for the data directory: atomic writes, private permissions and locking.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use super::Error;
 /// The lock is held until it is dropped or the process dies.
 pub(super) type Lock = Flock<File>;
 
-/// Make the directory, its parents too, for its owner alone.
+/// Creates the directory and its parents, accessible only to the owner.
 pub(super) fn make_private_directory(dir: &Path) -> Result<(), Error> {
     fs::DirBuilder::new()
         .recursive(true)
@@ -48,7 +48,7 @@ fn write_new(path: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// A secret in a file of its own, which must not be there yet.
+/// Writes a secret to a new file of mode 0600. Fails if the file exists.
 pub(super) fn create_secret(path: &Path, text: &str) -> Result<(), Error> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(path);

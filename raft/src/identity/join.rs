@@ -1,4 +1,4 @@
-//! How a machine becomes a node: as the first of a cluster, or with a token.
+//! Creates a node, either by founding a cluster or by joining one with a token.
 
 use std::path::Path;
 
@@ -23,7 +23,7 @@ pub struct Founded {
     pub directory: Directory,
 }
 
-/// Make `dir` the first node of a new cluster.
+/// Founds a new cluster, with its first node in `dir`.
 pub fn found(dir: &Path, name: &str, listen: &str, timing: Value) -> Result<Founded, Error> {
     check_name(name)?;
     check_address(listen)?;
@@ -50,7 +50,7 @@ pub fn found(dir: &Path, name: &str, listen: &str, timing: Value) -> Result<Foun
     Ok(Founded { cluster, node, directory })
 }
 
-/// A join that is under way: the directory is ours and writable, the key is made.
+/// A join in progress: the directory is locked and writable, and the node's key has been generated.
 #[derive(Debug)]
 pub struct PendingJoin {
     claim: Claim,
@@ -78,13 +78,13 @@ pub fn prepare_join(
 }
 
 impl PendingJoin {
-    /// How to reach the cluster that made the token through its member at `address`.
+    /// An endpoint for the member at `address`. It trusts only the CA that the token names.
     pub fn endpoint(&self, address: &str) -> Result<Endpoint, Error> {
         check_address(address)?;
         any_node_endpoint(address, vec![self.token.ca()], None)
     }
 
-    /// What to send to `Admission.Join`. Holds the token.
+    /// The request for `Admission.Join`. It contains the secret token.
     #[must_use]
     pub fn request(&self) -> JoinRequest {
         JoinRequest {
@@ -96,10 +96,10 @@ impl PendingJoin {
     }
 }
 
-/// What the cluster answers to a joiner that it has admitted as `node`.
+/// Builds the response for a joining machine that was admitted as `node`.
 ///
-/// Call [`SigningRequest::parse`] before the admission is proposed: a request that is refused
-/// then leaves the token good and the log clean.
+/// Call [`SigningRequest::parse`] before proposing the admission, so that an invalid request
+/// neither consumes the token nor adds a member.
 pub fn answer_join(
     identity: &Identity,
     request: &SigningRequest,
@@ -125,7 +125,7 @@ pub fn answer_join(
     })
 }
 
-/// Check the answer to `pending` against the token, and write it down.
+/// Verifies the cluster's response against the token, and saves it in the data directory.
 pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Directory, Error> {
     let unusable = |why: &str| Error::JoinAnswer(why.to_owned());
     let PendingJoin { claim, name, listen, token, key, .. } = pending;

@@ -1,8 +1,8 @@
-//! Who a node is, and how it proves it: its data directory, its certificate and its join token.
+//! A node's identity: its data directory, its certificate and its join token.
 //!
-//! A cluster has a certificate authority of its own. A certificate says which node of which
-//! cluster its holder is, and nothing more: roles and membership live in the replicated state, so
-//! a removed node is out without any list of revoked certificates.
+//! Each cluster has its own certificate authority. A node's certificate states only the cluster and
+//! the node id. Roles and membership are in the replicated state, so a removed node is refused
+//! without a certificate revocation list.
 
 mod authority;
 mod caller;

@@ -1,5 +1,6 @@
-//! The names that certificates carry: `node-<id>.<cluster>.leasehold` and
-//! `client-<name>.<cluster>.leasehold`. A client with fewer [`Rights`] has another word for `client`.
+//! The DNS names in certificates: `node-<id>.<cluster>.leasehold` and
+//! `client-<name>.<cluster>.leasehold`. A client with restricted [`Rights`] has another prefix
+//! instead of `client`.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ use super::{Error, Rights};
 
 const ZONE: &str = "leasehold";
 
-/// Whom a certificate names. It is worth something only once its signature is verified.
+/// The subject of a certificate. Trust it only after the certificate's signature is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subject {
     pub(super) cluster: String,
@@ -55,7 +56,7 @@ pub(super) fn client(cluster: &str, name: &str, rights: Rights) -> String {
     format!("{}-{name}.{cluster}.{ZONE}", rights.prefix())
 }
 
-/// A client's name is part of a DNS label.
+/// Validates a client's name, which becomes part of a DNS label.
 pub(super) fn check_client(name: &str) -> Result<(), Error> {
     let lower = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let fits = (1..=56).contains(&name.len())
@@ -116,7 +117,7 @@ mod unit {
         for rights in Rights::ALL {
             assert_eq!(parse(&client(cluster, "ops-1", rights)), Some(ops(rights)));
         }
-        // As the first release wrote it.
+        // A client name in the form that the first release wrote.
         assert_eq!(parse("client-ops-1.0123456789abcdef.leasehold"), Some(ops(Rights::Administer)));
         for wrong in [
             "node-7.leasehold",

@@ -1,4 +1,5 @@
-//! PEM texts of several sections: a key beside its certificate, or the CAs that are trusted.
+//! Parses PEM text with several sections, such as a key with its certificate, or a list of trusted
+//! CAs.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -8,7 +9,8 @@ pub(super) fn certificates_and_keys(text: &str) -> (Vec<String>, Vec<String>) {
     sections(text).into_iter().partition(|section| is_certificate(section))
 }
 
-/// Each section, from its first dash to its last, and the end of that line.
+/// Splits `text` into its PEM sections, each from `-----BEGIN` to the end marker, followed by a
+/// newline.
 fn sections(text: &str) -> Vec<String> {
     let parts: Vec<&str> = text.split_inclusive("-----END ").collect();
     let section = |pair: &[&str]| {
@@ -23,7 +25,7 @@ fn is_certificate(section: &str) -> bool {
     section.starts_with("-----BEGIN CERTIFICATE-----")
 }
 
-/// The certificates among the sections, of which there must be one.
+/// Parses the certificates in `text`. Fails if there is none.
 pub(super) fn certificates(text: &str) -> Result<Vec<(String, CertificateDer<'static>)>, String> {
     let sections = sections(text).into_iter().filter(|section| is_certificate(section));
     let read = sections.map(|section| {

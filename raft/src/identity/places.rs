@@ -1,7 +1,7 @@
 //! The addresses at which this node dials its peers.
 //!
 //! Normally the log gives each member's address. If a whole site is renumbered, the log cannot be
-//! replicated, so addresses noted by the operator apply until the log is updated.
+//! replicated, so addresses set by the operator apply until the log is updated.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -12,7 +12,7 @@ use super::{Identity, Moved};
 
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    /// By the log, as far as this node has applied it.
+    /// Each member's address in the applied state.
     members: BTreeMap<NodeId, String>,
     moved: Vec<Moved>,
 }
@@ -22,7 +22,8 @@ impl Places {
         Self { members: BTreeMap::new(), moved }
     }
 
-    /// Where to dial `node`. `address`, from Raft's membership, is the address it joined with.
+    /// The address at which to dial `node`. `address` is the fallback: the address that the node
+    /// joined with, from Raft's membership.
     fn find<'a>(&'a self, node: NodeId, address: &'a str) -> &'a str {
         let address = self.members.get(&node).map_or(address, String::as_str);
         let moved = self.moved.iter().find(|one| one.id == node && one.from == address);
@@ -31,7 +32,8 @@ impl Places {
 }
 
 impl Identity {
-    /// Takes the members' addresses from the log. Returns the operator's notes that still apply.
+    /// Updates the members' addresses from the log. Returns the operator's address overrides that
+    /// still apply.
     pub fn locate(&self, members: &BTreeMap<NodeId, &str>) -> Vec<Moved> {
         let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
         places.members = members.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();
@@ -76,7 +78,7 @@ mod tests {
         assert_eq!(identity.locate(&at(FIRST)), std::slice::from_ref(&note));
         assert_eq!(identity.place(note.id, FIRST), SECOND);
         assert_eq!(identity.locate(&at(SECOND)), []);
-        // It goes back.
+        // The member returns to its first address, and the override stays dropped.
         assert_eq!(identity.locate(&at(FIRST)), []);
         assert_eq!(identity.place(note.id, FIRST), FIRST);
     }

@@ -27,13 +27,13 @@ impl Identity {
         Ends { node: end_of(&self.certificate_pem), ca: end(&self.ca) }
     }
 
-    /// Whether it is time for another certificate.
+    /// Whether the node's certificate is due for renewal.
     #[must_use]
     pub fn is_due(&self, now: SystemTime) -> bool {
         self.ends().node < now + RENEWED_BEFORE
     }
 
-    /// Asks a director for another certificate for the same key.
+    /// A request to a director for a new certificate for the same key.
     pub fn renewal_request(&self) -> Result<JoinRequest, Error> {
         let csr = authority::request(&KeyPair::from_pem(&self.key_pem)?)?;
         Ok(JoinRequest { csr, ..JoinRequest::default() })

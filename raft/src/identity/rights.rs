@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Each includes those before it.
+/// A client's access level. Each level includes the levels before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rights {
     /// Read the state of the cluster.
@@ -16,8 +16,8 @@ pub enum Rights {
 impl Rights {
     pub const ALL: [Self; 3] = [Self::View, Self::Operate, Self::Administer];
 
-    /// How the name in a certificate begins. Versions without roles know only `client`, so they
-    /// refuse a restricted certificate instead of granting it everything.
+    /// The prefix of the name in a client certificate. Versions without access levels know only
+    /// `client`, so they refuse a restricted certificate instead of granting it everything.
     pub(super) fn prefix(self) -> &'static str {
         match self {
             Self::View => "view",

@@ -1,4 +1,4 @@
-//! `node.json`: what a node knows of itself before it has read its log.
+//! `node.json`: the settings that a node needs before it has read its log.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -24,14 +24,14 @@ pub struct Settings {
     /// The cluster's timing, as JSON that this module does not interpret.
     #[serde(default)]
     pub timing: serde_json::Value,
-    /// How often the daemon was started on this directory: a number for each start.
+    /// The number of times that the daemon has started on this directory.
     #[serde(default)]
     pub incarnation: u64,
-    /// Where to look for the cluster after a start. May be out of date; the log is not.
+    /// The peers to contact after a start. This list may be out of date; the log is authoritative.
     #[serde(default)]
     pub peers: Vec<KnownPeer>,
-    /// Members that, according to the operator, have left the address in the log. Omitted when
-    /// empty, so that versions without this field can read the file.
+    /// The operator's overrides of members' addresses in the log. Omitted when empty, so that
+    /// versions without this field can read the file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moved: Vec<Moved>,
 }
@@ -43,7 +43,7 @@ pub struct KnownPeer {
     pub address: String,
 }
 
-/// A member that is reached at `to` while the log still says `from`.
+/// An address override: the member is dialled at `to` as long as the log has `from`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
     pub id: NodeId,
@@ -87,7 +87,8 @@ impl Settings {
     }
 }
 
-/// A node's name is a word in commands, in the configuration and in logs.
+/// Validates a node's name, which must be usable as one word in commands, the configuration and
+/// logs.
 pub fn check_name(name: &str) -> Result<(), Error> {
     let fits = (1..=63).contains(&name.len())
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -99,7 +100,7 @@ pub fn check_name(name: &str) -> Result<(), Error> {
     Err(Error::Name { what: "node", name: name.to_owned(), rule })
 }
 
-/// The listen address is also the one that peers dial, so it must mean one machine.
+/// Validates a listen address. Peers dial the same address, so it must not be a wildcard.
 pub fn check_address(address: &str) -> Result<(), Error> {
     let refuse = |why| Err(Error::Address { address: address.to_owned(), why });
     let Some((host, port)) = address.rsplit_once(':') else {

@@ -1,10 +1,10 @@
-//! How another CA takes the place of the one that the cluster has, without an outage.
+//! Replaces the cluster's CA without an outage.
 //!
-//! Every member takes three steps, each in effect from its next start:
+//! Every member takes three steps. Each step takes effect at the member's next start:
 //!
-//! 1. It trusts the successor beside the old CA.
-//! 2. It shows a certificate that the successor signed. A director also signs by the successor.
-//! 3. It forgets the old CA.
+//! 1. It trusts the successor as well as the old CA.
+//! 2. It presents a certificate signed by the successor. A director also signs with the successor.
+//! 3. It stops trusting the old CA.
 //!
 //! Members one step apart accept each other, so every member must finish a step before any member
 //! begins the next.
@@ -19,8 +19,8 @@ use super::directory::{CA, CA_KEY, CERTIFICATE};
 use super::{Authority, Directory, Error, Fingerprint, Identity, files, pem};
 
 impl Authority {
-    /// Makes another CA for this node's cluster, and writes it and its key to a new file. Nobody
-    /// trusts it yet.
+    /// Creates a successor CA for this node's cluster, and writes its certificate and key to a new
+    /// file. No member trusts it yet.
     pub fn write_successor(identity: &Identity, file: &Path) -> Result<(), Error> {
         let new = Self::found(identity.cluster())?;
         files::create_secret(file, &format!("{}{}", new.certificate_pem(), new.key_pem()))
@@ -48,7 +48,7 @@ fn is_ca(certificate: &CertificateDer<'_>) -> bool {
 }
 
 impl Identity {
-    /// The CAs whose certificates this node believes.
+    /// The fingerprints of the CAs that this node trusts.
     #[must_use]
     pub fn trusted(&self) -> Vec<Fingerprint> {
         let certificates = pem::certificates(&self.ca_pem).expect("they were read at the start");
@@ -57,7 +57,7 @@ impl Identity {
 }
 
 impl Directory {
-    /// The first step, with the file that [`Authority::write_successor`] made.
+    /// Step 1: trusts the CA in `file`, which [`Authority::write_successor`] created.
     pub fn trust_successor(&mut self, file: &Path) -> Result<(), Error> {
         let identity = self.identity();
         let new = Authority::read_successor(&identity, file)?;
@@ -68,8 +68,8 @@ impl Directory {
         self.reread()
     }
 
-    /// The second step. Where it is interrupted, the node starts all the same, and the step can be
-    /// taken again.
+    /// Step 2: switches to a certificate signed by the successor. If this is interrupted, the node
+    /// still starts, and the step can be repeated.
     pub fn adopt_successor(&mut self, file: &Path) -> Result<(), Error> {
         let identity = self.identity();
         let new = Authority::read_successor(&identity, file)?;
@@ -86,15 +86,15 @@ impl Directory {
         self.reread()
     }
 
-    /// The last step: this node trusts only the CA that signed its own certificate. Returns how
-    /// many other CAs it dropped.
+    /// Step 3: trusts only the CA that signed this node's certificate. Returns how many other CAs
+    /// were dropped.
     pub fn forget_predecessor(&mut self) -> Result<usize, Error> {
         let identity = self.identity();
         let own = identity.ca_fingerprint();
         if identity.authority.as_ref().is_some_and(|signs| signs.fingerprint() != own) {
             return Err(Error::Adoption);
         }
-        // The first step put the successor behind the others.
+        // Step 1 appended the successor, so it is the last trusted CA.
         if identity.trusted().last() != Some(&own) {
             return Err(Error::Adoption);
         }

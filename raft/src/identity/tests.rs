@@ -1,4 +1,4 @@
-//! The parts together: founding, joining, and TLS over loopback.
+//! Tests of founding, joining, and TLS over loopback.
 
 mod directory;
 mod handshake;
@@ -17,7 +17,7 @@ pub(super) fn found_in(dir: &Path) -> Founded {
     found(dir, "ds1", "192.0.2.1:7400", json!({"profile": "default"})).unwrap()
 }
 
-/// Admit `pending` as `node`, the way a director does.
+/// Admits `pending` as `node`, as a director would.
 fn admit(by: &Identity, pending: &PendingJoin, node: NodeId, role: Role) -> JoinResponse {
     let request = SigningRequest::parse(&pending.request().csr).unwrap();
     let first = KnownPeer { id: NodeId(1), name: "ds1".into(), address: "192.0.2.1:7400".into() };

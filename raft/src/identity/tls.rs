@@ -1,4 +1,4 @@
-//! TLS between nodes: who is trusted to be whom.
+//! TLS configuration and certificate verification for nodes and clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +18,15 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::names::Who;
 use super::{ClientCertificate, Error, Fingerprint, Identity, names, pem};
 
-/// A peer that stops in the middle of a handshake costs this long, and no longer.
+/// Bounds the wait for a peer that stalls in the middle of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Identity {
-    /// For a server that strangers may reach too. What a caller may do is for a [`super::Gate`]
-    /// to decide; that a certificate, if shown, is of this cluster is decided here.
+    /// The server's TLS configuration. A client certificate is optional, but must be signed by this
+    /// cluster's CA if present. [`super::Authenticator`] decides whether the caller is admitted.
     #[must_use]
     pub fn server_config(&self) -> ServerTlsConfig {
-        // The CA goes along, for joiners that know only its hash.
+        // Send the CA's certificate too, because a joining node knows only its hash.
         let chain = format!("{}{}", self.certificate_pem, self.ca_pem);
         ServerTlsConfig::new()
             .identity(tonic::transport::Identity::from_pem(chain, &self.key_pem))
@@ -38,7 +38,7 @@ impl Identity {
     /// An endpoint that accepts only node `expected` of this cluster. It dials `address`, or the
     /// node's new address if it has moved.
     ///
-    /// The certificate may name any address: it is the node that is checked.
+    /// The server's certificate is checked against the node id, not against the address.
     pub fn endpoint(&self, expected: NodeId, address: &str) -> Result<Endpoint, Error> {
         let own = tonic::transport::Identity::from_pem(&self.certificate_pem, &self.key_pem);
         let tls = ClientTlsConfig::new()
@@ -50,7 +50,7 @@ impl Identity {
         Ok(Endpoint::from_shared(format!("https://{place}"))?.tls_config(tls)?)
     }
 
-    /// How to reach, at `address`, whichever node of this cluster is there.
+    /// An endpoint for `address` that accepts any node of this cluster.
     pub fn any_endpoint(&self, address: &str) -> Result<Endpoint, Error> {
         let own = ClientCertificate {
             ca_pem: self.ca_pem.clone(),
@@ -62,7 +62,7 @@ impl Identity {
 }
 
 impl ClientCertificate {
-    /// How to reach, at `address`, any node of the cluster that this certificate is of.
+    /// An endpoint for `address` that accepts any node of this certificate's cluster.
     pub fn endpoint(&self, address: &str) -> Result<Endpoint, Error> {
         let trusted = pem::certificates(&self.ca_pem)
             .map_err(|_| Error::ClientBundle("the CA's certificate in it cannot be read"))?;
@@ -71,9 +71,11 @@ impl ClientCertificate {
     }
 }
 
-/// How to reach, at `address`, any node that a CA with one of these hashes signed for.
+/// An endpoint for `address` that accepts any node signed by a CA whose fingerprint is in
+/// `trusted`.
 ///
-/// The server shows the CA itself, and its certificate is checked against that.
+/// The server sends the CA's certificate, and the server's own certificate is verified against
+/// that.
 pub fn any_node_endpoint(
     address: &str,
     trusted: Vec<Fingerprint>,
@@ -92,7 +94,7 @@ pub fn any_node_endpoint(
     Ok(endpoint.tls_config_with_verifier(tls, verifier)?)
 }
 
-/// Accepts every node, and no client, that a CA with one of the hashes signed for.
+/// Accepts any node certificate, but no client certificate, signed by a CA in `trusted`.
 #[derive(Debug)]
 struct AnyNode {
     trusted: Vec<Fingerprint>,

@@ -1,7 +1,8 @@
-//! The join token: a secret that admits one machine, and the hash of the CA it may trust.
+//! The join token: a secret that admits one machine, and the hash of the CA that the machine must
+//! trust.
 //!
-//! `lh1.<secret>.<SHA-256 of the CA>.<CRC-32 of all before>`, all in hexadecimal. The checksum is
-//! no protection, it tells a mistyped token from a used or expired one without asking anybody.
+//! The format is `lh1.<secret>.<SHA-256 of the CA>.<CRC-32 of the preceding text>`, in hexadecimal.
+//! The checksum adds no security. It detects a mistyped token without contacting the cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -36,13 +37,13 @@ pub enum TokenError {
 }
 
 impl Token {
-    /// A new secret for the cluster whose CA this is.
+    /// Generates a token for the cluster with this CA.
     #[must_use]
     pub fn new(ca: Fingerprint) -> Self {
         Self { secret: rand::random(), ca }
     }
 
-    /// The token itself. For the operator's eyes: never for a log.
+    /// The token as text, to show to the operator. Never log it.
     #[must_use]
     pub fn reveal(&self) -> String {
         let body = format!("{VERSION}.{}.{}", hex(&self.secret), hex(&self.ca.0));
@@ -50,8 +51,8 @@ impl Token {
         format!("{body}.{sum:08x}")
     }
 
-    /// What the cluster remembers of the secret. A hash of 128 random bits cannot be turned back,
-    /// so no slow hash is needed.
+    /// The hash that the cluster stores instead of the secret. The secret has 128 random bits, so a
+    /// slow password hash is not needed.
     #[must_use]
     pub fn secret_hash(&self) -> String {
         hex(&Sha256::digest(self.secret))
@@ -141,7 +142,8 @@ mod unit {
         assert_eq!(format!("  {}\n", text.to_uppercase()).parse(), Ok(token));
     }
 
-    /// Each character replaced, left out, doubled or swapped with the next.
+    /// At each position, tries replacing, omitting, doubling or swapping the character, and
+    /// truncating the token.
     #[test]
     fn every_single_slip_is_noticed() {
         let token = Token::new(Fingerprint::of(b"ca"));

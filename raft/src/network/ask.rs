@@ -1,4 +1,4 @@
-//! Asking a peer whom it follows.
+//! Asks a peer which leader it follows.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use tonic::Code;
 use super::{Lane, Peers, wire};
 use crate::TypeConfig;
 
-/// What a peer says of the asker's place in the group.
+/// A peer's reply to a leader query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// The peer follows this vote: a leader's, where it is committed.
+    /// The peer's current vote. It names an elected leader if it is committed.
     Follows(VoteOf<TypeConfig>),
-    /// The log has removed the asker from the cluster.
+    /// The node that asked has been removed from the cluster.
     Removed,
 }
 

@@ -1,7 +1,7 @@
 //! One persistent connection to each peer for each kind of traffic.
 //!
-//! Heartbeats and votes never queue behind log entries or a snapshot: with one TCP connection,
-//! a lost segment of a large snapshot would hold up the heartbeat that keeps a leader in office.
+//! Heartbeats and votes never queue behind log entries or a snapshot. On a single TCP connection, a
+//! lost segment of a large snapshot would delay heartbeats and could trigger an election.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +21,7 @@ pub type Transport = BoxCloneSyncService<http::Request<Body>, http::Response<Bod
 
 /// Provides the endpoint of a peer: its address, and the credentials for mutual authentication.
 pub trait Channels: Send + Sync + 'static {
-    /// How to reach `node` at `address` (host:port); the peer must prove that it is `node`.
+    /// The endpoint for `node` at `address` (host:port). It must verify that the peer is `node`.
     fn endpoint(&self, node: NodeId, address: &str) -> Result<Endpoint, ChannelError>;
 
     /// The current address of `node`, which Raft's membership lists at `address`.
@@ -43,7 +43,7 @@ pub fn over(channel: Channel) -> Transport {
     Transport::new(channel.map_err(|error| Status::from_error(Box::new(error))))
 }
 
-/// No channel to a peer can be made at all.
+/// A channel to a peer could not be set up.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot reach node {node} at {address}: {reason}")]
 pub struct ChannelError {
@@ -66,7 +66,8 @@ impl Connections {
         Self { channels, tune, open: Mutex::default() }
     }
 
-    /// The connection to `node`. A new one runs on the caller's runtime, and is tuned with `silence`.
+    /// The connection to `node`. A new connection runs on the caller's runtime, and is tuned with
+    /// `timeout`.
     pub fn to(
         &self,
         node: NodeId,
@@ -86,36 +87,36 @@ impl Connections {
         Ok(way)
     }
 
-    /// Drops the connections to the peers that `which` picks. Calls under way go on.
+    /// Drops the connections to the peers for which `which` is true. Calls in progress continue.
     pub fn forget(&self, which: impl Fn(NodeId) -> bool) {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| !which(*node));
     }
 }
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
     /// Heartbeats and votes.
     Urgent,
     Log,
-    /// Snapshots, and configurations on their way to the leader.
+    /// Snapshots, and configurations that are uploaded to the leader.
     Snapshot,
-    /// Proposals and questions.
+    /// Proposals and queries.
     Lease,
 }
 
-/// Raft's connections.
+/// Raft's connections to its peers.
 pub(crate) struct Peers {
     /// The connections run on Raft's runtime, whichever thread opens them.
     runtime: Handle,
-    /// By [`Lane`].
+    /// Indexed by [`Lane`].
     lanes: [Connections; 4],
     silence: Duration,
 }
 
 impl Peers {
-    /// A connection is given up after `silence` without a sign of life: a peer that lost its power
-    /// sends no goodbye, and TCP alone would wait for minutes.
+    /// A connection is closed after `timeout` without a response. A peer that loses power does not
+    /// close its connections, and TCP alone would wait for minutes.
     pub(crate) fn new(channels: Arc<dyn Channels>, silence: Duration) -> Arc<Self> {
         let lane = |_| Connections::new(channels.clone(), tuned);
         Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane), silence })
@@ -131,7 +132,7 @@ impl Peers {
         self.lanes[lane as usize].to(node, address, self.silence)
     }
 
-    /// Forgets the connections to a node that left.
+    /// Drops the connections to a node that has left the cluster.
     pub(crate) fn forget(&self, node: NodeId) {
         self.lanes.iter().for_each(|lane| lane.forget(|peer| peer == node));
     }
@@ -143,13 +144,14 @@ impl std::fmt::Debug for Peers {
     }
 }
 
-/// Sets what every connection between nodes needs: a limit on connecting, pings while a call
-/// waits, and no delay of small messages. An unused connection is pinged when it is next used.
+/// Configures a connection between nodes: a connect timeout, keepalive pings while a call is
+/// pending, and `TCP_NODELAY`. An idle connection is pinged when it is next used.
 #[must_use]
 pub fn tuned(endpoint: Endpoint, silence: Duration) -> Endpoint {
     endpoint
         .connect_timeout(silence)
-        // Longer than the pause between two heartbeats, which need no pings beside them.
+        // Longer than the heartbeat interval, so a connection that carries heartbeats needs no
+        // pings.
         .http2_keep_alive_interval(silence * 3 / 4)
         .keep_alive_timeout(silence)
         .tcp_nodelay(true)

@@ -99,7 +99,8 @@ impl Client {
         RaftMessage { to: self.target.0, payload, parcel: None }
     }
 
-    /// A message that carries `payload`, or names the parcel in which it was sent ahead.
+    /// Builds a message for `payload`. A large payload is first sent as a chunked upload, and the
+    /// message carries only the upload's id.
     async fn carry(&self, action: RPCTypes, payload: Vec<u8>) -> Result<RaftMessage, RpcError> {
         if payload.len() <= self.pace.unpaced() {
             return Ok(self.message(payload));
@@ -123,10 +124,10 @@ impl Client {
         self.answer(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
     }
 
-    /// Takes large entries of earlier terms out of `rpc` if the peer has them.
+    /// Removes large entries of earlier terms from `rpc` if the peer already has them.
     ///
-    /// A new leader finds out how far a peer's log goes by sending it entries, the last ones all
-    /// over again, and commits nothing until it knows. An empty request asks the same.
+    /// A new leader finds where a peer's log ends by resending the last entries, and commits
+    /// nothing until it knows. An empty request gets the same information faster.
     async fn drop_known(
         &self,
         rpc: &mut AppendEntriesRequest<TypeConfig>,
@@ -150,20 +151,20 @@ impl Client {
         Ok(())
     }
 
-    /// Finds out with an empty piece whether the peer answers.
+    /// Checks whether the peer responds, by uploading an empty piece.
     async fn knock(&self) -> Result<(), RpcError> {
         let (action, limit) = (RPCTypes::InstallSnapshot, self.append_limit);
         let mut service = self.service(self.lane)?;
         match tokio::time::timeout(limit, service.upload(Piece::default())).await {
             Ok(Ok(_)) => Ok(()),
-            // That is the answer of a version without parcels.
+            // The peer is up, but runs a version without chunked uploads.
             Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(()),
             Ok(Err(status)) => Err(self.refusal(action, limit, &status)),
             Err(_) => Err(RPCError::Timeout(self.timeout(action, limit))),
         }
     }
 
-    /// Awaits `call` for at most `limit` and reads its answer.
+    /// Awaits `call` for at most `limit` and decodes the reply.
     async fn answer<A, F>(&self, action: RPCTypes, limit: Duration, call: F) -> Result<A, RpcError>
     where
         A: DeserializeOwned,
@@ -271,8 +272,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let length = u64::try_from(bytes.len()).expect("usize fits in u64");
         let head = wire::encode(&SnapshotHead { vote, meta: snapshot.meta, length });
         let send = async {
-            // After each error openraft reads the snapshot again, and it would be compressed again.
-            // So the error is held back until the peer is there to take the newest one.
+            // After each error, openraft rereads the snapshot, which would then be compressed
+            // again. So delay the error until the peer is back. The retry then sends the newest
+            // snapshot.
             if let Err(absent) = self.knock().await {
                 drop(bytes);
                 while self.knock().await.is_err() {

@@ -33,7 +33,8 @@ pub type RaftService = RaftServer<Served>;
 
 /// The idle time after which the server sends a keepalive ping.
 const QUIET: Duration = Duration::from_secs(10);
-/// The timeout of that ping: an operator may be far away, or be sending a large file.
+/// The timeout of a keepalive ping. It is long, because an operator may be far away or be sending a
+/// large file.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 
 /// A server builder for nodes and operators alike. Clients set their own timeouts, as members do
@@ -47,7 +48,7 @@ pub fn server_builder() -> Server {
         .initial_connection_window_size(8 << 20)
 }
 
-/// What [`RaftService`] serves.
+/// The handler behind [`RaftService`].
 pub struct Served {
     pub(crate) me: NodeId,
     pub(crate) engines: watch::Receiver<Arc<Engine>>,
@@ -74,7 +75,7 @@ impl Served {
         self.engines.borrow().clone()
     }
 
-    /// Fills in the payload of a message that names a parcel.
+    /// If the message refers to a chunked upload, sets its payload to the uploaded data.
     async fn unwrap_parcel(&self, message: &mut RaftMessage) -> Result<(), Status> {
         if let Some(parcel) = message.parcel {
             message.payload = self.inbox.collect(parcel).await?;
@@ -169,7 +170,7 @@ impl RaftRpc for Served {
     ) -> Result<Response<RaftMessage>, Status> {
         let rpc: VoteRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
-        // No candidate uses term 0: this is a query from `whom_do_you_follow`.
+        // No candidate uses term 0, so this request comes from `query_leader`.
         if rpc.vote.leader_id.term == 0 {
             self.reach.note_asker(NodeId(rpc.vote.leader_id.voted_for), boot_now());
         }

@@ -1,9 +1,10 @@
 //! Sends a large message without filling the link's queue.
 //!
-//! TCP sends as fast as it can until packets are dropped, so on a narrow link a megabyte delays
-//! every heartbeat by the whole queue. A large message is therefore compressed and uploaded as a
-//! *parcel*, one piece per round trip, and pieces shrink when round trips grow. The call that needs
-//! the message then names the parcel. An interrupted upload resumes where it stopped.
+//! TCP sends as fast as it can until packets are dropped, so on a slow link a megabyte delays every
+//! heartbeat by the whole queue. A large message is therefore compressed and sent as a *chunked
+//! upload*, one piece per round trip. Pieces shrink when round trips get slower. The call that
+//! needs the message then refers to the upload by its id. An interrupted upload resumes where it
+//! stopped.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,25 +21,27 @@ use tonic::{Code, Status};
 use super::Transport;
 use crate::blocking::blocking;
 
-/// The most bytes of a parcel, compressed or not.
+/// The size limit of an upload in bytes, both compressed and decompressed.
 const LIMIT: usize = 1 << 30;
-/// A parcel that nobody continues or collects for this long is dropped when another arrives.
+/// An upload that is neither continued nor collected for this long is dropped when the next piece
+/// of any upload arrives.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// The fastest level of deflate. It shrinks a configuration to about a tenth.
 const LEVEL: u8 = 1;
-/// What fits into one packet.
+/// Fits in one packet.
 const SMALLEST_PIECE: usize = 1200;
 const LARGEST_PIECE: usize = 1 << 20;
-/// A message without a parcel takes at most half a heartbeat interval at 5 Mbit/s.
+/// The bytes that may be sent unchunked, per millisecond of the heartbeat interval. At 5 Mbit/s,
+/// such a message takes about half of the interval.
 const BYTES_PER_MS: usize = 320;
 
-/// How many bytes may be on their way to one peer.
+/// Limits the bytes in flight to one peer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     heartbeat: Duration,
     /// The size of the next piece.
     piece: usize,
-    /// The shortest round trip so far, which is that of an empty queue.
+    /// The shortest round trip so far, taken as the round trip with an empty queue.
     fastest: Duration,
 }
 
@@ -48,7 +51,7 @@ impl Pace {
         Self { piece: (pace.unpaced() / 8).max(SMALLEST_PIECE), ..pace }
     }
 
-    /// A message up to this size needs no parcel.
+    /// The largest message that is sent without a chunked upload.
     pub(crate) fn unpaced(&self) -> usize {
         let ms = usize::try_from(self.heartbeat.as_millis()).unwrap_or(usize::MAX);
         ms.saturating_mul(BYTES_PER_MS).clamp(SMALLEST_PIECE, LARGEST_PIECE)
@@ -57,22 +60,23 @@ impl Pace {
     fn handle_round_trip(&mut self, took: Duration) {
         self.fastest = self.fastest.min(took);
         let queued = took - self.fastest > self.heartbeat / 4;
-        // A shaper lets the first burst through, so growth slows down before pieces become large.
+        // A traffic shaper lets the first burst through, which hides the queue. So grow more slowly
+        // before pieces become large.
         let growth = if self.piece < self.unpaced() / 2 { self.piece } else { self.piece / 8 };
         let next = if queued { self.piece / 2 } else { self.piece + growth };
         self.piece = next.clamp(SMALLEST_PIECE, LARGEST_PIECE);
     }
 }
 
-/// A compressed message, named by its hash so that a second attempt continues the first.
+/// A compressed message. Its id is its hash, so that a retry resumes the earlier attempt.
 pub(crate) struct ChunkedUpload {
     id: u64,
     bytes: Vec<u8>,
 }
 
 impl ChunkedUpload {
-    /// Returns `message` too, for a peer that takes no parcels. Equal messages that are under way
-    /// at the same time need different `salt`.
+    /// Compresses `message`. Also returns the original, for a peer that does not support chunked
+    /// uploads. Equal messages that are uploaded concurrently need different values of `salt`.
     pub(crate) async fn of(message: Vec<u8>, salt: u64) -> Result<(Self, Vec<u8>), Status> {
         let pack = move || {
             let bytes = compress_to_vec_zlib(&message, LEVEL);
@@ -83,8 +87,8 @@ impl ChunkedUpload {
         Ok(blocking(pack).await?)
     }
 
-    /// Returns the parcel's id once the peer has all of it, or `None` if the peer runs a version
-    /// without parcels. Each piece may take `limit`.
+    /// Returns the upload's id once the peer has all of it, or `None` if the peer's version does
+    /// not support chunked uploads. `limit` is the timeout for each piece.
     pub(crate) async fn upload(
         &self,
         way: Transport,
@@ -110,12 +114,13 @@ impl ChunkedUpload {
     }
 }
 
-/// The parcels that peers are uploading to this node, each with the time of its last piece.
+/// The uploads that this node is receiving, by id, each with the arrival time of its last piece.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox(Mutex<BTreeMap<u64, (Vec<u8>, Instant)>>);
 
 impl Inbox {
-    /// Appends `piece` if it is the next one. Returns how many bytes of its parcel are here.
+    /// Appends `piece` if it is the next one expected. Returns how many bytes of its upload have
+    /// been received.
     pub(super) fn receive(&self, piece: &Piece, now: Instant) -> Result<u64, Status> {
         let mut all = self.lock();
         all.retain(|_, (_, at)| now < *at + KEPT_FOR);
@@ -130,7 +135,7 @@ impl Inbox {
         Ok(bytes.len() as u64)
     }
 
-    /// Removes a parcel, and returns its message.
+    /// Removes an upload, and returns the decompressed message.
     pub(crate) async fn collect(&self, parcel: u64) -> Result<Vec<u8>, Status> {
         let missing = || Status::unavailable("an upload did not arrive whole: try again");
         let (bytes, _) = self.lock().remove(&parcel).ok_or_else(missing)?;
@@ -159,7 +164,7 @@ mod tests {
             pieces.max()
         };
         assert_eq!(largest_on(1000), Some(LARGEST_PIECE));
-        // 32 ms of the link.
+        // 4000 bytes take 32 ms at 1 Mbit/s.
         assert_eq!(largest_on(1), Some(4000));
     }
 

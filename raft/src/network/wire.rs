@@ -1,4 +1,4 @@
-//! How messages become bytes.
+//! The encoding and size limits of Raft messages.
 
 use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
 use serde::de::DeserializeOwned;
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::TypeConfig;
 
-/// The largest gRPC message either side takes.
+/// The largest gRPC message that either side accepts.
 pub(super) const MESSAGE_LIMIT: usize = 64 << 20;
-/// To a peer that takes no parcels, a snapshot travels in messages of this size.
+/// The size of a snapshot's messages, for a peer that does not support chunked uploads.
 pub(super) const SNAPSHOT_CHUNK: usize = 1 << 20;
 /// A larger snapshot is refused as implausible.
 pub(super) const SNAPSHOT_LIMIT: u64 = 4 << 30;

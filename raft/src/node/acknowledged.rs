@@ -1,4 +1,4 @@
-//! When the voters last acknowledged an older leader: asked by a new one, answered by all.
+//! Lets a new leader ask the voters when they last acknowledged an older leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::TypeConfig;
 use crate::clock::boot_now;
 use crate::network::Lane;
 
-/// Pause before asking a voter again that could not answer yet.
+/// The pause before retrying a voter that could not reply yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
-/// Why a voter does not say when it last acknowledged an older leader.
+/// Why a voter cannot report when it last acknowledged an older leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LastAcknowledgedError {
     #[error("this node has not seen term {asked} yet and could acknowledge an older leader still")]
@@ -44,11 +44,11 @@ pub struct Acknowledgement {
     pub node: NodeId,
     pub asked_at: BootNanos,
     pub received_at: BootNanos,
-    /// By the voter's clock, when it answered.
+    /// The time since the voter last acknowledged an older leader, by the voter's clock.
     pub ago: Duration,
 }
 
-/// What the voters of a leader's election answered.
+/// The replies from the voters of a leader's election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
     /// The term of the leader who asked.
@@ -66,9 +66,9 @@ impl Acknowledged {
 }
 
 impl RaftNode {
-    /// For `Lease.LastAcknowledged`: how long ago this node last acknowledged a leader older
-    /// than the one whose vote this is. It answers only once its own vote, on disk, is of that
-    /// leader's term or a later one: from then on it can acknowledge no older leader.
+    /// Serves `Lease.LastAcknowledged`: how long ago this node last acknowledged a leader older
+    /// than the one in `vote`. Fails until this node's own durable vote has reached that leader's
+    /// term, because until then it could still acknowledge an older leader.
     pub fn last_acknowledged(&self, vote: &[u8]) -> Result<Duration, LastAcknowledgedError> {
         let vote: VoteOf<TypeConfig> = serde_json::from_slice(vote)
             .map_err(|error| LastAcknowledgedError::Malformed(error.to_string()))?;
@@ -86,10 +86,12 @@ impl RaftNode {
         Ok(boot_now().since(latest))
     }
 
-    /// Asks the voters of this leader's election, this node included, when each last acknowledged
-    /// an older leader. Later voter sets need not share a voter with an older leader's quorum.
-    /// Returns as soon as a majority of each voter set has answered, or with what there is
-    /// when the time is up: check [`Acknowledged::is_enough`].
+    /// Asks the voters of this leader's election, including this node, when each last acknowledged
+    /// an older leader. Later voter sets are not used, because they need not intersect an older
+    /// leader's quorum.
+    ///
+    /// Returns as soon as a majority of each voter set has replied. On timeout it returns the
+    /// replies so far, so check [`Acknowledged::has_quorum`].
     pub async fn ask_last_acknowledged(&self) -> Result<Acknowledged, NotLeader> {
         let limit = self.engine().settings.election_limit();
         let leadership = self.inner.leadership.borrow().clone();
@@ -111,7 +113,8 @@ impl RaftNode {
             while !collected.is_enough() {
                 match asking.join_next().await {
                     Some(answer) => collected.answers.extend(answer.ok()),
-                    // The others were removed. Returning early would make a caller that retries spin.
+                    // The remaining voters were removed. Wait for the timeout, or a caller that
+                    // retries would spin.
                     None => std::future::pending().await,
                 }
             }
@@ -120,7 +123,7 @@ impl RaftNode {
         Ok(collected)
     }
 
-    /// Asks until there is an answer.
+    /// Asks one voter, and retries until it replies.
     async fn ask(&self, node: NodeId, address: &str, term: u64) -> Acknowledgement {
         loop {
             let asked_at = boot_now();

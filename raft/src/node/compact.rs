@@ -1,4 +1,5 @@
-//! Replaces a log that has grown large by a snapshot. openraft itself counts only entries.
+//! Replaces the log with a snapshot when it has grown large in bytes. openraft's own policy counts
+//! only entries.
 
 use std::time::Duration;
 
@@ -14,10 +15,10 @@ use crate::TypeConfig;
 /// Time for the snapshot to be written, and for members that lag a little to fetch the entries.
 const PAUSE: Duration = Duration::from_secs(2);
 const SNAPSHOT_RETRY: Backoff = Backoff::new(PAUSE, Duration::from_secs(64));
-/// The most pauses for a member that lags more.
+/// The most pauses to wait for a member that is still fetching the entries.
 const WAITS: usize = 30;
 
-/// `due` is the index up to which the state machine wants the log gone.
+/// `due` receives the index up to which the log should be purged.
 pub(super) async fn run(
     raft: Raft,
     mut due: watch::Receiver<u64>,
@@ -30,7 +31,8 @@ pub(super) async fn run(
             raft.trigger().snapshot().await?;
             tokio::time::sleep(pause).await;
         }
-        // A member on a narrow link would need longer for the snapshot than for the rest of the log.
+        // Delay the purge: on a slow link, a lagging member gets the rest of the log sooner than a
+        // snapshot.
         for _ in (0..WAITS).take_while(|_| is_being_fetched(&raft, index)) {
             tokio::time::sleep(PAUSE).await;
         }
@@ -39,7 +41,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Whether this node leads a member that answers, and lacks the entry at `index`.
+/// Whether this node leads, and a responding member still lacks the entry at `index`.
 fn is_being_fetched(raft: &Raft, index: u64) -> bool {
     let metrics = raft.data_metrics().borrow_watched().clone();
     let heard = |node| metrics.heartbeat.as_ref()?.get(node).copied()?;

@@ -1,4 +1,4 @@
-//! Who leads, and moving leadership on request.
+//! Tracks the current leader, and transfers leadership on request.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -15,7 +15,7 @@ use super::members::voter_sets;
 use super::{Raft, RaftNode};
 use crate::clock::boot_now;
 
-/// Who leads, as one node sees it.
+/// One node's view of the current leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub leader: Option<NodeId>,
@@ -25,13 +25,13 @@ pub struct Leadership {
     pub leader_address: Option<String>,
     /// When this node first saw this leader and term; never earlier than the election.
     pub since: BootNanos,
-    /// The voter sets at that time. On the leader they are those of its election, as it changes no
-    /// voter before it has seen that it leads.
+    /// The voter sets at the time `since`. On the leader these are the sets that elected it,
+    /// because it changes no voter before it has observed its own leadership.
     pub first_voter_sets: Arc<[BTreeSet<NodeId>]>,
 }
 
 impl Leadership {
-    /// The term that this node leads in, if it does.
+    /// The current term, if this node is the leader.
     #[must_use]
     pub fn own_term(&self) -> Option<u64> {
         self.is_leader.then_some(self.term)
@@ -57,7 +57,7 @@ pub enum ElectionError {
     Stopped,
 }
 
-/// Publishes who leads now, and returns the task that keeps doing so.
+/// Publishes the current leader, and returns a task that publishes every change.
 pub(super) fn watch(
     raft: &Raft,
     me: NodeId,
@@ -104,9 +104,9 @@ async fn follow(raft: Raft, me: NodeId, send: watch::Sender<Leadership>) {
 }
 
 impl RaftNode {
-    /// Becomes a candidate at once, as if the leader had handed its leadership over: voters do
-    /// not wait out the leader's silence. For when the leader's own guard says it is dead. It
-    /// needs an up-to-date log to win; where it fails, another node may be asked to stand.
+    /// Starts an election immediately, as in a leadership transfer, so voters do not wait for their
+    /// election timeout. Used when the leader's guard reports that the leader's daemon is dead.
+    /// This node needs an up-to-date log to win; if it fails, the caller may try another node.
     pub async fn stand_for_election(&self) -> Result<(), ElectionError> {
         let raft = &self.engine().raft;
         let me = self.node();
@@ -129,7 +129,8 @@ impl RaftNode {
         self.elected(|one| one.term > term && one.leader.is_some()).await
     }
 
-    /// The voter to hand leadership to: the one that replied last, of those that stay voters.
+    /// The best target for a leadership transfer: the voter that replied most recently, excluding
+    /// voters that are being demoted.
     #[must_use]
     pub fn successor(&self) -> Option<NodeId> {
         let me = self.node();

@@ -1,8 +1,8 @@
 //! One run of openraft, and the tasks that watch it.
 //!
-//! openraft takes its timeouts once, at its start. So when the log changes the timing, each member
-//! stops its engine and starts another on the same stores. To Raft that is a restart of a few
-//! milliseconds. Leases, the applied state and the record of acknowledgements outlast it.
+//! openraft reads its timeouts only at startup. So when the log changes the timing, each member
+//! stops its engine and starts another on the same stores. For Raft this is a restart of a few
+//! milliseconds. Leases, the applied state and the record of acknowledgements survive it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -31,20 +31,20 @@ use crate::store::{LogStore, StateMachine};
 
 pub(crate) struct Engine {
     pub(crate) raft: Raft,
-    /// Until then this node votes only in a leadership transfer: after a restart openraft forgets
-    /// that it has just acknowledged a leader, and would help to depose it.
+    /// Until this time, this node votes only in a leadership transfer. After a restart, openraft
+    /// has forgotten that it just acknowledged a leader, and could help to depose that leader.
     pub(crate) votes_from: Instant,
     pub(super) settings: RaftSettings,
     pub(super) peers: Arc<Peers>,
     pub(super) confirmer: Confirmer,
     /// The vote that was on disk when this engine started.
     pub(super) vote_at_start: Option<VoteOf<TypeConfig>>,
-    /// It is stopped so that another can start.
+    /// Set when this engine is stopped in order to start another, which is not a failure.
     pub(super) is_replaced: AtomicBool,
     tasks: Vec<AbortHandle>,
 }
 
-/// What all engines of a group share.
+/// The state that the successive engines of a Raft node share.
 pub(super) struct Frame {
     pub(super) log: LogStore,
     pub(super) compact: watch::Receiver<u64>,
@@ -69,7 +69,7 @@ impl Engine {
 }
 
 impl Frame {
-    /// Starts an engine. The receiver gets `machine` back once that has stopped.
+    /// Starts an engine. The returned receiver gets `machine` back when the engine has stopped.
     pub(super) async fn start(
         &mut self,
         settings: RaftSettings,
@@ -128,7 +128,7 @@ impl Frame {
         Ok((Arc::new(engine), returned))
     }
 
-    /// Replaces the engine whenever the log has another timing. If that fails, `engines` is
+    /// Replaces the engine whenever the log changes the timing. If that fails, `engines` is
     /// dropped, and [`RaftNode::fatal`] resolves.
     pub(super) async fn follow_timing(
         mut self,
@@ -142,7 +142,8 @@ impl Frame {
             let running = old.settings.timing;
             let wanted = state.wait_for(|state| state.timing(running) != running).await;
             let wanted = wanted.map(|state| state.timing(running)).ok()?;
-            // Holders renew with the new ttl first, so that their leases outlast the restarts.
+            // Give holders time to renew with the new ttl, so that their leases survive the
+            // restarts.
             let pause = running.election_max.max(wanted.election_max);
             tokio::time::sleep(pause).await;
             RaftNode { inner: group.upgrade()? }.make_way(pause).await;
@@ -156,7 +157,8 @@ impl Frame {
             if old.raft.metrics().borrow_watched().running_state != Err(Fatal::Stopped) {
                 return None;
             }
-            // A follower keeps renewing with its leader meanwhile.
+            // Clear the leadership only on the leader. A follower keeps renewing with its leader
+            // during the restart.
             self.leadership.send_if_modified(|now| {
                 let led = now.is_leader;
                 if led {
@@ -177,8 +179,9 @@ impl Frame {
         settings: RaftSettings,
         machine: StateMachine,
     ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), StartError> {
-        // openraft takes the log that it starts with for durable, but the old engine may have left
-        // appends in the queue. Writes complete in order, so one more write waits for them.
+        // openraft assumes that the log it starts with is durable, but the old engine may have left
+        // appends in the queue. Writes complete in order, so saving the vote again waits for those
+        // appends.
         if let Some(vote) = self.vote().await? {
             self.log.save_vote(&vote).await.map_err(StartError::Store)?;
         }
@@ -191,7 +194,8 @@ impl Frame {
 }
 
 impl RaftNode {
-    /// A leader lets its followers restart first, and then has one of them lead.
+    /// On the leader, waits for the followers to restart, and then transfers the leadership to one
+    /// of them.
     async fn make_way(&self, pause: Duration) {
         if !self.leadership().borrow().is_leader {
             return;

@@ -1,5 +1,5 @@
-//! Sends a leader's heartbeats. A round that confirms its leadership counts as one, so an idle
-//! leader whose holders renew often enough sends no others.
+//! Sends a leader's heartbeats. A leadership confirmation round counts as a heartbeat, so no extra
+//! heartbeats are sent while holders renew often enough.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Leadership, Raft};
 
-/// When this node last began a round to its followers.
+/// When this node last began a heartbeat or confirmation round.
 #[derive(Clone, Debug)]
 pub(super) struct LastRound(Arc<Mutex<Instant>>);
 
@@ -27,7 +27,7 @@ impl LastRound {
     }
 }
 
-/// Ends when consensus does.
+/// Sends heartbeats while this node leads. Returns when Raft stops.
 pub(super) async fn run(
     raft: Raft,
     mut leadership: watch::Receiver<Leadership>,

@@ -1,14 +1,15 @@
-//! A member that its leader does not reach, or that does not reach its leader.
+//! Finds the leader by asking peers, when this member has no two-way contact with a leader.
 //!
-//! A member behind a firewall that blocks incoming connections never hears a new leader, though it
-//! reaches its peers. A replaced leader would believe for ever that it leads, and commands run on
-//! that machine would find no leader. A removed member is not notified at all. So a member that
-//! hears no leader asks its peers.
+//! A member behind a firewall that blocks incoming connections gets no heartbeats from a new
+//! leader, although it can reach its peers. A replaced leader would then consider itself leader for
+//! ever, and commands run on that machine would find no leader. A removed member is not notified at
+//! all. So a member that gets no heartbeats asks its peers.
 //!
-//! The reply carries an elected leader's vote. It is passed to the local Raft as if that leader's
-//! lost heartbeat had arrived late, which Raft tolerates. No reply to it leaves this node, so no
+//! The reply carries an elected leader's vote. The vote is passed to the local Raft as if it were a
+//! delayed heartbeat from that leader, which Raft tolerates. Raft's response is discarded, so no
 //! leader counts an acknowledgement, no lease depends on it, and [`Acks`] records nothing. This
-//! happens once per leader, or two members could keep a dead leader alive by telling each other.
+//! happens only once per leader. Otherwise two members could keep a dead leader alive by reporting
+//! it to each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -30,21 +31,21 @@ use crate::ack::Acks;
 use crate::clock::boot_now;
 use crate::network::{Peers, Place, whom_do_you_follow};
 
-/// What a member notes of who reaches whom.
+/// This member's record of connectivity between the members and the leader.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderDiscovery {
-    /// Members that asked this one whom it follows, and when: they do not hear their leader, or do
-    /// not reach it.
+    /// When each member last asked this node who leads. A member asks when it gets no heartbeats,
+    /// or cannot reach its leader.
     askers: Mutex<BTreeMap<NodeId, BootNanos>>,
     /// For each member: when its last renewal arrived, and which members had asked it who leads.
     calls: Mutex<BTreeMap<NodeId, Call>>,
-    /// When a leader last answered this node, in nanoseconds since boot.
+    /// When a leader last replied to this node, in nanoseconds since boot.
     answered: AtomicU64,
-    /// In nanoseconds since boot.
+    /// Until when [`RaftNode::avoids_leading`] is true, in nanoseconds since boot.
     pub(super) avoids_leading_until: AtomicU64,
-    /// Peers that did not answer the last query. Queries repeat until they do.
+    /// Peers that did not reply to the last query. Queries repeat until they do.
     silent: watch::Sender<BTreeSet<NodeId>>,
-    /// Notified when this node hears its leader but cannot reach it.
+    /// Notified when this node must query its peers immediately.
     unreached: Notify,
 }
 
@@ -59,14 +60,14 @@ impl LeaderDiscovery {
         self.answered.store(boot_now().0, Ordering::Relaxed);
     }
 
-    /// Makes this node ask its peers who leads, as it does anyway when it hears no leader. Used
-    /// when it hears a leader that it cannot reach: the peers record who asked.
+    /// Makes this node ask its peers who leads, even if it gets heartbeats. Used when it cannot
+    /// reach the leader: the peers record the query and report it to the leader.
     pub(super) fn ask(&self) {
         self.unreached.notify_one();
     }
 
     pub(super) fn calls(&self) -> MutexGuard<'_, BTreeMap<NodeId, Call>> {
-        // Nothing panics while it is locked.
+        // The lock is never poisoned, because no code panics while holding it.
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -75,7 +76,7 @@ impl LeaderDiscovery {
     }
 }
 
-/// The task that asks the peers. It sets `removed` if they say that this node was removed.
+/// The task that queries the peers. It sets `removed` if a peer reports that this node was removed.
 pub(super) fn watch(
     raft: &Raft,
     settings: &RaftSettings,
@@ -133,7 +134,7 @@ impl Asker {
         }
     }
 
-    /// Whether this node leads with a quorum, or has recently heard from a leader.
+    /// Whether this node leads with a quorum, or has recently received a message from a leader.
     fn is_led(&self) -> bool {
         let alone = status::votes_alone(&self.raft);
         let metrics = self.raft.metrics();
@@ -197,37 +198,37 @@ impl RaftNode {
         self.inner.removed.clone()
     }
 
-    /// Members that have not answered this node since it last looked for a leader.
+    /// The members that did not reply to this node's latest leader query.
     #[must_use]
     pub fn silent_peers(&self) -> BTreeSet<NodeId> {
         self.inner.reach.silent.borrow().clone()
     }
 
-    /// The leader has answered a renewal of this node's.
+    /// Records that the leader has replied to a renewal from this node.
     pub fn note_answer(&self) {
         self.inner.reach.note_answer();
     }
 
-    /// When a leader last answered this node.
+    /// When a leader last replied to this node.
     pub(super) fn leader_answered(&self) -> BootNanos {
         BootNanos(self.inner.reach.answered.load(Ordering::Relaxed))
     }
 
-    /// Whether `node` has answered this leader `within` that time.
+    /// On the leader: whether `node` has replied during the last `within`.
     #[must_use]
     pub fn reaches(&self, node: NodeId, within: Duration) -> bool {
         let answered = || self.answered().get(&node).copied();
         node == self.node() || answered().is_some_and(|at| boot_now().since(at) < within)
     }
 
-    /// Whether the leader of `term` has sent this node something `within` that time.
+    /// Whether the leader of `term` has sent this node a message during the last `within`.
     #[must_use]
     pub fn is_told(&self, term: u64, within: Duration) -> bool {
         let told = self.inner.acks.latest_of(term);
         told.is_some_and(|at| boot_now().since(at) < within)
     }
 
-    /// The members that asked this one for a leader since `from`.
+    /// The members that have asked this node who leads since the time `from`.
     #[must_use]
     pub fn asked_for_leader(&self, from: BootNanos) -> BTreeSet<NodeId> {
         let mut asked = self.inner.reach.askers();
@@ -235,7 +236,8 @@ impl RaftNode {
         asked.keys().copied().collect()
     }
 
-    /// On the leader: for each other member, when the latest message that it answered was sent.
+    /// On the leader: for each other member, the send time of the latest message that it replied
+    /// to.
     pub(super) fn answered(&self) -> BTreeMap<NodeId, BootNanos> {
         let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -1,8 +1,8 @@
 //! Keeps the leadership on a node that the members can reach.
 //!
-//! A leader that gets replies but no requests transfers the leadership. A follower that hears its
-//! leader but gets no renewal through asks its peers who leads. [`LeaderReachability`] decides on transfers,
-//! and this file supplies its inputs.
+//! A leader that gets replies but no requests transfers the leadership. A follower that gets
+//! heartbeats but whose renewals fail asks its peers who leads. [`LeaderReachability`] decides on
+//! transfers, and this file supplies its inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -14,13 +14,12 @@ use leasehold_raft_core::reachability::{Contact, LeaderReachability};
 use super::RaftNode;
 use crate::clock::boot_now;
 
-/// How long a node that members could not reach is passed over when leadership moves to spread
-/// load. A firewall that passes established connections shows no other sign once another member
-/// leads.
+/// How long a leader that members could not reach is skipped when leadership moves to spread load.
+/// Once another member leads, a firewall that passes established connections cannot be detected.
 const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
 
 impl RaftNode {
-    /// Runs as long as the node does.
+    /// Monitors whether the members reach the leader, for as long as the node runs.
     pub async fn stay_reachable(self) {
         loop {
             self.stay_reachable_until_retimed().await;
@@ -87,13 +86,14 @@ impl RaftNode {
         state.members.keys().filter(|node| **node != self.node()).map(contact).collect()
     }
 
-    /// Whether this node lately gave the leadership up because members did not reach it.
+    /// Whether this node recently gave up the leadership because members could not reach it.
     #[must_use]
     pub fn avoids_leading(&self) -> bool {
         boot_now().0 < self.inner.reach.avoids_leading_until.load(Ordering::Relaxed)
     }
 
-    /// A renewal from `from` has arrived. `hears`: the members that recently asked it who leads.
+    /// Records a renewal from `from`. `queried_by` lists the members that recently asked `from` who
+    /// leads.
     pub fn note_call(&self, from: NodeId, hears: BTreeSet<NodeId>) {
         self.inner.reach.calls().insert(from, (boot_now(), hears));
     }

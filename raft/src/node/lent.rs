@@ -1,5 +1,5 @@
-//! Lends the state machine to openraft, which drops it when it stops, and gets it back for the next
-//! start.
+//! Lends the state machine to openraft. When openraft stops and drops it, the state machine is
+//! returned for the next engine.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::TypeConfig as C;
 use crate::store::StateMachine;
 
-/// Empty only during `drop`.
+/// A state machine that is sent back to its owner on drop. The option is `None` only during `drop`.
 pub(crate) struct Lent(Option<(StateMachine, oneshot::Sender<StateMachine>)>);
 
 impl Lent {
@@ -28,7 +28,7 @@ impl Lent {
 impl Drop for Lent {
     fn drop(&mut self) {
         if let Some((machine, owner)) = self.0.take() {
-            // The owner is gone if the group has stopped for good.
+            // The send fails only if the Raft node has shut down.
             let _ = owner.send(machine);
         }
     }

@@ -22,7 +22,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 /// A member that lags by at most this many entries has nearly caught up.
 const NEARLY: u64 = 100;
 
-/// The membership that this node's log ends with.
+/// The latest membership in this node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     pub voters: BTreeMap<NodeId, Peer>,
@@ -68,20 +68,20 @@ impl RaftNode {
         Members { voters, learners, voter_sets: voter_sets(membership) }
     }
 
-    /// Adds a node that is sent the log and does not vote. It need not run yet.
+    /// Adds a learner, which receives the log but does not vote. The node need not be running yet.
     pub async fn add_learner(&self, node: NodeId, peer: Peer) -> Result<(), MembershipError> {
         let engine = self.engine();
         let added = engine.raft.add_learner(node.0, peer, false);
         self.settle(added).await
     }
 
-    /// Makes a learner a voter, once it holds the log up to here.
+    /// Makes a learner a voter, once it has caught up with the log.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         self.caught_up(node).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), true).await
     }
 
-    /// Whether a member lags by at most `NEARLY` entries.
+    /// Whether a member lags by at most `MAX_LAG` entries.
     #[must_use]
     pub fn has_nearly_all(&self, node: NodeId) -> bool {
         let metrics = self.engine().raft.metrics();
@@ -96,7 +96,7 @@ impl RaftNode {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), true).await
     }
 
-    /// Takes a voter or learner out of the group.
+    /// Removes a voter or learner from Raft's membership.
     pub async fn remove(&self, node: NodeId) -> Result<(), MembershipError> {
         self.not_the_leader(node)?;
         let ids = BTreeSet::from([node.0]);
@@ -127,7 +127,8 @@ impl RaftNode {
         self.settle(self.engine().raft.change_membership(change, retain)).await
     }
 
-    /// A voter that lacks the log would count towards the quorum and not be able to serve it.
+    /// Waits until `node` has the log up to its current end. A voter that lags would raise the
+    /// quorum size without helping to commit.
     async fn caught_up(&self, node: NodeId) -> Result<(), MembershipError> {
         let mut metrics = self.engine().raft.metrics();
         let last = metrics.borrow_watched().last_log_index;
@@ -174,7 +175,8 @@ impl RaftNode {
         let mut metrics = self.engine().raft.server_metrics();
         let shown = async {
             let done = Some(change.await?.log_id);
-            // openraft answers before it updates the metrics that `members` reads.
+            // openraft replies before it updates the metrics that `members` reads, so wait for
+            // them.
             while *metrics.borrow_and_update().membership_config.log_id() < done
                 && metrics.changed().await.is_ok()
             {}

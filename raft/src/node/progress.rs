@@ -1,9 +1,8 @@
-//! Notices a leader whose log no longer moves.
+//! Detects a leader whose log has stalled.
 //!
-//! Heartbeats need no disk, so a leader with a stalled disk could prove its leadership for ever
-//! and commit nothing: no VIP would ever move again. An entry that this node has not written, or
-//! not applied, for longer than the longest election timeout ends that: proofs stop, and
-//! leadership is offered away.
+//! Heartbeats need no disk, so a leader with a stalled disk could confirm its leadership for ever
+//! and commit nothing. No VIP would move again. So if an entry stays unwritten or unapplied for
+//! longer than `election_max`, the leader stops confirming its leadership and transfers it.
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Raft, RaftSettings};
 
-/// Where the oldest entry is held up.
+/// What the oldest pending entry is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Stall {
     #[error("its disk has not written an entry in time")]
@@ -26,7 +25,8 @@ pub(super) enum Stall {
     Applying,
 }
 
-/// The oldest entry known not to be written and applied yet, and since when it waits.
+/// The index of the oldest entry known not to be written and applied yet, and since when it has
+/// waited.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Oldest(Option<(u64, Instant)>);
 
@@ -60,7 +60,7 @@ impl Oldest {
     }
 }
 
-/// Whether the log is stalled, and the task that finds out.
+/// Returns a receiver that reports whether the log is stalled, and the task that updates it.
 pub(super) fn watch(
     raft: &Raft,
     settings: &RaftSettings,
@@ -82,13 +82,13 @@ async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall
             [metrics.last_log, metrics.local_committed, metrics.last_applied]
                 .map(|id| Some(id?.index))
         };
-        // A vote that was written alone tells nothing about the log.
+        // A write of only the vote carries no log id, so keep the previous index.
         if let Some(id) = written.get().and_then(|point| point.last_log_id) {
             on_disk = Some(id.index);
         }
         let now = Instant::now();
-        // A follower waits for its leader, and a new leader for its first entry. So only time spent
-        // waiting in this node's current leadership counts as a stall.
+        // Only time spent waiting during this node's current leadership counts as a stall. Waiting
+        // is normal on a follower, and just after an election.
         let term = leads(&raft);
         if term != led {
             led = term;
@@ -115,7 +115,7 @@ async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall
     }
 }
 
-/// The term that this node leads in.
+/// The current term, if this node is the leader.
 fn leads(raft: &Raft) -> Option<u64> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
@@ -130,8 +130,9 @@ async fn at(instant: Option<Instant>) {
     }
 }
 
-/// Transfers leadership to the voter with the longest log, unless no quorum answers: then the
-/// network is at fault, no voter could take over, and openraft's own quorum check handles it.
+/// Transfers leadership to the voter with the longest log. If no quorum responds, it only logs an
+/// error: the network is at fault, no voter could take over, and openraft's own quorum check
+/// handles that case.
 async fn step_down(raft: &Raft, recent: Duration, why: Stall) {
     let metrics = raft.metrics().borrow_watched().clone();
     if metrics.current_leader != Some(metrics.id) {

@@ -1,4 +1,4 @@
-//! From a command to its outcome, wherever the leader is.
+//! Proposes commands, and forwards them to the leader if necessary.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::network::Lane;
 use crate::types::Proposal;
 use crate::{CommittedLeaderId, TypeConfig, latency};
 
-/// Pause between attempts while the group has no leader that answers.
+/// The pause between attempts while no leader responds.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const MESSAGE_LIMIT: usize = 64 << 20;
 
@@ -32,7 +32,8 @@ pub struct Proposed {
     pub index: u64,
 }
 
-/// Why a proposal has no outcome. See [`is_definite`](Self::is_definite).
+/// Why a proposal failed. [`is_definite`](Self::is_definite) shows whether it may still take
+/// effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     #[error("this node does not lead the cluster")]
@@ -72,16 +73,16 @@ impl From<ProposeError> for Status {
     }
 }
 
-/// What became of one attempt.
+/// The result of one attempt to propose.
 enum Attempt {
     Done(Result<Proposed, ProposeError>),
-    /// It certainly had no effect, and another leader may take it.
+    /// The attempt certainly had no effect, so it can be retried.
     Again(String),
 }
 
 impl RaftNode {
-    /// Has the leader commit `command`, wherever it is, and gives the outcome of applying it
-    /// there. Attempts that certainly had no effect are repeated while there is time.
+    /// Commits `command` through the current leader, and returns the outcome of applying it there.
+    /// Attempts that certainly had no effect are retried until the timeout.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
         let waited = self.engine().settings.propose_limit();
         let until = Instant::now() + waited;
@@ -123,7 +124,7 @@ impl RaftNode {
         }
     }
 
-    /// Commits `command` where this node leads.
+    /// Commits `command` if this node is the leader, without forwarding it.
     pub async fn propose_local(&self, command: Command) -> Result<Proposed, ProposeError> {
         self.propose_until(command, Instant::now() + self.engine().settings.propose_limit()).await
     }
@@ -251,7 +252,7 @@ fn refused(leader: NodeId, status: &Status) -> Attempt {
     }
 }
 
-/// The connection itself failed, before the request was on it.
+/// Whether connecting failed, so that the request was never sent.
 fn never_sent(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {

@@ -1,4 +1,4 @@
-//! Commits a configuration in entries that are small enough for a narrow link.
+//! Commits a configuration in entries that are small enough for a slow link.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::blocking::blocking;
 use crate::network::{ChunkedUpload, Lane, Pace};
 
 impl RaftNode {
-    /// Puts `next` in force if this node leads and the revision of `base` still is. Calls must not
-    /// overlap, and each must [confirm](Self::confirm) before it reads `base`.
-    /// Between entries it gives up unless `is_wanted`.
+    /// Makes `next` the current configuration, if this node leads and the revision of `base` is
+    /// still current. Calls must not overlap, and each caller must [confirm](Self::confirm) before
+    /// it reads `base`. The change is abandoned if `is_wanted` returns false between entries.
     ///
-    /// [`Outcome::Stale`] means that it ended early, and has changed nothing.
+    /// [`Outcome::Stale`] means that the change ended early and had no effect.
     pub async fn revise(
         &self,
         base: Arc<State>,
@@ -44,7 +44,7 @@ impl RaftNode {
             let is_last = matches!(part.then, Then::Commit { .. });
             match self.propose_local(Command::Revise(part)).await {
                 Ok(Proposed { outcome: Outcome::Done, index }) => follows = Some(index),
-                // Only the last part can change what is in force.
+                // Only the last part can change the current configuration.
                 Err(error) if !is_last || error.is_definite() => break,
                 end => return end,
             }
@@ -54,8 +54,9 @@ impl RaftNode {
         Ok(Proposed { outcome: Outcome::Stale, index })
     }
 
-    /// Sends `message` to a member without delaying heartbeats. Returns the number by which the
-    /// member [collects](Self::collect) it, or `None` if it runs a version that can't.
+    /// Sends `message` to a member without delaying heartbeats. Returns the id with which the
+    /// member [collects](Self::collect) it, or `None` if the member's version does not support
+    /// chunked uploads.
     pub async fn upload(
         &self,
         to: NodeId,

@@ -13,7 +13,7 @@ use super::{NotLeader, Raft, progress, status};
 use crate::ack::Acks;
 use crate::clock::boot_now;
 
-/// One proof of leadership.
+/// What a confirmation round needs to run.
 #[derive(Clone)]
 pub(super) struct Round {
     pub(super) raft: Raft,
@@ -26,8 +26,8 @@ pub(super) struct Round {
 impl Round {
     pub(super) async fn run(&self) -> Result<(), NotLeader> {
         self.check_progress()?;
-        // A leader counts itself in its quorum: that is an acknowledgement too. The term may lag
-        // behind the real one, which only makes the record more cautious.
+        // A leader counts itself in its quorum, so record that as an acknowledgement. The term read
+        // here may be stale, which only makes the record more conservative.
         let ack = self.acks.begin(status::term(&self.raft), boot_now());
         match tokio::time::timeout(self.limit, self.prove()).await {
             Ok(Ok(())) => {
@@ -46,7 +46,8 @@ impl Round {
     }
 
     async fn prove(&self) -> Result<(), NotLeader> {
-        // An only voter confirms itself without a message, but its learners need heartbeats.
+        // A sole voter confirms itself without sending a message, so its learners still need
+        // heartbeats.
         if !status::votes_alone(&self.raft) {
             self.last.note();
         }
@@ -60,8 +61,8 @@ impl Round {
                 RaftError::APIError(_) => NotLeader::no_quorum(self.limit),
                 RaftError::Fatal(_) => NotLeader::stopped(),
             })?;
-        // The state must hold what earlier leaders committed: an approval judged by an older
-        // state could approve a lease that was given away since.
+        // Wait until the entries of earlier leaders are applied. With an older state, the leader
+        // could approve a lease that has since been granted to another node.
         linearizer.await_ready(&self.raft).await.map_err(|_| NotLeader::stopped())?;
         Ok(())
     }

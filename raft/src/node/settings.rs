@@ -1,4 +1,4 @@
-//! Validates the group's timing and converts it to openraft's configuration.
+//! Validates the timing and converts it to openraft's configuration.
 
 use std::time::Duration;
 
@@ -8,28 +8,29 @@ use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
 use crate::network::Pace;
 
-/// The most entries between two snapshots. Large entries bring the next one forward.
+/// The most entries between two snapshots. Large entries trigger a snapshot sooner.
 const SNAPSHOT_EVERY: u64 = 2000;
-/// Entries kept behind a snapshot, for a peer that was away for a while.
+/// How many entries stay in the log after a snapshot covers them, so that a peer that was briefly
+/// down needs no snapshot.
 const ENTRIES_KEPT: u64 = 1000;
-/// How long one attempt to bring a snapshot over may take.
+/// The timeout of one attempt to send a snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
 /// A busy machine needs this long for a TLS handshake.
 const SILENCE_MIN: Duration = Duration::from_millis(70);
 
-/// Who this node is and the timing of the group.
+/// This node's identity and timing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftSettings {
     pub node: NodeId,
     pub name: String,
     /// host:port that the peers reach this node at.
     pub address: String,
-    /// Until the log changes it.
+    /// The initial timing, used until the log changes it.
     pub timing: Timing,
 }
 
-/// Timing that cannot work.
+/// The timing is not a valid openraft configuration.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("these Raft timings cannot work: {0}")]
 pub struct SettingsError(String);
@@ -42,8 +43,8 @@ impl RaftSettings {
         }
         Config {
             cluster_name: "leasehold".to_owned(),
-            // `heartbeat.rs` sends them. This is only their timeout, and five times the period of
-            // openraft's timer, so it is as long as openraft allows.
+            // `heartbeat.rs` sends the heartbeats. `heartbeat_interval` only sets their timeout and
+            // openraft's tick (a fifth of the interval), so it is as long as openraft allows.
             enable_heartbeat: false,
             heartbeat_interval: min - 1,
             election_timeout_min: min,
@@ -54,12 +55,13 @@ impl RaftSettings {
             replication_lag_threshold: SNAPSHOT_EVERY * 2,
             // Retry quickly, so that a returning peer catches up soon. Reconnecting is cheap.
             backoff: "20ms 50ms 100ms ...250ms".to_owned(),
-            // Latency of one entry counts here, not the number of entries in a second.
+            // Favour the latency of a single entry over throughput.
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
-            // A leader that restarts forgot what it approved: it must be elected anew.
+            // A restarted leader has forgotten its approvals, so it must be elected again.
             enable_leader_restore: Some(false),
-            // Leadership moves when this node's daemon says so, after its leases are settled.
+            // The daemon decides when a removed leader steps down, after it has dealt with its
+            // leases.
             removed_leader_step_down: StepDownPolicy::Never,
             quorum_loss_probe_interval: Some(max * 2),
             allow_log_reversion: Some(false),
@@ -69,27 +71,28 @@ impl RaftSettings {
         .map_err(|error| SettingsError(error.to_string()))
     }
 
-    /// The size of one part of a revision. Compressed, it takes two or three pieces of a parcel.
+    /// The size limit of one part of a revision. Compressed, a part takes two or three pieces of a
+    /// chunked upload.
     pub(super) fn part_bytes(&self) -> u64 {
         (Pace::new(self.timing.heartbeat).unpaced() as u64 * 4).min(64 << 10)
     }
 
-    /// How long one proof of leadership may take.
+    /// The timeout of one leadership confirmation round.
     pub(super) fn confirm_limit(&self) -> Duration {
         self.timing.election_max
     }
 
-    /// How long a proposal may take, an election on the way included.
+    /// The timeout of a proposal, which allows for an election in between.
     pub(super) fn propose_limit(&self) -> Duration {
         self.timing.election_max * 4 + Duration::from_secs(1)
     }
 
-    /// How long an election that was asked for may take.
+    /// The timeout of a requested election or leadership transfer.
     pub(super) fn election_limit(&self) -> Duration {
         self.timing.election_max * 2
     }
 
-    /// How long a connection may be silent before it is given up.
+    /// How long a connection may go without a response before it is closed.
     #[must_use]
     pub fn silence(&self) -> Duration {
         self.timing.election_max.max(self.timing.heartbeat * 4).max(SILENCE_MIN)

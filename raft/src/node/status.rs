@@ -1,4 +1,4 @@
-//! Figures for people and metrics.
+//! Raft status, for operators and metrics.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::{Raft, RaftNode};
 use crate::clock::boot_now;
 
-/// Where this node's copy of the log stands.
+/// The term and log indices of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub term: u64,
@@ -17,7 +17,7 @@ pub struct Status {
     pub committed: Option<u64>,
     pub applied: Option<u64>,
     pub snapshot: Option<u64>,
-    /// On the leader: how long ago the messages were sent that a quorum last acknowledged.
+    /// On the leader: the age of the latest messages that a quorum acknowledged.
     pub millis_since_quorum_ack: Option<u64>,
 }
 
@@ -38,17 +38,18 @@ impl RaftNode {
         }
     }
 
-    /// Whether this node leads with a quorum, or has heard from the leader, within the time that it
-    /// takes to detect a lost leader. [`leadership`](Self::leadership), in contrast, keeps naming a
-    /// silent leader until another is elected.
+    /// Whether this node has recently had contact with the leader or, as leader, with a quorum.
+    /// "Recently" is the time that it takes to detect a failed leader. In contrast,
+    /// [`leadership`](Self::leadership) keeps naming an unreachable leader until another is
+    /// elected.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.leader_heard_ago().is_some_and(|ago| ago < self.engine().settings.election_limit())
     }
 
-    /// How long ago this node had a quorum behind it, where it leads, and otherwise heard from
-    /// the leader that it knows. Absent where it knows none, or has only begun to lead. A voter
-    /// without others is a quorum at any time.
+    /// On a follower, the time since the last contact with the leader. On the leader, the time
+    /// since a quorum last acknowledged it, which is zero for a sole voter. `None` if no leader is
+    /// known, or if this node has only just been elected.
     #[must_use]
     pub fn leader_heard_ago(&self) -> Option<Duration> {
         let leadership = self.inner.leadership.borrow().clone();

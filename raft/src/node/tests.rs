@@ -1,4 +1,4 @@
-//! Groups of real nodes on loopback, in one process, on stores in memory.
+//! Tests with clusters of real Raft nodes in one process, over loopback, with logs in memory.
 
 mod cluster;
 mod leading;

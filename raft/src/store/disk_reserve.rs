@@ -1,6 +1,6 @@
 //! Reserves disk space for lease changes, in case something else fills the disk.
 //!
-//! A member whose log can't grow must exit. So blocks past the end of the log file are reserved,
+//! A member whose log cannot grow must exit. So blocks past the end of the log file are reserved,
 //! enough for lease changes over a long time. Larger writes check the free space here first.
 
 use std::fs::{File, OpenOptions};
@@ -15,17 +15,17 @@ use nix::sys::statfs::fstatfs;
 use super::StoreError;
 use super::open::{SUBDIRECTORY, log_path};
 
-/// Reserved in addition to the space for the log file to double, which is how it grows. The same
-/// amount must be free to accept a configuration.
+/// The log file grows by doubling. This much is reserved on top of the space for one doubling. The
+/// same amount must be free to accept a configuration.
 const SPARE: u64 = 16 << 20;
 
-/// Left on the disk for the rest of the data directory, and for others.
+/// Left free for the rest of the data directory and for other programs.
 const FOR_OTHERS: u64 = 1 << 20;
 
-/// What `stat` counts in.
+/// The unit of `st_blocks`, in bytes.
 const BLOCK: u64 = 512;
 
-/// The room of one store.
+/// The disk space that is reserved for one store's log.
 #[derive(Debug)]
 pub struct DiskReserve {
     dir: PathBuf,
@@ -33,7 +33,7 @@ pub struct DiskReserve {
 }
 
 impl DiskReserve {
-    /// Of the store in this data directory, which must be there.
+    /// Opens the reserve of the store in `dir`. The store must exist.
     pub fn open(dir: &Path) -> Result<DiskReserve, StoreError> {
         let path = log_path(&dir.join(SUBDIRECTORY));
         let log = OpenOptions::new().read(true).write(true).open(&path);
@@ -41,8 +41,8 @@ impl DiskReserve {
         Ok(DiskReserve { dir: dir.to_owned(), log })
     }
 
-    /// Reserves what the log may need, and says what to do where the disk has no room for another
-    /// configuration.
+    /// Tops up the reserve. If the disk is too full to accept another configuration, returns the
+    /// remedy to show to the operator.
     pub fn keep(&self) -> io::Result<Option<String>> {
         let free = reserve(&self.log)?;
         let missing = SPARE.saturating_sub(free).div_ceil(1 << 20);
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_left_to_others() {
         let file = tempfile::tempfile().unwrap();
-        // Far more than any disk has, and no block of it is written.
+        // A sparse file that is far larger than the disk.
         file.set_len(1 << 43).unwrap();
         assert_eq!(reserve(&file).unwrap(), 0);
         assert_eq!(file.metadata().unwrap().blocks(), 0);

@@ -2,13 +2,13 @@
 
 use super::error::EngineError;
 
-/// Keeps numbered records and a few named ones. Calls block; one thread makes them all.
+/// Stores log records by index, and a few named records. Calls block, and all come from one thread.
 pub trait Engine: Send {
-    /// Applies the whole batch in order, all of it or nothing, and returns when it would survive
-    /// a power cut. After an error nothing is known: the engine must not be used again.
+    /// Applies the batch atomically and in order, and returns once it is durable. After an error
+    /// the state on disk is unknown, so the engine must not be used again.
     fn write(&mut self, batch: &[Op]) -> Result<(), EngineError>;
 
-    /// The records from `from` to before `to`, in order. What is absent is left out.
+    /// The records with indices in `from..to`, in order. Missing records are skipped.
     fn read(&self, from: u64, to: u64) -> Result<Vec<(u64, Vec<u8>)>, EngineError>;
 
     /// The first and the last record's index.

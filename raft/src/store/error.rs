@@ -1,9 +1,9 @@
-//! What can be wrong with a store, told so that an operator knows what to do.
+//! Errors of the store, each with a remedy for the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What to do about a store that can no longer be trusted.
+/// The remedy for a damaged store.
 const REJOIN: &str = "keep the directory for inspection, run `leasehold member remove NAME` \
      on a healthy member, then join again with a new token into an empty data directory";
 
@@ -91,7 +91,8 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    /// In the form openraft takes. It ends the Raft instance, and with it the process.
+    /// Converts to the error type that openraft expects. Such an error stops Raft, and with it the
+    /// process.
     pub(super) fn into_io(self, path: &Path, action: &str) -> io::Error {
         let kind = match &self {
             Self::Io(source) => source.kind(),

@@ -1,11 +1,11 @@
-//! A record on disk: format, length, CRC-32, then JSON. The same for the log
-//! and the snapshot, so that a flipped bit is found whoever let it through.
+//! The on-disk record: format, length, CRC-32, then JSON. The log and the snapshot both use it, so
+//! a flipped bit is detected whichever layer caused it.
 
 use leasehold_raft_core::state;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The format of records that hold what the first release knew.
+/// The format of the first release's records.
 pub(super) const FIRST: u8 = state::FIRST;
 const HEADER: usize = 9;
 
@@ -22,8 +22,8 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Err
     encode_as(FIRST, value)
 }
 
-/// `format` is the earliest that can hold `value`, so that an older version reports the format as
-/// its reason to stop.
+/// Encodes `value`. `format` must be the earliest format that can hold it, so that an older version
+/// reports an unsupported format rather than damage.
 pub(super) fn encode_as<T: Serialize>(format: u8, value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut frame = vec![0; HEADER];
     serde_json::to_writer(&mut frame, value)?;
@@ -35,7 +35,7 @@ pub(super) fn encode_as<T: Serialize>(format: u8, value: &T) -> Result<Vec<u8>, 
     Ok(frame)
 }
 
-/// Puts the checksum in.
+/// Writes the checksum into the frame's header.
 pub(super) fn seal(frame: &mut [u8]) {
     let crc = checksum(frame);
     frame[5..HEADER].copy_from_slice(&crc.to_le_bytes());
@@ -63,7 +63,7 @@ pub(super) fn verify(frame: &[u8]) -> Result<(), Broken> {
     Ok(())
 }
 
-/// The length of the whole frame, as its first bytes tell.
+/// The length of the whole frame, according to its header.
 fn total(start: &[u8]) -> Result<usize, Broken> {
     if start.len() < HEADER {
         return Err(Broken::Damaged(format!("{} bytes long: shorter than a header", start.len())));

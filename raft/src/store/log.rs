@@ -1,11 +1,9 @@
-//! The log as openraft wants it: entries readable at once, acknowledged when durable.
+//! openraft's log storage: entries are readable at once, and acknowledged when durable.
 //!
-//! Writes go to the writer thread in the order of the calls; how far the log is committed follows
-//! when there is time.
+//! Writes go to the writer thread in call order. The commit index is written lazily.
 //!
-//! The newest entries are also kept in
-//! memory, where followers' replication finds them while the local write is still under way; what
-//! is no longer there is read by the same thread, after all that was sent before.
+//! The newest entries are also cached in memory, so they can be replicated while the local write is
+//! in progress. The writer thread reads older entries, after all writes queued before the read.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -30,7 +28,7 @@ use crate::{Entry, LogId, TypeConfig, Vote};
 const TAIL_ENTRIES: usize = 1024;
 /// Limits the cached records' encoded size. The decoded entries take memory on top of that.
 const TAIL_BYTES: usize = 1 << 20;
-/// How much of the log one replication message may carry, beyond its first entry.
+/// The most bytes of entries in one replication message, not counting its first entry.
 const READ_BYTES: usize = 64 << 10;
 
 /// The Raft log, the vote and how far the log is known to be committed. Only one clone may write
@@ -40,7 +38,7 @@ pub struct LogStore {
     shared: Arc<Shared>,
 }
 
-/// Reads the same log.
+/// A read-only handle on the log.
 #[derive(Clone)]
 pub struct LogReader {
     shared: Arc<Shared>,
@@ -55,7 +53,7 @@ struct Shared {
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-/// What is known without asking the disk.
+/// The log's metadata and newest entries, kept in memory.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     pub(super) vote: Option<Vote>,
@@ -167,7 +165,8 @@ impl Shared {
 }
 
 impl Drop for Shared {
-    /// When the last handle is gone, the engine is closed and its lock free.
+    /// Waits for the writer thread, so that the engine is closed and unlocked when the last handle
+    /// is dropped.
     fn drop(&mut self) {
         drop(self.jobs.take());
         if let Some(thread) = self.thread.take()
@@ -265,8 +264,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.write(vec![Op::Put(Meta::Vote, encode(vote)?)], |_| {}).await?;
-        // Readers compare votes to learn whether the log is still their leader's: they may see
-        // the old one until the new one is durable, as nothing was written under the new one yet.
+        // Readers compare votes to detect a change of leader. They may safely see the old vote
+        // until the new one is durable, because nothing has been written under the new vote yet.
         self.shared.known().vote = Some(*vote);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The replicated state in memory, and its snapshots on disk.
 //!
-//! Applying costs no fsync: what is lost in a crash is applied again from the log. Watchers see
-//! the state after each batch, before those who proposed its entries get their answers.
+//! Applying needs no fsync: after a crash, entries are applied again from the log. Watchers see the
+//! state after each batch, before the proposers of its entries get their outcomes.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,13 +19,13 @@ use crate::{
     Answer, CommittedLeaderId, Entry, LogId, Peer, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
-/// openraft's snapshot with our data: the snapshot file's bytes.
+/// openraft's snapshot type, whose data is the bytes of the snapshot file.
 pub type StoredSnapshot = Snapshot<CommittedLeaderId, u64, Peer, Vec<u8>>;
 
 /// The tracing target under which each member logs every grant that it applies.
 const GRANTS: &str = "leasehold::grants";
 
-/// So many bytes of entries are replaced by a snapshot, which bounds what a start must replay.
+/// A snapshot is requested after this many bytes of entries, which bounds the replay at startup.
 const LOG_BYTES: usize = 4 << 20;
 
 /// Applies the committed log.
@@ -40,7 +40,7 @@ pub struct StateMachine {
     file: Arc<Mutex<SnapshotFile>>,
 }
 
-/// The state at one instant, about to become a snapshot.
+/// A copy of the state from which a snapshot is built.
 pub struct SnapshotBuilder {
     meta: SnapshotMeta,
     state: Arc<State>,
@@ -68,13 +68,13 @@ impl StateMachine {
         (machine, watcher)
     }
 
-    /// See [`Stores::compact`](crate::group::Stores::compact).
+    /// Receives the index up to which the log should be replaced by a snapshot.
     pub(crate) fn compactions(&self) -> watch::Receiver<u64> {
         self.compact.subscribe()
     }
 
     fn apply_one(&mut self, entry: &Entry) -> Answer {
-        // Watchers hold the state of the last batch: the first entry of a batch copies it.
+        // Watchers still hold the previous batch's state, so the first entry of a batch copies it.
         let state = Arc::make_mut(&mut self.state);
         let answer = follow(state, entry);
         tell_grants(state, entry.log_id.index);
@@ -182,7 +182,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let mut file = lock(&file);
             match file.replace(&meta, &snapshot) {
                 Ok(()) => Ok(StoredSnapshot { meta, snapshot }),
-                // The log stays longer than it might be, until the disk has room again.
+                // Keep the old snapshot and the whole log until the disk has space again.
                 Err(error) if is_full(&error) => {
                     tracing::warn!("{error}; the log is kept whole meanwhile");
                     let (meta, snapshot) = file.read()?.unwrap_or_default();
@@ -202,7 +202,7 @@ pub(super) fn follow(state: &mut State, entry: &Entry) -> Answer {
         EntryPayload::Normal(proposal) => {
             return Answer(Some(state.apply(index, proposal.entry())));
         }
-        // Nothing comes before entry 0, which `applied: 0` stands for already.
+        // The initial state already has `applied: 0`, so entry 0 needs no update.
         EntryPayload::Blank | EntryPayload::Membership(_) if index == 0 => {}
         EntryPayload::Blank => state.begin_term(index),
         EntryPayload::Membership(_) => state.skip(index),

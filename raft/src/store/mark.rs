@@ -1,10 +1,11 @@
 //! The number of the last batch written, kept in a file beside the log.
 //!
-//! An outdated log is consistent in itself: a restored copy, or a state that the engine rolled back
-//! to, opens without error. So each batch contains its number, which is also written here once the
-//! batch is durable. The mark is not synced and may lag after a power cut, but is never ahead: a
-//! log behind it has lost acknowledged writes. Restoring a whole data directory restores the mark
-//! too, and is not detected.
+//! An outdated log is internally consistent: a restored copy, or a state that the engine rolled
+//! back to, opens without error. So each batch contains its number, which is also written to this
+//! file, the *mark*, once the batch is durable. The mark is not synced. It may lag after a power
+//! cut, but is never ahead, so a log that is behind the mark has lost acknowledged writes.
+//!
+//! Restoring a whole data directory restores the mark too, and is not detected.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -20,7 +21,7 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// Opens the mark, and reads it if a crash left it whole.
+    /// Opens the mark. Also returns its batch number, unless the file is new or damaged.
     pub(super) fn open(root: &Path) -> io::Result<(Self, Option<u64>)> {
         let mut options = OpenOptions::new();
         let path = root.join(NAME);

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! DIR/raft/log.redb   the log and the vote, in redb
-//! DIR/raft/mark       how far the log had come, to notice one that fell back
-//! DIR/raft/synced     whether all that is read of the log is on the disk
+//! DIR/raft/mark       the number of the last batch, to detect a log that was rolled back
+//! DIR/raft/synced     whether the log was closed cleanly, with every write synced
 //! DIR/raft/snapshot   the replicated state, up to the entry where the log begins
 //! DIR/probe           written only to see how quickly the disk syncs
 //! ```

@@ -1,4 +1,4 @@
-//! Opening a store, and refusing one that can't be trusted.
+//! Opens and validates a store.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -22,7 +22,7 @@ use super::snapshot::{Content, SnapshotFile};
 use crate::{Entry, LogId, SnapshotMeta};
 
 pub(super) const SUBDIRECTORY: &str = "raft";
-/// Where an older version kept the log, if sled was chosen for it.
+/// The log of older versions that were configured to use sled.
 const SLED: &str = "log.sled";
 /// How many entries are checked at a time.
 const CHECK: u64 = 16;
@@ -31,11 +31,11 @@ const CHECK: u64 = 16;
 pub struct Opened {
     pub log: LogStore,
     pub state_machine: StateMachine,
-    /// The applied state. Until openraft has started: that of the last snapshot.
+    /// The applied state. Until openraft has started, this is the state of the last snapshot.
     pub state: watch::Receiver<Arc<State>>,
 }
 
-/// Opens the store of this data directory; makes one where there is none.
+/// Opens the store in `dir`, and creates it if there is none.
 pub fn open(dir: &Path) -> Result<Opened, StoreError> {
     if !exists(dir)? {
         create(dir)?;
@@ -43,7 +43,7 @@ pub fn open(dir: &Path) -> Result<Opened, StoreError> {
     open_existing(dir)
 }
 
-/// Opens the store of this data directory; never makes one.
+/// Opens the store in `dir`. Fails if there is none.
 pub fn open_existing(dir: &Path) -> Result<Opened, StoreError> {
     open_by(dir, |path, content, marked| {
         keep_names(dir)?;
@@ -108,9 +108,9 @@ fn trust(
     Ok(known)
 }
 
-/// Opens a store whose log is on this engine, and the rest in this data directory, for a disk
-/// that is simulated. The log is written by the task that comes back, when it is polled. An engine
-/// that was never written to makes an empty store.
+/// Opens a store with its log on `engine` and its other files in `dir`, for simulated disks. The
+/// log is written only while the returned task is polled. An engine that was never written to gives
+/// an empty store.
 pub fn open_on(
     mut engine: Box<dyn Engine>,
     dir: &Path,
@@ -139,7 +139,7 @@ pub fn exists(dir: &Path) -> Result<bool, StoreError> {
     let root = dir.join(SUBDIRECTORY);
     let is_there =
         |path: &Path| path.try_exists().map_err(StoreError::io(path, "look for the Raft log"));
-    // Refused even if a redb log exists too: there is no telling which is newer.
+    // Refuse even if a redb log exists too, because it is unknown which log is newer.
     let sled = root.join(SLED);
     if is_there(&sled)? {
         return Err(StoreError::Sled { path: sled });
@@ -155,8 +155,8 @@ pub(super) fn log_path(root: &Path) -> PathBuf {
     root.join("log.redb")
 }
 
-/// Makes an empty store under another name and renames it when it is whole, so that a crash on
-/// the way leaves nothing that looks damaged. Returns the directory it is in.
+/// Creates an empty store and returns its directory. The log is built under a temporary name and
+/// then renamed, so that a crash leaves nothing that looks damaged.
 pub(super) fn create(dir: &Path) -> Result<PathBuf, StoreError> {
     let root = dir.join(SUBDIRECTORY);
     let path = log_path(&root);
@@ -182,7 +182,7 @@ fn keep_names(dir: &Path) -> Result<(), StoreError> {
     let whole = dir.canonicalize().map_err(io(dir))?;
     let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).map_err(io(path));
     let parent = match whole.parent() {
-        // A mount point is not a new entry in its parent.
+        // Skip the parent of a mount point, whose directory entry cannot be new.
         Some(parent) if device(parent)? == device(&whole)? => Some(parent),
         Some(_) | None => None,
     };
@@ -199,7 +199,7 @@ pub(super) fn remove(unfinished: &Path) -> io::Result<()> {
     })
 }
 
-/// Opens the engine of a store that is there.
+/// Opens the engine of an existing store.
 pub(super) fn open_engine(path: &Path) -> Result<RedbEngine, StoreError> {
     RedbEngine::open(path).map_err(StoreError::engine(path, "open the Raft log"))
 }
@@ -277,7 +277,8 @@ impl Checked<'_> {
         record.map(|record| self.decode(&record, || format!("the {name} record"))).transpose()
     }
 
-    /// Checks that the log is whole, notes its records' sizes, and returns its last entry's id.
+    /// Checks that the log has no gaps or damaged entries, and fills in `sizes`. Returns the last
+    /// entry's id.
     fn log(
         &self,
         purged: Option<LogId>,

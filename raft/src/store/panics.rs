@@ -1,7 +1,8 @@
-//! Tells a panic of the storage engine from any other.
+//! Distinguishes panics in the storage engine from other panics.
 //!
-//! redb panics on some damaged files. Releases abort on a panic, so it can't be caught and returned
-//! as an error. Instead each thread notes which log it is working on, for the process's panic hook.
+//! redb panics on some damaged files. Release builds abort on a panic, so it cannot be caught and
+//! returned as an error. Instead, each thread records which log it is using, for the process's
+//! panic hook.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -13,7 +14,7 @@ thread_local! {
     static IN_USE: Cell<Option<Origin>> = const { Cell::new(None) };
 }
 
-/// Where an engine's bytes come from.
+/// The file from which an engine's data was read.
 #[derive(Clone)]
 pub(super) struct Origin {
     path: Arc<Path>,
@@ -30,7 +31,7 @@ impl Origin {
         Self { path: path.into(), is_in_doubt: true }
     }
 
-    /// Runs code of the engine. A panic in it counts as damage of this file.
+    /// Runs `call`, which uses the engine. A panic inside it is reported as damage to this file.
     pub(super) fn enter<T>(&self, call: impl FnOnce() -> T) -> T {
         let outer = IN_USE.replace(Some(self.clone()));
         let result = call();

@@ -1,4 +1,4 @@
-//! Finds out whether the store's disk takes a write now, without writing to the log.
+//! Checks whether the store's disk is completing writes, without writing to the log.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -10,18 +10,19 @@ use tokio::sync::Mutex;
 
 use crate::blocking::blocking;
 
-/// Clones share one file. The lock lets a stalled disk block one thread at most.
+/// A disk probe. Clones share one file and a lock, so a stalled disk blocks at most one thread.
 #[derive(Clone, Debug)]
 pub struct Probe(Arc<Mutex<PathBuf>>);
 
 impl Probe {
-    /// For the store in this directory.
+    /// Creates a probe for the store in `dir`.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
         Self(Arc::new(Mutex::new(dir.join("probe"))))
     }
 
-    /// Writes a byte and syncs it. A full disk passes, because the log has room in reserve.
+    /// Writes a byte and syncs it. A full disk counts as success, because the log has a disk
+    /// reserve.
     pub async fn sync(&self) -> io::Result<()> {
         let path = self.0.clone().lock_owned().await;
         let synced = blocking(move || {

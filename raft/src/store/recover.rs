@@ -1,4 +1,4 @@
-//! A new cluster's store, made from what one member of a lost cluster has.
+//! Builds a new cluster's store from the store of a lost cluster's survivor.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,11 +18,11 @@ use crate::{LogId, Peer, SnapshotMeta, StoredMembership, Vote};
 /// The contents of a stopped member's store.
 #[derive(Clone, Debug)]
 pub struct Survey {
-    /// Every entry applied, also those that this member does not know to be committed: the
-    /// majority that is lost may have acknowledged them.
+    /// The state after every entry in the log. This includes entries not known to be committed,
+    /// because the lost majority may have acknowledged them.
     pub state: State,
     pub last: LogId,
-    /// How far the log was known to be committed.
+    /// The highest index known to be committed.
     pub committed: u64,
 }
 
@@ -33,8 +33,8 @@ pub async fn survey(dir: &Path) -> Result<Survey, StoreError> {
     Ok(Survey { state, last, committed })
 }
 
-/// The state after every entry of a member that is down, known to be committed or not. A member
-/// that no leader has reached yet has an empty one.
+/// The state after every entry in a stopped member's log, committed or not. It is empty if no
+/// leader has reached the member yet.
 pub async fn last_state(dir: &Path) -> Result<State, StoreError> {
     read(dir).await.map(|(state, ..)| state)
 }
@@ -60,8 +60,8 @@ async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
     Ok((state, last, committed))
 }
 
-/// Makes a store whose log begins after the last entry of `state`, with `node` as its only voter.
-/// `last` is the last entry that the lost cluster's survivor has.
+/// Creates a store with `state` as its snapshot, an empty log, and `node` as the only voter. `last`
+/// is the last entry in the survivor's log.
 pub fn transplant(
     dir: &Path,
     (node, peer): (NodeId, Peer),
@@ -83,7 +83,7 @@ pub fn transplant(
     let content = Content { meta, state };
     content.encode().and_then(|frame| file.replace(&content.meta, &frame)).map_err(written)?;
 
-    // The next term must be a later one than that of any entry.
+    // Store a vote for the last entry's term, so that the next election uses a higher term.
     let vote = Vote::new(last.leader_id.term, node.0);
     let vote = frame::encode(&vote).map_err(|error| written(error.into()))?;
     let purged = frame::encode(&last).map_err(|error| written(error.into()))?;

@@ -14,17 +14,18 @@ use super::synced::{self, Held};
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// The log of a Raft group that compacts is small; what is read often is cached above.
+/// redb's page cache can be small: compaction keeps the log short, and `LogStore` caches the newest
+/// entries.
 const CACHE_BYTES: usize = 2 << 20;
 
 pub struct RedbEngine {
-    /// Absent only while it is dropped.
+    /// `None` only during `drop`.
     database: Option<Database>,
     origin: Origin,
 }
 
 impl RedbEngine {
-    /// Makes a new file; it must not be there yet.
+    /// Creates the log file, which must not exist yet.
     pub fn create(path: &Path) -> Result<Self, EngineError> {
         let database = database(Held::new(path)?.create()?)?;
         let transaction = begin(&database)?;
@@ -34,7 +35,7 @@ impl RedbEngine {
         Ok(Self { database: Some(database), origin: Origin::file(path) })
     }
 
-    /// Opens a file made before, and checks every page's checksum.
+    /// Opens an existing log file, and verifies every page's checksum.
     pub fn open(path: &Path) -> Result<Self, EngineError> {
         Self::open_where(path, |_| Ok(()))
     }
@@ -96,7 +97,7 @@ impl RedbEngine {
 }
 
 impl Drop for RedbEngine {
-    /// Closing reads and writes pages too.
+    /// Closing also reads and writes pages, so it can panic on a damaged file.
     fn drop(&mut self) {
         self.origin.enter(|| drop(self.database.take()));
     }
@@ -190,8 +191,8 @@ impl From<redb::Error> for EngineError {
             redb::Error::PreviousIo => {
                 Self::Io(io::Error::other("an earlier read or write failed"))
             }
-            // Anything else is about the file's content: tables that are gone or of another
-            // type, checksums, versions.
+            // All other errors concern the file's content: missing or mistyped tables, checksums
+            // and versions.
             other => Self::Corrupt(other.to_string()),
         }
     }

@@ -27,12 +27,12 @@ pub(super) struct Content {
     pub(super) state: State,
 }
 
-/// [`Content`] as JSON has it.
+/// The serialised form of [`Content`].
 #[derive(Serialize, Deserialize)]
 struct Stored {
     meta: SnapshotMeta,
     state: State,
-    /// See [`State::pack`]. Each list is parsed when its turn comes, which saves memory.
+    /// See [`State::pack`]. The lists are parsed one at a time, which saves memory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     changes: Vec<Box<RawValue>>,
 }
@@ -54,7 +54,7 @@ impl Content {
         Ok(frame::encode_as(self.state.format(), &Stored { meta, state, changes })?)
     }
 
-    /// Opens a snapshot that came from elsewhere.
+    /// Decodes a snapshot received from another member.
     pub(super) fn decode(frame: &[u8]) -> io::Result<Self> {
         frame::decode(frame).map_err(|broken| invalid(&broken))
     }
@@ -68,7 +68,7 @@ fn invalid(broken: &Broken) -> io::Error {
 #[derive(Debug)]
 pub(super) struct SnapshotFile {
     dir: PathBuf,
-    /// What the file holds.
+    /// The metadata of the snapshot in the file, if there is one.
     pub(super) meta: Option<SnapshotMeta>,
 }
 
@@ -125,7 +125,7 @@ impl SnapshotFile {
     pub(super) fn read(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         let Some(meta) = &self.meta else { return Ok(None) };
         let frame = fs::read(Self::path_in(&self.dir))?;
-        // Not parsed: no entry is applied while openraft waits for this.
+        // Verify without parsing, because openraft applies no entry while it waits for this call.
         frame::verify(&frame).map_err(|broken| invalid(&broken))?;
         Ok(Some((meta.clone(), frame)))
     }

@@ -1,12 +1,14 @@
 //! Tracks whether the log in the page cache is also on the disk.
 //!
-//! After a failed sync Linux marks the unwritten pages clean: reads return them, later syncs
-//! succeed, and a power cut loses them. A process that opens the file can't tell. So a note beside
-//! the log durably marks it as in use before any write, until it is closed with every sync
-//! successful. A log found so marked is rewritten completely before use. After a reboot that is
-//! needless but harmless; a container restart looks the same from inside, yet keeps the page cache.
+//! After a failed sync, Linux marks the unwritten pages clean: reads return them, later syncs
+//! succeed, and a power cut loses them. A process that opens the file cannot detect this.
 //!
-//! The note is locked for as long as the log is open.
+//! So before any write, a marker file beside the log durably marks the log as in use. The marker is
+//! cleared only when the log is closed and every sync has succeeded. A log that is found marked as
+//! in use is rewritten completely first. After a reboot that is unnecessary but harmless. It cannot
+//! be skipped, because a container restart looks like a reboot but keeps the page cache.
+//!
+//! The marker file is locked for as long as the log is open.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -50,7 +52,8 @@ impl Held {
 
     /// The log's contents, as the page cache has them.
     pub(super) fn bytes(&self) -> Result<Vec<u8>, EngineError> {
-        // Read the bytes: `copy_file_range` may share the blocks on disk instead.
+        // Read the bytes rather than copy the file: `copy_file_range` may only share the blocks on
+        // disk.
         std::fs::read(&self.path).map_err(EngineError::from)
     }
 
@@ -72,7 +75,7 @@ impl Held {
 
     fn replace(&self, unfinished: &Path, bytes: &[u8]) -> Result<(), EngineError> {
         let from = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        // Lock the log too, against versions that do not lock the note.
+        // Lock the log too, because older versions do not lock the marker file.
         lock(&from)?;
         disk_reserve::give_back(&from)?;
         let mut to = File::create(unfinished)?;
@@ -106,7 +109,7 @@ impl Held {
         self.note.write_all_at(text.as_bytes(), 0)?;
         self.note.set_len(text.len() as u64)?;
         self.note.sync_all()?;
-        // The note may be new, so sync its directory entry too.
+        // The marker file may be new, so sync its directory entry too.
         sync_directory(&self.path)
     }
 }
@@ -122,7 +125,7 @@ pub(super) fn look(path: &Path) -> Result<Vec<u8>, EngineError> {
     std::fs::read(path).map_err(EngineError::from)
 }
 
-/// A copy in memory.
+/// An in-memory redb backend with a copy of `bytes`.
 pub(super) fn in_memory(bytes: &[u8]) -> Result<InMemoryBackend, EngineError> {
     let copy = InMemoryBackend::new();
     copy.set_len(bytes.len() as u64)?;
@@ -141,7 +144,7 @@ fn lock(file: &File) -> Result<(), EngineError> {
     })
 }
 
-/// The log's file, and whether anything went wrong with it.
+/// A redb backend for the log file that records whether any write or sync has failed.
 #[derive(Debug)]
 pub(super) struct Watched {
     file: FileBackend,
@@ -164,8 +167,8 @@ impl Watched {
         result
     }
 
-    /// Marks the log as closed cleanly if no write or sync failed. A failure here needs no
-    /// handling: the next start finds the note as it is.
+    /// Marks the log as closed cleanly if no write or sync failed. If this fails, the log stays
+    /// marked as in use, and the next start rewrites it.
     fn settle(&self) -> io::Result<()> {
         if self.failed.load(Ordering::SeqCst) {
             return Ok(());
@@ -178,7 +181,8 @@ impl Watched {
 impl StorageBackend for Watched {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.watch(self.file.set_len(len))?;
-        // A shorter file has lost what was reserved for it. Where there is no room, `DiskReserve` says so.
+        // Shrinking the file releases the reserved blocks, so reserve them again. `DiskReserve`
+        // reports any lack of space.
         let _ = disk_reserve::reserve(&self.reserved);
         Ok(())
     }
@@ -191,7 +195,7 @@ impl StorageBackend for Watched {
         self.watch(self.file.sync_data())
     }
 
-    /// Called once, as the last call.
+    /// redb calls this once, after all other calls.
     fn close(&self) -> io::Result<()> {
         let settled = self.settle();
         self.file.close().and(settled)

@@ -1,4 +1,4 @@
-//! The one thread that touches the engine.
+//! The writer thread, which makes all calls to the storage engine.
 //!
 //! Jobs run in the order in which they were sent, which keeps vote and log writes in order. All
 //! queued writes form one batch with one sync, and are acknowledged only after it.
@@ -19,12 +19,12 @@ use super::log::Known;
 use super::mark::Mark;
 use crate::{LogId, TypeConfig};
 
-/// How many jobs may wait before senders do.
+/// The capacity of the job queue. Senders wait when it is full.
 pub(super) const QUEUE: usize = 256;
 const BATCH_JOBS: usize = 256;
 const BATCH_BYTES: usize = 4 << 20;
-/// The commit index is stored with the next write. If none comes this long after the last, the
-/// thread writes the index alone.
+/// The commit index is normally stored with the next write. If no write follows within this time,
+/// the index is written on its own.
 const COMMITTED_WAITS: Duration = Duration::from_millis(20);
 
 pub(super) type Records = Vec<(u64, Vec<u8>)>;
@@ -43,7 +43,7 @@ pub(super) enum Job {
     },
 }
 
-/// Who is told that a write is durable, or why not.
+/// How to report a write's result to the caller.
 pub(super) enum Done {
     Callback(IOFlushed<TypeConfig>),
     Waiter(oneshot::Sender<io::Result<()>>),
@@ -53,7 +53,7 @@ impl Done {
     fn tell(self, result: io::Result<()>) {
         match self {
             Self::Callback(callback) => callback.io_completed(result),
-            // A caller that no longer waits has abandoned the log.
+            // The send fails only if the caller has stopped waiting.
             Self::Waiter(waiter) => drop(waiter.send(result)),
         }
     }
@@ -69,7 +69,8 @@ pub(super) struct Committed {
 #[derive(Debug, Default)]
 struct Latest {
     id: Option<LogId>,
-    /// The writer will check again unprompted. May be wrongly false, but never wrongly true.
+    /// The writer will poll again without being woken. May be wrongly false, but never wrongly
+    /// true.
     will_look: bool,
 }
 
@@ -83,7 +84,7 @@ impl Committed {
     }
 
     /// Takes the commit index if the local log reaches it: a quorum may commit entries before they
-    /// are written here. `will_look` tells `put` whether the writer will check again.
+    /// are written here. `will_poll` records for `put` whether the writer will poll again.
     fn take(&self, end: u64, will_look: bool) -> Option<LogId> {
         let mut latest = self.lock();
         latest.will_look = will_look;
@@ -95,12 +96,13 @@ impl Committed {
     }
 }
 
-/// Starts the thread. It ends when the last sender is gone and all is written.
+/// Starts the writer thread. It ends when every sender is dropped and all jobs are done.
 pub(super) fn start(
     mut writer: Writer,
 ) -> io::Result<(mpsc::Sender<Job>, std::thread::JoinHandle<()>)> {
     let (sender, jobs) = mpsc::channel(QUEUE);
-    // For the timer only: an engine's calls block this thread, and nobody else is on it.
+    // The runtime is needed only for its timer. Engine calls may block, because no other task runs
+    // on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let thread = std::thread::Builder::new()
         .name("raft-log".to_owned())
@@ -120,9 +122,9 @@ pub(super) struct Writer {
     mark: Mark,
     /// The number of the last batch.
     written: u64,
-    /// After a failed write nobody knows what is on disk: nothing more is written.
+    /// The first write error. After it the state on disk is unknown, so nothing more is written.
     failed: Option<(io::ErrorKind, String)>,
-    /// Where the log ends, as far as it is written: after its last entry.
+    /// The index after the last entry written.
     end: u64,
     committed: Arc<Committed>,
     /// When to check `committed`, unless a write comes first.
@@ -173,7 +175,7 @@ impl Writer {
                 Job::Write { ops, done } => batch.add(ops, done),
                 Job::Committed => look = true,
                 Job::Read { from, to, done } => {
-                    // It was sent after these writes, so it must see them.
+                    // The read was queued after these writes, so it must see them.
                     if !batch.waiting.is_empty() {
                         self.commit(std::mem::take(&mut batch), true);
                         look = true;
@@ -216,7 +218,7 @@ impl Writer {
         ops.push(Op::Put(Meta::Batch, frame::encode(&number).map_err(io::Error::from)?));
         self.engine.write(ops)?;
         self.written = number;
-        // Acknowledged data does not rest on the mark.
+        // A failure is only logged, because durability does not depend on the mark.
         if let Err(error) = self.mark.advance(number) {
             tracing::warn!("{}: cannot write the mark beside it: {error}", self.path.display());
         }
@@ -285,7 +287,8 @@ mod tests {
         assert!(committed.put(id(4)));
     }
 
-    /// A read is served between writes: what those commit is looked for as well.
+    /// When a read forces the preceding writes out, the writer must still poll the commit index
+    /// afterwards.
     #[test]
     fn a_write_before_a_read_is_followed_by_a_look() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,8 @@
-//! Acknowledged is durable: through kill -9, and through a power cut at any instant.
+//! Tests that acknowledged writes survive kill -9, and a power cut at any instant.
 //!
-//! The test binary runs itself as the process that writes. For the power cut it runs under a
-//! recording shim, and what a disk may hold after each instant is built from the record: a disk
-//! that forgets, reorders and tears all that was not synced.
+//! The test binary runs itself as the writing process. For power cuts, the writer runs under a shim
+//! that records its file operations. The possible disk contents at any instant are built from that
+//! trace, by dropping, reordering and tearing the writes that were not synced.
 
 #![expect(clippy::unwrap_used, reason = "a test that can't go on has failed")]
 #![expect(clippy::print_stdout, reason = "the writer speaks to its killer on stdout")]
@@ -34,7 +34,7 @@ fn writer(dir: &Path, steps: usize, seed: u64) -> Command {
     command
 }
 
-/// The body of the child process. `orders`: the number of steps, and a seed.
+/// The body of the child process. `orders` holds the number of steps and a seed.
 fn write_as_child(orders: &str) {
     let dir = PathBuf::from(std::env::var_os("CRASH_STORE").unwrap());
     let (steps, seed) = orders.split_once(' ').unwrap();
@@ -47,8 +47,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-/// Kills the writer after it said so many lines, wherever it has got to by then; returns all it
-/// said.
+/// Kills the writer after it has printed a random number of lines. Returns all its output.
 fn kill_later(mut child: Child, random: &mut Random) -> String {
     let mut said = String::new();
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
@@ -76,7 +75,7 @@ fn promises_are_kept_through_kill_9() {
     assert!(promises.terms.len() > 100, "{} entries prove little", promises.terms.len());
 }
 
-/// Lets a writer work to its end under the shim; returns where it worked and what it did.
+/// Runs a writer to completion under the shim. Returns its store directory and the recorded events.
 fn record(steps: usize, seed: u64) -> (PathBuf, Vec<Event>) {
     let tools = TempDir::new().unwrap();
     let shim = tools.path().join("shim.so");
@@ -115,7 +114,7 @@ fn heard(events: &[Event]) -> Promises {
     promises
 }
 
-/// `POWER_CUTS=9000 cargo test ...` for a long night.
+/// The number of power cuts to simulate. Set `POWER_CUTS=9000` for a long run.
 fn power_cuts() -> u64 {
     std::env::var("POWER_CUTS").map_or(300, |number| number.parse().unwrap())
 }

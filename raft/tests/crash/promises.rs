@@ -8,7 +8,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use crate::writer::entry;
 
-/// What must be there.
+/// The writes that were acknowledged, which the store must contain.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Promises {
     /// The term of each acknowledged entry.
@@ -31,16 +31,17 @@ impl Promises {
                     self.terms.extend((*from..=*to).map(|index| (index, *term)));
                 }
                 ("vote", [term]) => self.vote = *term,
-                // Once truncation starts, entries after `last` may be gone; on success they are.
+                // Entries after `last` may be gone as soon as the truncation starts, so stop
+                // expecting them.
                 ("cut", [last]) => drop(self.terms.split_off(&(last + 1))),
                 ("purge", [upto]) => self.purged = Some(*upto),
-                // The test harness talks on stdout too.
+                // Ignore other lines, which come from the test harness.
                 (_, _) => {}
             }
         }
     }
 
-    /// Says what is missing or wrong.
+    /// Opens the store in `dir`, and reports the first acknowledged write that is missing or wrong.
     pub(crate) async fn check(&self, dir: &Path) -> Result<(), String> {
         let mut opened = open(dir).map_err(|error| error.to_string())?;
         let state = opened.log.get_log_state().await.unwrap();

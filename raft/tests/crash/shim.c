@@ -1,7 +1,7 @@
-/* Records what a process does to the files under CRASH_DIR, and what it says on stdout, in order,
- * into CRASH_TRACE. Loaded with LD_PRELOAD. A write is recorded before it is done, a sync when it
- * begins and again when it has ended: what was recorded before its beginning is durable at its
- * end, and nothing else ever is (sync_file_range promises nothing, and is not looked at). */
+/* An LD_PRELOAD shim. It records a process's operations on the files under CRASH_DIR, and its
+ * stdout, in order, into CRASH_TRACE. A write is recorded before it is done. A sync is recorded at
+ * its start and at its end: only what was recorded before its start is durable at its end.
+ * sync_file_range guarantees nothing, and is ignored. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -132,7 +132,7 @@ int ftruncate64(int fd, off_t length)
 }
 int ftruncate(int fd, off_t length) { return ftruncate64(fd, length); }
 
-/* Room that is reserved past the end changes nothing that is read. Any other use would go unseen. */
+/* Reserving space past the end changes no content. Other modes are not traced, so they abort. */
 int fallocate(int fd, int mode, off_t offset, off_t n)
 {
     if (mode != FALLOC_FL_KEEP_SIZE)

@@ -1,8 +1,8 @@
-//! What a disk may hold after a power cut, from the record of what a process did.
+//! Builds what a disk may hold after a power cut, from a trace of a process's file operations.
 //!
-//! Of each file, what was written before the beginning of a sync that has ended is there. Of the
-//! rest, any part may be there, in any order, torn between sectors. Names (files made, renamed,
-//! removed) appear in order; those before a sync of their directory are there, and any number of
+//! File data is durable if it was written before the start of a completed sync. Any part of the
+//! other writes may survive, in any order, torn at sector boundaries. Directory changes (create,
+//! rename, unlink) persist in order: all that precede a sync of their directory, and any number of
 //! the later ones.
 
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ pub(crate) fn read(file: &Path) -> Vec<Event> {
     events
 }
 
-/// What a disk does with what was not synced.
+/// What happens to unsynced writes in a power cut.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Lost,
@@ -66,11 +66,11 @@ enum Fate {
     Mixed,
 }
 
-/// One file's history. Names point to it.
+/// The history of one file's content, independent of its name.
 #[derive(Default)]
 struct Inode {
     changes: Vec<Change>,
-    /// How many of `changes` a sync that is under way will make durable.
+    /// How many of `changes` the sync in progress will make durable.
     syncing: usize,
     durable: usize,
 }
@@ -101,12 +101,12 @@ struct Disk {
     inodes: Vec<Inode>,
     namings: Vec<Naming>,
     names: BTreeMap<PathBuf, usize>,
-    /// Directories being synced, and how many namings there were when that began.
+    /// The directories being synced, each with the length of `namings` when its sync began.
     syncing: BTreeMap<PathBuf, usize>,
     durable_namings: usize,
 }
 
-/// Builds in `into` what is left of `root` when power fails after `events`.
+/// Builds in `into` the files that remain of `root` if the power fails after `events`.
 pub(crate) fn power_cut(events: &[Event], root: &Path, into: &Path, random: &mut Random) {
     let mut disk = Disk::default();
     for event in events {

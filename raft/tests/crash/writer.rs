@@ -1,4 +1,5 @@
-//! The process that is killed: writes to a store and says on stdout what it was told is durable.
+//! The process that is killed. It writes to a store, and prints each write that the store
+//! acknowledged.
 
 use std::path::Path;
 
@@ -15,7 +16,8 @@ pub(crate) fn id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId { term }, index)
 }
 
-/// The one entry that may stand at this place in this term. Most are short, some take pages.
+/// The deterministic entry for this term and index. Most entries are short; some span several
+/// pages.
 pub(crate) fn entry(term: u64, index: u64) -> Entry {
     let length = [30, 200, 200, 5000, 30, 20_000][Random::new(term << 32 | index).below(6)];
     let hash = format!("{term}-{index}-").repeat(length / 5);
@@ -28,7 +30,7 @@ pub(crate) fn entry(term: u64, index: u64) -> Entry {
     }
 }
 
-/// Writes `steps` times, each time something else, as `random` fall.
+/// Performs `steps` random operations on the store: appends, votes, truncations and purges.
 pub(crate) async fn write(dir: &Path, steps: usize, mut random: Random) {
     let mut opened = open(dir).unwrap();
     let vote = opened.log.get_log_reader().await.read_vote().await.unwrap();
@@ -56,7 +58,7 @@ async fn elect(opened: &mut Opened, term: u64) {
     println!("\nvote {term}");
 }
 
-/// Several appends at once, so that some share a barrier.
+/// Queues several appends at once, so that some share a sync.
 async fn append(opened: &mut Opened, term: u64, random: &mut Random) {
     let mut next = next_index(opened).await;
     let mut waiting = Vec::new();
@@ -66,7 +68,7 @@ async fn append(opened: &mut Opened, term: u64, random: &mut Random) {
         let entries: Vec<Entry> = (next..end).map(|index| entry(term, index)).collect();
         opened.log.append(entries, IOFlushed::signal(done)).await.unwrap();
         if random.below(2) == 0 {
-            // Others may have made them durable already.
+            // A quorum may commit entries before they are durable on this node.
             opened.log.save_committed(Some(id(term, end - 1))).await.unwrap();
         }
         waiting.push((next, end, durable));

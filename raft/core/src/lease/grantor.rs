@@ -1,7 +1,7 @@
-//! The grantor's half of the lease protocol: the leader's memory of what it approved.
+//! The leader's half of the lease protocol: approves renewals and tracks when leases expire.
 //!
-//! Every member has a grantor, but only the leader's approves renewals or declares leases over.
-//! Call the `handle_*` methods as events come, then carry out every [`GrantorCommand`], then arm
+//! Every member has a grantor, but only the leader's approves renewals or declares leases expired.
+//! Call the `handle_*` methods as events arrive, then execute every [`GrantorCommand`], then arm
 //! one timer with [`poll_timeout`](Grantor::poll_timeout).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,25 +14,26 @@ use crate::state::{Retiring, State};
 /// The most renewals queued per node. A later renewal supersedes an earlier one.
 const WAITING_PER_NODE_MAX: usize = 8;
 
-/// What the shell is to do.
+/// An action that the caller must execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum GrantorCommand {
-    /// Start a read-index round now: a quorum is to confirm, in messages sent after this, that
-    /// this node still leads. Then wait until all that was committed by then is applied, and
-    /// report with [`Grantor::handle_confirm_result`].
+    /// Start a read-index round now: a quorum must confirm, in messages sent after this command,
+    /// that this node still leads. Then wait until every entry committed by that time is applied,
+    /// and report with [`Grantor::handle_confirm_result`].
     Confirm { round: u64 },
-    /// Answer a renewal: of the leases it names, these are good.
+    /// Reply to a renewal. `good` lists the requested leases that are approved.
     Answer { request: u64, good: Vec<(GroupId, Epoch)> },
-    /// Answer a renewal: this node can't tell. The holder is to ask whoever leads now.
+    /// Refuse a renewal, because this node cannot decide it. The holder must retry with the current
+    /// leader.
     Refuse { request: u64 },
 }
 
-/// Why to wake up.
+/// The reason for the next timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum GrantorWake {
     /// A confirmation round has timed out.
     RoundLost,
-    /// A lease is over unless it was renewed.
+    /// A lease expires, unless it has been renewed.
     Over,
 }
 
@@ -51,12 +52,13 @@ pub struct Grantor {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Leading {
     term: u64,
-    /// Approvals of earlier leaders were made at this instant at the latest.
+    /// No earlier leader approved a renewal after this time.
     earlier: BootNanos,
-    /// This node's own last approval in earlier terms: as a voter it acknowledged itself then.
+    /// This node's last approval in its earlier terms as leader. It counts as an acknowledgement by
+    /// this node as a voter.
     own_before: BootNanos,
     last_ok: BTreeMap<(GroupId, Epoch), BootNanos>,
-    /// The epochs in force at the last `handle_applied`.
+    /// The epoch of each held group at the last `handle_applied`.
     known: Option<BTreeMap<GroupId, Epoch>>,
     /// Renewals that arrived after the current round began.
     waiting: Vec<Request>,
@@ -95,8 +97,8 @@ impl Grantor {
         }
     }
 
-    /// This node became leader. `term` names this leadership: another number for each, also where
-    /// Raft restored a leader without an election. What it approved before counts for nothing.
+    /// This node became leader. `term` must differ for each leadership, even if Raft restored the
+    /// leader without an election. The per-lease approval times of earlier terms are discarded.
     pub fn handle_elected(&mut self, term: u64, now: BootNanos) {
         self.stop_leading();
         self.leading = Some(Leading {
@@ -121,18 +123,18 @@ impl Grantor {
         leading.earlier = leading.earlier.min(latest_ack.max(leading.own_before));
     }
 
-    /// No holder answers any more by a longer timing than this.
+    /// Sets the timing. No holder may still be using a longer ttl.
     pub fn handle_timing(&mut self, timing: Timing) {
         self.timing = timing;
     }
 
-    /// This node leads no longer.
+    /// This node has lost the leadership.
     pub fn handle_deposed(&mut self, _now: BootNanos) {
         self.stop_leading();
     }
 
-    /// The state has moved on. A lease granted since this node leads counts from here: its holder
-    /// has yet to hear of it, and must not lose it again meanwhile.
+    /// New entries were applied. A lease granted during this leadership counts as approved now, so
+    /// that it does not expire before its holder learns of the grant.
     pub fn handle_applied(&mut self, state: &State, now: BootNanos) {
         let Some(leading) = &mut self.leading else { return };
         let held = state.leases.iter().filter(|(_, lease)| lease.holder.is_some());
@@ -153,7 +155,7 @@ impl Grantor {
         });
     }
 
-    /// A renewal came in. `request` names it in the answer.
+    /// A renewal arrived. `request` identifies it in the reply.
     pub fn handle_renew(
         &mut self,
         request: u64,
@@ -175,11 +177,11 @@ impl Grantor {
         leading.waiting.push(Request { id: request, from, leases, arrived: now });
     }
 
-    /// The round is done. `ok`: a quorum confirmed it, and `state` has applied everything that
-    /// was committed when it began.
+    /// The confirmation round has ended. `ok` means that a quorum confirmed the leadership, and
+    /// that `state` includes every entry committed before the round began.
     pub fn handle_confirm_result(&mut self, round: u64, ok: bool, state: &State, now: BootNanos) {
         let Some(leading) = &mut self.leading else { return };
-        // A round of an earlier leadership proves nothing about this one.
+        // Ignore a round from an earlier leadership: it does not confirm the current one.
         let Some(done) = leading.round.take_if(|one| one.id == round) else { return };
         for request in done.requests {
             if !ok {
@@ -198,8 +200,9 @@ impl Grantor {
         }
     }
 
-    /// An entry that ends the group's lease is about to be proposed, or its holder released it.
-    /// No renewal is approved until as many calls of [`unblock`](Self::unblock).
+    /// Stops approving renewals of `group` until a matching call of [`unblock`](Self::unblock).
+    /// Call this before proposing an entry that ends the group's lease, or when its holder releases
+    /// it.
     pub fn block(&mut self, group: GroupId) {
         *self.blocked.entry(group).or_default() += 1;
         if let Some(round) = self.leading.as_mut().and_then(|leading| leading.round.as_mut()) {
@@ -207,7 +210,8 @@ impl Grantor {
         }
     }
 
-    /// Call once that entry is applied here, or can never be. A timeout proves neither.
+    /// Call when the entry that ends the lease has been applied here, or can never be applied. A
+    /// timeout proves neither.
     pub fn unblock(&mut self, group: GroupId) {
         if let Some(count) = self.blocked.get_mut(&group) {
             *count -= 1;
@@ -222,8 +226,8 @@ impl Grantor {
         self.blocked.contains_key(&group)
     }
 
-    /// When the lease is over for certain unless it is renewed before; absent where this node
-    /// doesn't lead. Also for groups that the configuration no longer has.
+    /// When the lease has certainly expired, unless it is renewed first. `None` if this node is not
+    /// the leader. Also works for groups that were removed from the configuration.
     #[must_use]
     pub fn over_at(&self, group: GroupId, epoch: Epoch) -> Option<BootNanos> {
         let leading = self.leading.as_ref()?;
@@ -236,13 +240,14 @@ impl Grantor {
         self.over_at(group, epoch).is_some_and(|over| over <= now)
     }
 
-    /// The entries of `state.retiring` whose holder answers for the address no more, to be
-    /// proposed as [`Retired`](crate::state::Command::Retired). `programmed` has each member's
-    /// last report of the index up to which its addresses and fence follow the log.
+    /// The entries of `state.retiring` whose holder has stopped answering for the address. The
+    /// caller proposes them as [`Retired`](crate::state::Command::Retired). `programmed` is, for
+    /// each member, the last log index that it reported as applied to its addresses and fence.
     ///
-    /// A lease that ran out is no proof while its epoch is in force: its holder, back from behind a
-    /// partition with a state that still has the address, would be confirmed and open it. Give
-    /// such a group a new epoch instead, by `Grant` or `Release`; that retires its addresses too.
+    /// Expiry is not enough while the epoch is still current. A partitioned holder could return
+    /// with a stale state that has the address, get a renewal approved, and open the address. Give
+    /// such a group a new epoch instead, with `Grant` or `Release`, which also retires its
+    /// addresses.
     #[must_use]
     pub fn retired(
         &self,
@@ -289,13 +294,14 @@ impl Grantor {
         if leading.round.is_some() {
             return None;
         }
-        // The round begins when the shell has this command: after all of these arrived.
+        // The round begins when the caller takes this command, which is after every waiting renewal
+        // arrived.
         let latest = leading.waiting.iter().map(|one| one.arrived).max()?;
         let id = self.next_round;
         self.next_round += 1;
         leading.round = Some(Round {
             id,
-            // A later answer would give the holder a deadline that has already passed.
+            // A later reply would give the holder a deadline that has already passed.
             lost_at: latest.after(self.timing.ttl),
             requests: std::mem::take(&mut leading.waiting),
             blocked: self.blocked.keys().copied().collect(),

@@ -1,9 +1,10 @@
-//! The holder's half of the lease protocol: what lets this node answer, and until when.
+//! The holder's half of the lease protocol: decides whether this node may answer for a group, and
+//! until when.
 //!
-//! Call the `handle_*` methods as events come, then carry out every [`HolderCommand`] of
-//! [`poll_command`](Holder::poll_command) **in order, each finished before the next begins**, then
-//! arm one timer with [`poll_timeout`](Holder::poll_timeout). One thread owns this and writes the
-//! fence.
+//! Call the `handle_*` methods as events arrive. Then execute every [`HolderCommand`] from
+//! [`poll_command`](Holder::poll_command) **in order, each finished before the next begins**. Then
+//! arm one timer with [`poll_timeout`](Holder::poll_timeout). A single thread owns the `Holder` and
+//! writes the fence.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,18 +15,18 @@ use super::Timing;
 /// The most unanswered renewals tracked. The oldest is dropped: it would extend a lease least.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// What the shell is to do.
+/// An action that the caller must execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum HolderCommand {
-    /// Ask the leader to confirm these leases; give `sent` back with its answer. Also sent with
-    /// an empty list: the message says what this node could hold.
+    /// Ask the leader to confirm these leases, and pass `sent` back with its reply. The list may be
+    /// empty: the message also reports which groups this node is eligible to hold.
     Renew { sent: BootNanos, leases: Vec<(GroupId, Epoch)> },
-    /// Let the kernel pass the group's traffic before `deadline`. `first`: it was closed until
-    /// now, so the VIPs are to be bound and announced.
+    /// Let the kernel pass the group's traffic until `deadline`. `first` means that the fence was
+    /// closed, so the VIPs must be bound and announced.
     OpenUntil { group: GroupId, epoch: Epoch, deadline: BootNanos, first: bool },
     /// Stop the group's traffic now.
     Close { group: GroupId, epoch: Epoch, why: Closed },
-    /// Tell the leader that this node has stopped answering for the group.
+    /// Notify the leader that this node has stopped answering for the group.
     Release { group: GroupId, epoch: Epoch },
 }
 
@@ -35,13 +36,13 @@ pub enum Closed {
     Expired,
     /// The log gives the lease to another node, or has removed the group.
     Revoked,
-    /// This node gives it up.
+    /// This node gave up the lease voluntarily.
     Surrendered,
     /// The machine was suspended, or its clocks were stopped.
     ClockJump,
 }
 
-/// Why to wake up.
+/// The reason for the next timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HolderWake {
     Renew,
@@ -49,12 +50,12 @@ pub enum HolderWake {
     RepeatRelease,
 }
 
-/// One lease, as its holder sees it.
+/// The local state of one lease on its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HolderLease {
     pub group: GroupId,
     pub epoch: Epoch,
-    /// Absent: closed.
+    /// `None` while the fence is closed.
     pub open_until: Option<BootNanos>,
     pub surrendered: bool,
 }
@@ -63,9 +64,9 @@ pub struct HolderLease {
 pub struct Holder {
     timing: Timing,
     leases: BTreeMap<GroupId, Holding>,
-    /// Per group, the last epoch given up or taken away: never used again, whatever is heard.
+    /// For each group, the last epoch that was surrendered or revoked. It is never opened again.
     ended: BTreeMap<GroupId, Epoch>,
-    /// What each unanswered renewal asked for, by the instant it was sent.
+    /// The leases requested by each unanswered renewal, keyed by its send time.
     in_flight: BTreeMap<BootNanos, BTreeSet<(GroupId, Epoch)>>,
     last_sent: Option<BootNanos>,
     renew_at: BootNanos,
@@ -90,7 +91,7 @@ enum Phase {
     Open {
         until: BootNanos,
     },
-    /// Closed for good. The log does not know yet.
+    /// Closed permanently. The release is not in the log yet.
     Surrendered {
         repeat_at: BootNanos,
     },
@@ -115,7 +116,7 @@ impl Holder {
         holder
     }
 
-    /// The applied state says that this node holds exactly these.
+    /// Sets the leases that this node holds according to the applied state.
     pub fn handle_applied(&mut self, held: &[(GroupId, Epoch)], now: BootNanos) {
         self.close_expired(now);
         let held: BTreeMap<GroupId, Epoch> = held.iter().copied().collect();
@@ -139,8 +140,8 @@ impl Holder {
     }
 
     /// The fence's map from addresses to groups reflects the log up to `index`. A lease opens only
-    /// once `index` reaches its epoch: the fence may still list an address that left the group
-    /// under another holder, and that address's new holder does not wait for this node.
+    /// once `index` reaches its epoch. Before that, the map may still list an address that left the
+    /// group under another holder, and the address's new holder does not wait for this node.
     pub fn handle_programmed(&mut self, index: u64) {
         if index > self.programmed {
             self.programmed = index;
@@ -150,10 +151,11 @@ impl Holder {
         }
     }
 
-    /// The leader's answer to the renewal sent at `sent`: these are good.
+    /// The leader replied to the renewal sent at `sent`, and approved the leases in `good`.
     pub fn handle_confirmed(&mut self, sent: BootNanos, good: &[(GroupId, Epoch)], now: BootNanos) {
         self.close_expired(now);
-        // An answer that nobody waits for: a copy, or one from before a clock jump.
+        // Ignore a reply to a renewal that is not in flight: a duplicate, or one sent before a
+        // clock jump.
         let Some(asked) = self.in_flight.remove(&sent) else { return };
         // Counted from sending, not from now: an answer that waited in a queue buys no time.
         let deadline = self.timing.holder_deadline(sent);
@@ -169,7 +171,7 @@ impl Holder {
         self.renew_if_due(now);
     }
 
-    /// No answer to the renewal sent at `sent` will come.
+    /// The renewal sent at `sent` has failed and will get no reply.
     pub fn handle_failed(&mut self, sent: BootNanos, now: BootNanos) {
         self.close_expired(now);
         if self.in_flight.remove(&sent).is_some() {
@@ -178,8 +180,8 @@ impl Holder {
         self.renew_if_due(now);
     }
 
-    /// This node is to stop answering for the group: it was asked to, or can't serve it. There is
-    /// no way back but a new grant.
+    /// Gives up the group's lease, on request or because this node cannot serve the group. Only a
+    /// new grant can open the group again.
     pub fn handle_surrender(&mut self, group: GroupId, now: BootNanos) {
         self.close_expired(now);
         let repeat_at = now.after(self.timing.renew_interval);
@@ -196,8 +198,8 @@ impl Holder {
         self.renew_if_due(now);
     }
 
-    /// The applied state has this timing. Renewals in flight are discarded if it is new: a leader
-    /// may have approved them for a shorter ttl.
+    /// Sets the timing from the applied state. If it changed, renewals in flight are discarded: a
+    /// leader may have approved them for a shorter ttl.
     pub fn handle_timing(&mut self, timing: Timing, now: BootNanos) {
         if std::mem::replace(&mut self.timing, timing) != timing {
             self.in_flight.clear();
@@ -210,15 +212,15 @@ impl Holder {
         &self.timing
     }
 
-    /// There is a new leader to renew with.
+    /// The leader has changed, so renew immediately.
     pub fn handle_leader_changed(&mut self, now: BootNanos) {
         self.close_expired(now);
         self.renew_at = now;
         self.renew_if_due(now);
     }
 
-    /// The machine was suspended or its clocks were stopped. Renewals in flight are discarded: by
-    /// this clock they may look more recent than they are.
+    /// The machine was suspended or its clocks were stopped. Renewals in flight are discarded,
+    /// because they may be older than the clock shows.
     pub fn handle_clock_jump(&mut self, now: BootNanos) {
         self.commands.retain(|command| !matches!(command, HolderCommand::Renew { .. }));
         self.in_flight.clear();
@@ -297,7 +299,7 @@ impl Holder {
         let first = match holding.phase {
             Phase::Surrendered { .. } => return,
             Phase::Closed => true,
-            // Answers out of order never shorten a lease.
+            // A reply that arrives out of order never shortens a lease.
             Phase::Open { until } if until >= deadline => return,
             Phase::Open { .. } => false,
         };
@@ -330,7 +332,7 @@ impl Holder {
         let Some(holding) = self.leases.remove(&group) else { return };
         self.end(group, holding.epoch);
         match holding.phase {
-            // Closed when it was given up.
+            // The fence was already closed when the lease was surrendered.
             Phase::Surrendered { .. } => self.forget_commands_of(group),
             Phase::Closed | Phase::Open { .. } => self.close(group, holding.epoch, Closed::Revoked),
         }
@@ -343,7 +345,7 @@ impl Holder {
 
     /// Queues a `Close`, and drops the group's queued `OpenUntil` commands, which would reopen it.
     fn close(&mut self, group: GroupId, epoch: Epoch, why: Closed) {
-        // Usually none is queued, so closing many leases at once needs no scan.
+        // Usually no `OpenUntil` is queued, so closing many leases at once needs no scan.
         if self.openings > 0 {
             self.commands.retain(
                 |command| !matches!(command, HolderCommand::OpenUntil { group: one, .. } if *one == group),
@@ -361,7 +363,7 @@ impl Holder {
         );
     }
 
-    /// Renewals are told apart by the instant they were sent, so no two share one.
+    /// When the next renewal is due. The send time identifies a renewal, so it must be unique.
     fn next_renewal(&self) -> BootNanos {
         self.last_sent.map_or(self.renew_at, |last| self.renew_at.max(BootNanos(last.0 + 1)))
     }

@@ -85,7 +85,7 @@
 //! A lease covers the group's addresses in *the holder's* applied state, which may be stale. An
 //! address that leaves a held group therefore stays on `State::retiring` until either the holder
 //! reports that its kernel reflects the log up to that removal, or the holder's epoch has *ended
-//! in the log*. Missing renewals are not enough while the epoch is in force: the holder could
+//! in the log*. Missing renewals are not enough while the epoch is current: the holder could
 //! return with its stale state, have a renewal approved, and open the address
 //! ([`Grantor::retired`]). A report covers only one removal, since the address may rejoin the
 //! group and leave again.

@@ -1,4 +1,5 @@
-//! What a new leader may infer from the voters about approvals of the leaders before it.
+//! Computes, from the voters' replies, the latest time at which an earlier leader can have approved
+//! a renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,19 +11,22 @@ use super::Timing;
 /// A voter's answer to "when did you last acknowledge a leader before me?"
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastAcknowledged {
-    /// Measured by the voter when it answered. If it never acknowledged: the time since its start.
+    /// Measured by the voter when it replied. If it never acknowledged a leader, this is the time
+    /// since it started.
     pub ago: Duration,
-    /// By this node's clock. For this node's own answer: when it read its record.
+    /// When the reply arrived, by this node's clock. For this node's own reply, when its record was
+    /// read.
     pub received_at: BootNanos,
 }
 
-/// The latest instant, on this node's clock, at which an earlier leader can have been confirmed;
-/// absent until every voter set has a majority of answers.
+/// The latest time, on this node's clock, at which a quorum can have confirmed an earlier leader.
+/// `None` until a majority of every voter set has replied.
 ///
-/// `voters` are the voter sets in force **when this node was elected** (two while a membership
-/// change is under way): a set it made since need not intersect the quorums of its predecessors.
-/// `answers` come from voters that had seen this leader's vote when they answered, so that none
-/// acknowledges an earlier leader afterwards; this node's own answer is among them.
+/// `voters` must be the voter sets from **when this node was elected** (two during a membership
+/// change). A later set need not intersect the quorums of earlier leaders.
+///
+/// `answers` must come from voters that had seen this leader's vote when they replied, so that none
+/// acknowledges an earlier leader afterwards. This node's own reply is included.
 #[must_use]
 pub fn takeover(
     timing: &Timing,
@@ -39,27 +43,29 @@ pub fn takeover(
     answers
         .iter()
         .filter(|(node, _)| voters.iter().any(|set| set.contains(node)))
-        // The voter's clock may run faster than ours: less of our time has passed than it says.
-        // And it answered before we received: the true instant is no later than this.
+        // Scale `ago` down, because the voter's clock may run faster than ours. The voter replied
+        // before `received_at`, so the result is an upper bound.
         .map(|(_, one)| one.received_at.before(timing.shrunk(one.ago)))
         .max()
 }
 
-/// A voter's memory of whom it acknowledged, for answering [`LastAcknowledged`].
+/// A voter's record of the leaders that it acknowledged, from which it computes
+/// [`LastAcknowledged`].
 ///
-/// "Acknowledged" is: answered an append-entries or heartbeat with success. A node that leads
-/// acknowledges itself in each round it takes part in, so it calls this too. `V` is Raft's vote:
-/// leaders of one term are told apart by it.
+/// To acknowledge is to reply with success to an append-entries request or a heartbeat. A leader
+/// acknowledges itself in each of its rounds, and must record that too. `V` is Raft's vote, which
+/// distinguishes leaders within one term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Acknowledgements<V> {
-    /// The greatest leader acknowledged since the start, and when last.
+    /// The newest leader acknowledged since the process started, and the time of its last
+    /// acknowledgement.
     latest: Option<(V, BootNanos)>,
     /// When an older leader was last acknowledged. The process's start counts as such a time.
     before: BootNanos,
 }
 
 impl<V: Ord + Clone> Acknowledgements<V> {
-    /// A process that starts knows nothing of what an earlier one acknowledged.
+    /// Acknowledgements from before `started` are unknown, so the start time counts as one.
     #[must_use]
     pub fn new(started: BootNanos) -> Self {
         Self { latest: None, before: started }
@@ -78,8 +84,8 @@ impl<V: Ord + Clone> Acknowledgements<V> {
         }
     }
 
-    /// How long ago a leader before `leader` was last acknowledged. Ask only once this node has
-    /// seen the vote of `leader` or a later one.
+    /// How long ago a leader older than `leader` was last acknowledged. Call only after this node
+    /// has seen the vote of `leader` or of a later leader.
     #[must_use]
     pub fn ago(&self, leader: &V, now: BootNanos) -> Duration {
         match &self.latest {

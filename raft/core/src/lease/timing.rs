@@ -1,4 +1,4 @@
-//! How long things take: the settings a lease's safety and a fail-over's speed follow from.
+//! The timing settings that determine lease safety and failover speed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,42 +9,46 @@ use serde::{Deserialize, Serialize};
 
 const MILLION: u128 = 1_000_000;
 
-/// The largest `max_clock_drift_ppm` that makes sense: a clock a tenth off is broken.
+/// The largest accepted `max_clock_drift_ppm`. A clock that is 10 % off is broken.
 const DRIFT_PPM_MAX: u32 = 100_000;
 
-/// No holder may use a longer ttl than its leader: it would still answer when the leader reassigns
-/// its lease. [`Retimed`](crate::state::Retimed) ensures that while the timing changes.
+/// The lease and Raft timeouts of a cluster.
+///
+/// No holder may use a longer ttl than its leader, or it would still answer when the leader
+/// reassigns its lease. [`TimingChange`](crate::state::TimingChange) ensures this while the timing
+/// changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timing {
-    /// How long a confirmed renewal is good for, from the instant it was sent.
+    /// How long a confirmed renewal is valid, counted from when it was sent.
     pub ttl: Duration,
     pub renew_interval: Duration,
-    /// The pause before a failed renewal is repeated, and the most that large messages may delay
-    /// a heartbeat.
+    /// The pause before a failed renewal is retried. It also bounds how long large messages may
+    /// delay a heartbeat.
     pub heartbeat: Duration,
-    /// How long a leader goes without a round to its followers, if not `heartbeat`. When this is
-    /// longer than `renew_interval`, the rounds that confirm renewals are the only heartbeats.
+    /// The interval between an idle leader's heartbeats. Defaults to `heartbeat`. If it is longer
+    /// than `renew_interval`, the rounds that confirm renewals are the only heartbeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_heartbeat: Option<Duration>,
-    /// Raft's: a follower stands for election after a random time between these two.
+    /// Raft's election timeout is chosen at random between `election_min` and `election_max`.
     pub election_min: Duration,
     pub election_max: Duration,
     /// The holder stops this much earlier and the grantor waits this much longer, to cover the time
     /// between reading a clock and acting on it.
     pub margin: Duration,
-    /// What a renewal may take beyond an election, before a healthy holder loses its lease.
+    /// The extra time, beyond an election, that a renewal may take before a healthy holder loses
+    /// its lease.
     pub slack: Duration,
-    /// How much faster one member's clock may run than another's, in millionths.
+    /// How much faster one member's clock may run than another's, in parts per million.
     pub max_clock_drift_ppm: u32,
 }
 
-/// A set of timings that fit each other.
+/// A named, consistent set of timings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
-    /// For dedicated machines with quick disks on a quiet LAN, and small configurations.
+    /// For small configurations on dedicated machines with fast disks and a lightly loaded LAN.
     Fastest,
-    /// For a quiet LAN.
+    /// For a lightly loaded LAN.
     Fast,
     #[default]
     Default,
@@ -52,17 +56,17 @@ pub enum Profile {
     Relaxed,
     /// For members that are tens of milliseconds apart.
     Wan,
-    /// For a LAN where a lease is fenced by the lifetime of its addresses, which the kernel
-    /// counts in seconds.
+    /// For a LAN where leases are fenced by address lifetimes, which the kernel counts in whole
+    /// seconds.
     Lifetime,
 }
 
 impl Profile {
-    /// By ttl, the shortest first.
+    /// All profiles, ordered by ttl, the shortest first.
     pub const ALL: [Self; 6] =
         [Self::Fastest, Self::Fast, Self::Default, Self::Relaxed, Self::Wan, Self::Lifetime];
 
-    /// The profile that version 0.1.0 meant by this one's name.
+    /// The profile that this name referred to in version 0.1.0.
     #[must_use]
     pub fn in_first_release(self) -> Self {
         if self == Self::Default { Self::Relaxed } else { self }
@@ -115,13 +119,13 @@ impl Timing {
         Profile::ALL.into_iter().find(|profile| Self::profile(*profile) == *self)
     }
 
-    /// The longest pause between two rounds of a leader to its followers.
+    /// The longest interval between two heartbeat rounds of a leader.
     #[must_use]
     pub fn round_interval(&self) -> Duration {
         self.idle_heartbeat.unwrap_or(self.heartbeat)
     }
 
-    /// How often a member reports to the leader while it holds nothing.
+    /// How often a member that holds no lease reports to the leader.
     #[must_use]
     pub fn report_interval(&self) -> Duration {
         self.renew_interval.saturating_mul(2)
@@ -134,15 +138,15 @@ impl Timing {
         self.renew_interval.saturating_add(detection).saturating_add(self.slack)
     }
 
-    /// The holder stops answering here, on its own clock. `sent` was read before the renewal
-    /// left.
+    /// When the holder must stop answering, on its own clock. `sent` must be read before the
+    /// renewal is sent.
     #[must_use]
     pub fn holder_deadline(&self, sent: BootNanos) -> BootNanos {
         sent.after(self.ttl).before(self.margin)
     }
 
-    /// From here on, on the grantor's clock, a lease that it last approved at `last_ok` has ended
-    /// on its holder's clock, however much slower that one runs.
+    /// When a lease last approved at `last_ok` has certainly expired, on the grantor's clock. This
+    /// allows for a holder whose clock runs slower.
     #[must_use]
     pub fn grantor_over(&self, last_ok: BootNanos) -> BootNanos {
         last_ok.after(self.stretched(self.ttl)).after(self.margin)
@@ -162,10 +166,11 @@ impl Timing {
         from_nanos(span.as_nanos().saturating_mul(MILLION) / drift)
     }
 
-    /// Every rule that these settings break.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// The list of them, where it is not empty.
+    ///
+    /// Returns every rule that the settings violate.
     pub fn check(&self) -> Result<(), Vec<UnsafeTiming>> {
         let mut broken = Vec::new();
         for (setting, value) in [
@@ -180,7 +185,7 @@ impl Timing {
             demand(&mut broken, !value.is_zero(), setting, value, || "more than 0".to_owned());
         }
         let least = self.leader_loss();
-        // Else the loss of a leader costs healthy holders their leases.
+        // Otherwise healthy holders would lose their leases whenever the leader fails.
         demand(&mut broken, self.ttl >= least, "ttl", self.ttl, || {
             format!("at least renew_interval + 2 * election_max + slack, {least:?}")
         });
@@ -191,7 +196,7 @@ impl Timing {
         demand(&mut broken, two <= self.election_min, "heartbeat", self.heartbeat, || {
             format!("at most half of election_min, {:?}", self.election_min / 2)
         });
-        // Else the leader would refuse writes between two rounds, for lack of a recent quorum.
+        // Otherwise the leader would refuse writes between two rounds, for lack of a recent quorum.
         let round = self.idle_heartbeat.unwrap_or_default();
         demand(&mut broken, round <= self.election_min, "idle_heartbeat", round, || {
             format!("at most election_min, {:?}", self.election_min)
@@ -236,7 +241,7 @@ impl FromStr for Profile {
     }
 }
 
-/// The profile's name and the ttl.
+/// Shows the profile's name and the ttl.
 impl fmt::Display for Timing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.name() {

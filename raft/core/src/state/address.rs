@@ -1,4 +1,4 @@
-//! Where members are reached.
+//! Changes of a member's address.
 
 use leasehold_model::NodeId;
 

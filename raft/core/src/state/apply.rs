@@ -1,4 +1,4 @@
-//! One entry's effect.
+//! Applies a log entry to the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::{
 };
 
 impl State {
-    /// Applies the entry at `index`. Entries come in the order of the log, each once.
+    /// Applies the entry at `index`. Each entry must be applied once, in log order.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Outcome {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
@@ -82,7 +82,7 @@ impl State {
         }
     }
 
-    /// Records that the log went on without a command (a membership entry).
+    /// Advances the applied index past an entry that has no command, such as a membership entry.
     pub fn skip(&mut self, index: u64) {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
@@ -114,7 +114,7 @@ impl State {
         Outcome::Done
     }
 
-    /// The refusal of a change that expects another revision than the one in force.
+    /// Returns a conflict if `expected` is set and is not the current revision.
     pub(super) fn conflict(&self, expected: Option<Revision>) -> Option<Outcome> {
         let Revised { revision: in_force, origin, .. } = self.in_force();
         let expected = expected.filter(|expected| *expected != in_force)?;
@@ -160,8 +160,8 @@ impl State {
         }
     }
 
-    /// The group of every instance in `next` that is not shared. A group keeps its number, and with
-    /// it its holder, as long as one of its instances is in it.
+    /// Assigns a group to every instance in `next` that is not shared. A group keeps its number,
+    /// and therefore its holder, as long as one of its instances stays in it.
     fn groups_of(&mut self, next: &Config) -> BTreeMap<String, GroupId> {
         let mut groups = BTreeMap::new();
         let mut taken = BTreeSet::new();
@@ -262,7 +262,8 @@ impl State {
         next: Option<NodeId>,
         cause: Cause,
     ) -> Outcome {
-        // Even if the group was removed: its retiring addresses may be waiting for this release.
+        // Do this even if the group was removed: its retiring addresses may be waiting for this
+        // release.
         self.end_of(group, epoch);
         let next = next.filter(|node| self.may_hold(group, *node));
         let Some(lease) = self.leases.get_mut(&group) else { return Outcome::Stale };

@@ -1,4 +1,4 @@
-//! The log entry: what may be proposed, and what came of it.
+//! Log entries: the commands that can be proposed, and their outcomes.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use super::format::{first, is_first};
 use super::{Cause, Choice, News, Note, Origin, Part, Retiring, Silence};
 use crate::lease::Timing;
 
-/// A [`Command`] and when its proposer's wall clock said it was. The time is for people to read
-/// and for tokens to expire by; no lease depends on it.
+/// A [`Command`] with the proposer's wall-clock time. The time is used for display and for token
+/// expiry; no lease depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub at_unix_ms: u64,
@@ -26,7 +26,7 @@ pub enum Command {
         name: String,
         address: String,
     },
-    /// Replace the configuration; refused where `if_revision` is not the one in force.
+    /// Replace the configuration. Refused if `if_revision` is set and is not the current revision.
     Apply {
         /// The log's cache, the replication tasks and the state share one copy.
         config: Arc<Config>,
@@ -40,8 +40,8 @@ pub enum Command {
     Revise(Part),
     /// Drop the parts of a revision that will not be completed. Since format 3.
     Discard,
-    /// Give the group to `holder`. A no-op unless `replaces` is still the group's epoch: the
-    /// proposer judged that epoch over, and no other.
+    /// Grant the group to `holder`. Has no effect unless `replaces` is still the group's epoch,
+    /// because that is the only epoch that the proposer knows to have expired.
     Grant {
         group: GroupId,
         holder: NodeId,
@@ -68,23 +68,23 @@ pub enum Command {
         to: NodeId,
         cause: Cause,
     },
-    /// The operator wants the group on this node, whatever the priorities.
+    /// Keep the group on this node regardless of priorities, at the operator's request.
     Pin {
         group: GroupId,
         node: NodeId,
     },
-    /// Priorities decide again where the group is.
+    /// Remove the pin, so that priorities place the group again.
     Unpin {
         group: GroupId,
     },
-    /// The old holders of these addresses no longer answer for them. Exactly these: an address
-    /// that came back meanwhile and left again has another item, and waits for its own.
+    /// The old holders of these addresses have stopped answering for them. Only exact matches are
+    /// retired: an address that has since rejoined and left the group again has a separate item.
     Retired {
         items: Vec<Retiring>,
     },
-    /// The daemon of `node` has started, and closed the fence before it said so: every lease of
-    /// its earlier starts is over. A no-op for a start that is not later than the last one known,
-    /// so a copy of this message that arrives late takes nothing from the running daemon.
+    /// The daemon of `node` has started and has closed its fence, so all leases of its earlier
+    /// incarnations end. A delayed duplicate takes no lease from the running daemon, because only a
+    /// higher incarnation ends leases.
     Started {
         node: NodeId,
         incarnation: u64,
@@ -106,13 +106,13 @@ pub enum Command {
         role: Role,
         expires_unix_ms: u64,
     },
-    /// Use a token up. The new member's id is this entry's index.
+    /// Consume a join token and add a member. The member's id is this entry's index.
     Admit {
         token_hash: String,
         name: String,
         address: String,
     },
-    /// The member is reached at another address from now on. Since format 2.
+    /// Change a member's address. Since format 2.
     Address {
         node: NodeId,
         address: String,
@@ -128,31 +128,33 @@ pub enum Command {
     Remove {
         node: NodeId,
     },
-    /// An operator's command, with who gave it. Since format 4.
+    /// An operator's command, with its author. Since format 4.
     Asked {
         author: String,
         command: Box<Command>,
     },
-    /// Add what a member has observed to the journal. Since format 4.
+    /// Add a member's observations to the journal. Since format 4.
     Record {
         news: Vec<News>,
     },
-    /// Begin a silence, or end it. Since format 4.
+    /// Start muting alerts, or stop if `None`. Since format 4.
     Silence(Option<Silence>),
     /// Change the timing. Since format 5.
     Retime {
-        /// The timing until now. It is used only for the first change: the log lacks it until then.
+        /// The previous timing. Only the first change uses it, because the initial timing is not in
+        /// the log.
         from: Box<Timing>,
         to: Box<Timing>,
         choice: Choice,
     },
-    /// No holder answers any more by a longer ttl than the change at `index` set. Since format 5.
+    /// Every holder has stopped using the longer ttl that the change at `index` replaced. Since
+    /// format 5.
     Shortened {
         index: u64,
     },
 }
 
-/// What an entry did.
+/// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -165,24 +167,26 @@ pub enum Outcome {
         node: NodeId,
         role: Role,
     },
-    /// Another revision is in force than the proposer expected. Nothing changed.
+    /// The current revision is not the one that the proposer expected. Nothing changed.
     Conflict {
         expected: Revision,
         in_force: Revision,
-        /// The origin of the revision in force.
+        /// The origin of the current revision.
         #[serde(default)]
         origin: Option<Origin>,
     },
     /// The outcome of each change of a [`Command::Leases`], in order.
     Each(Vec<Outcome>),
-    /// It was about an epoch that had passed, or a draft that was dropped. Nothing changed.
+    /// The command referred to an epoch that has ended or a draft that was dropped. Nothing
+    /// changed.
     Stale,
-    /// Nothing changed, and the proposer should hear why.
+    /// The command was refused, with a reason for the proposer. Nothing changed.
     Refused(String),
 }
 
 impl Command {
-    /// One command for these changes of leases. A single one stays as it is, in format 1.
+    /// Combines lease changes into one command. A single change is not wrapped, so it stays in
+    /// format 1.
     #[must_use]
     pub fn batch(changes: Vec<Self>) -> Self {
         match <[Self; 1]>::try_from(changes) {

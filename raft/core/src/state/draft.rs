@@ -1,7 +1,8 @@
-//! A revision that travels as its changes, in as many entries as they need.
+//! Replicates a revision as a list of changes, split over as many log entries as needed.
 //!
-//! Each entry applies its changes to a draft, so none takes long to send or to apply. The last one
-//! puts the draft in force. There is one draft at most, and it ends with its leader's term.
+//! Each entry applies its changes to a draft, so no entry takes long to send or apply. The last
+//! entry makes the draft the current configuration. There is at most one draft, and it is dropped
+//! when its leader's term ends.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Command, Note, Outcome, State};
 
-/// One entry's share of a revision.
+/// The part of a revision that one log entry carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// The revision that the changes apply to. It must still be in force.
+    /// The revision that the changes apply to. It must still be the current one.
     pub base: Revision,
     /// The log index of the previous part. Absent in the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,16 +30,16 @@ pub struct Part {
 pub enum Then {
     /// More parts. `percent` of the revision has been sent.
     More { percent: u8 },
-    /// The draft comes into force.
+    /// This is the last part: the draft becomes the current configuration.
     Commit {
         note: Note,
-        /// What it costs to keep the base in the history: the JSON length of all that the new
-        /// document does not share with it. The proposer counts, as for [`Note::bytes`].
+        /// The cost of keeping the base revision in the history: the JSON length of what it does
+        /// not share with the new document. The proposer computes it, as for [`Note::bytes`].
         unshared_bytes: u64,
     },
 }
 
-/// The document in force, with the parts that have arrived so far.
+/// The current configuration with the parts received so far applied to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draft {
     /// The log index of the latest part.
@@ -71,12 +72,13 @@ impl State {
         }
     }
 
-    /// The parts that put `next` in force, each of about `limit` bytes unless one item is longer.
-    /// The proposer fills in [`Part::follows`], and `note.bytes` is filled in here.
+    /// Splits the change to `next` into parts of about `limit` bytes. A part is larger only if a
+    /// single item is. Sets `note.bytes`; the proposer must set [`Part::follows`].
     #[must_use]
     pub fn parts(&self, next: &Config, mut note: Note, limit: u64) -> Vec<Part> {
         let changed = next.virtual_servers.since(&self.config.virtual_servers).map(|one| one.key);
-        // JSON leaves an empty list out, so an excerpt must have a server if its document has one.
+        // JSON omits an empty list. For the lengths to add up, an excerpt must include a virtual
+        // server whenever its document has one.
         let any = next.virtual_servers.iter().next().map(|one| one.key());
         let old = self.config.virtual_servers.iter().next().map(|one| one.key());
         let keys: BTreeSet<_> = changed.chain(any).chain(old).collect();
@@ -107,7 +109,8 @@ impl State {
 }
 
 impl Command {
-    /// Puts `config` in force as one entry, which every version reads. Fills in `note.bytes`.
+    /// A command that applies `config` in a single entry, which every version can read. Sets
+    /// `note.bytes`.
     #[must_use]
     pub fn whole(config: Config, if_revision: Option<Revision>, note: Note) -> Self {
         let note = Some(Note { bytes: json_length(&config), ..note });
@@ -115,7 +118,7 @@ impl Command {
     }
 }
 
-/// Whether `config` costs no more to log whole than as its changes: one page of the disk.
+/// Whether `config` fits in one disk page, so that logging only its changes would save nothing.
 #[must_use]
 pub fn is_small(config: &Config) -> bool {
     serde_json::to_writer(&mut [0; 4096][..], config).is_ok()

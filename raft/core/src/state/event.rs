@@ -1,16 +1,16 @@
-//! What happened in the cluster, as people and their tools read it. No decision depends on it.
+//! Cluster events, for operators and their tools. No decision depends on them.
 
 use leasehold_model::{Cause, Epoch, Revision};
 use serde::{Deserialize, Serialize};
 
-/// Members and instances go by name, since an event outlives them.
+/// One event. It refers to members and instances by name, because it may outlive them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// By the wall clock of the member that saw it.
+    /// By the wall clock of the member that observed the event.
     pub at_unix_ms: u64,
     #[serde(flatten)]
     pub what: What,
-    /// Only a move has one.
+    /// Empty unless the event is a move.
     #[serde(flatten)]
     pub account: Account,
 }
@@ -19,13 +19,13 @@ pub struct Event {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum What {
     Moved(Move),
-    /// These leases ran out, and their holder opened them again under the same epoch.
+    /// The leases of these instances expired, and their holder reopened them under the same epoch.
     Lapsed {
         instances: Vec<String>,
         node: String,
         closed_ms: u64,
     },
-    /// The leader does not hear the member any more, or the member has said that it stops.
+    /// The member is unreachable from the leader, or has reported that it is stopping.
     MemberLost {
         node: String,
         stopped: bool,
@@ -33,7 +33,7 @@ pub enum What {
     MemberBack {
         node: String,
     },
-    /// `node` has no leader, and reaches so many of the voters, itself included.
+    /// `node` has no leader. It reaches `reached` of the `voters`, counting itself.
     QuorumLost {
         node: String,
         reached: usize,
@@ -57,7 +57,7 @@ pub enum What {
         virtual_server: String,
         up: bool,
     },
-    /// Something else changed the kernel, and the director undid that.
+    /// Another program changed the kernel's state, and the director restored it.
     Repaired {
         node: String,
         repair: String,
@@ -67,13 +67,14 @@ pub enum What {
         node: String,
         count: u64,
     },
-    /// What an operator asked for. `author` is unknown while a member runs an earlier version.
+    /// An operator's command. `author` is unknown while any member runs an earlier version.
     Asked {
         author: Option<String>,
         #[serde(flatten)]
         act: Act,
     },
-    /// Not in the journal: it is read from the [`History`](super::History).
+    /// A configuration change. It is derived from the [`History`](super::History), not stored in
+    /// the journal.
     Revised {
         revision: Revision,
         author: Option<String>,
@@ -83,7 +84,7 @@ pub enum What {
     },
 }
 
-/// The instances that one log entry took from one holder to another, for one cause.
+/// The instances that one log entry moved between the same two holders for the same cause.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Move {
     /// Sorted, and never empty.
@@ -92,7 +93,7 @@ pub struct Move {
     pub from: Option<String>,
     pub to: Option<String>,
     pub cause: Cause,
-    /// Who asked for the `move` or `drain` behind it.
+    /// The author of the `move` or `drain` command that caused the move.
     pub author: Option<String>,
     /// The instances are shared: `from` stopped serving them, or `to` began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -102,13 +103,15 @@ pub struct Move {
     pub last: bool,
 }
 
-/// What only the leader knows of a move. It adds this once the new holder has renewed.
+/// Details of a move that only the leader knows. The leader adds them once the new holder has
+/// renewed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// The facts behind the cause, for the move's first instance.
+    /// A detailed reason for the move of the first instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// From the old holder's release, or else its last renewal, to the new holder's first renewal.
+    /// The outage: from the old holder's release (or, without one, its last renewal) to the new
+    /// holder's first renewal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
 }
@@ -159,7 +162,7 @@ pub enum Act {
     },
 }
 
-/// What a member adds to the journal.
+/// A record that a member adds to the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum News {
@@ -173,8 +176,8 @@ pub enum News {
 }
 
 impl News {
-    /// Whether it says that a member is lost or back. Followers' `status` depends on such news, so
-    /// it is recorded even while a disk is full.
+    /// Whether this reports a member as unreachable or back. `status` on followers depends on these
+    /// records, so they are written even while a disk is full.
     #[must_use]
     pub fn is_presence(&self) -> bool {
         matches!(
@@ -197,7 +200,7 @@ impl Event {
 }
 
 impl What {
-    /// The instances that it names.
+    /// The instances that the event concerns.
     #[must_use]
     pub fn instances(&self) -> &[String] {
         match self {
@@ -219,8 +222,8 @@ impl What {
         }
     }
 
-    /// Whether it is of a kind that can come by the thousand. Those have limits of their own, so
-    /// that a flapping real server can't push a failover out.
+    /// Whether events of this kind can occur by the thousand. They have a separate limit, so that a
+    /// flapping real server cannot evict a failover from the journal.
     #[must_use]
     pub fn is_routine(&self) -> bool {
         matches!(

@@ -1,8 +1,8 @@
-//! Which entries every member can read.
+//! Format versions of log entries and snapshots.
 //!
-//! A cluster is upgraded node by node, and a member of an earlier version stops at an entry that it
-//! does not know. So each daemon says with its start which format it reads, and an entry of a later
-//! format is proposed only once all members read that.
+//! A cluster is upgraded node by node, and an older member stops at an entry that it cannot parse.
+//! So each daemon announces at startup the latest format that it reads. An entry is proposed only
+//! once all members read its format.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ pub const CHANGES: u8 = 3;
 /// The format assumed for a member that never announced one.
 pub const FIRST: u8 = 1;
 
-/// For `serde`, which leaves out what the first release did not have.
+/// The `serde` default for format fields, which the first release did not write.
 pub(super) fn first() -> u8 {
     FIRST
 }
@@ -48,7 +48,7 @@ pub(super) fn is_first(format: &u8) -> bool {
 }
 
 impl Command {
-    /// The earliest format that has this.
+    /// The earliest format that can hold this command.
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
@@ -84,7 +84,7 @@ fn writes_shared(change: &Change) -> bool {
     matches!(change, Change::Instance(_, Some(instance)) if instance.shared)
 }
 
-/// The earliest format whose documents have every setting of this one.
+/// The earliest format that supports every setting in `config`.
 fn format_of(config: &Config) -> u8 {
     if has_shared(config) {
         return SHARED;
@@ -154,7 +154,7 @@ impl State {
         self.ran().map(|member| member.format).min().unwrap_or(FIRST)
     }
 
-    /// Why `command` may not be proposed yet, if a member would not understand it.
+    /// The reason to refuse `command`, if a member runs a version that cannot read it.
     #[must_use]
     pub fn not_understood(&self, command: &Command) -> Option<String> {
         let format = command.format();
@@ -165,7 +165,7 @@ impl State {
         ))
     }
 
-    /// `command` with its author, if every member can read that.
+    /// Wraps `command` with its author, if every member can read such entries.
     #[must_use]
     pub fn signed(&self, author: &str, command: Command) -> Command {
         if self.format_read() < EVENTS {

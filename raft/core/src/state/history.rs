@@ -1,8 +1,8 @@
-//! How the configuration came to be what it is: who changed it, and what it was before.
+//! The configuration history: earlier revisions and their authors.
 //!
-//! Whole documents are kept, so that any of them can be put in force again without the log. Each
-//! shares its unchanged virtual servers with the next, and counts only for the rest. What is dropped,
-//! and when, follows from the entries alone, and so is the same on every member.
+//! Whole documents are kept, so that any of them can be restored without the log. Each shares its
+//! unchanged virtual servers with the next revision, and only the unshared bytes count towards the
+//! size limit. Trimming depends only on the log entries, so every member keeps the same revisions.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 
-/// Revisions kept beside the one in force.
+/// The most past revisions kept, not counting the current one.
 pub const REVISIONS_KEPT: usize = 100;
 
-/// The most that these take together, in bytes of JSON; the one in force comes on top. A snapshot
-/// is written every two thousand entries and is sent to a member that was away for long, so what
-/// it carries for the sake of the past should go through a slow link in seconds.
+/// The limit on the total size of past revisions, in bytes of JSON. The history is part of every
+/// snapshot, which is written every 2,000 entries and sent to members that lag far behind. So it
+/// should cross a slow link in seconds.
 pub const BYTES_KEPT: u64 = 16 << 20;
 
 /// The longest message of a change, in bytes.
@@ -39,13 +39,13 @@ pub struct Note {
 /// When and by whom a revision was made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// By the leader's wall clock; for people to read.
+    /// By the leader's wall clock; for display only.
     pub at_unix_ms: u64,
     #[serde(flatten)]
     pub note: Note,
 }
 
-/// A document that was in force.
+/// A past revision of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Past {
     revision: Revision,
@@ -53,16 +53,17 @@ struct Past {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
     config: Arc<Config>,
-    /// The bytes that it does not share with the next. Absent if that came as a whole document.
+    /// The bytes that this document does not share with the next revision. Absent if the next
+    /// revision was logged as a whole document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unshared_bytes: Option<u64>,
 }
 
-/// The revisions that are kept. Until a change has a note this is empty and omitted from snapshots,
-/// so that versions without a history can read them.
+/// The revisions that are kept. The history stays empty until a change has a note, and is omitted
+/// from snapshots while empty, so that older versions can read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The origin of the document in force.
+    /// The origin of the current revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     latest: Option<Origin>,
     /// The oldest first.
@@ -73,7 +74,7 @@ pub struct History {
     dropped: Revision,
 }
 
-/// One revision, as the state has it.
+/// A borrowed view of one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revised<'a> {
     pub revision: Revision,
@@ -81,16 +82,16 @@ pub struct Revised<'a> {
     pub config: &'a Arc<Config>,
 }
 
-/// Why a revision is not available, with the nearest ones that are.
+/// Why a revision is not available, with the nearest available revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotKept {
     /// No document was ever applied.
     Empty(Revision),
-    /// It was dropped, or there never was one of this number.
+    /// The revision was dropped from the history, or never existed.
     Dropped { asked: Revision, oldest: Revision },
     /// The log entry at this index was not a revision.
     Between { asked: Revision, below: Revision, above: Revision },
-    /// The number is above the revision in force.
+    /// The number is higher than the current revision.
     Later { asked: Revision, latest: Revision },
 }
 
@@ -119,7 +120,7 @@ impl fmt::Display for NotKept {
 }
 
 impl History {
-    /// The past documents, without the one in force.
+    /// The past documents, without the current one.
     pub(super) fn documents(&self) -> impl Iterator<Item = &Config> {
         self.past.iter().map(|past| &*past.config)
     }
@@ -144,7 +145,7 @@ impl History {
         origin: Option<Origin>,
         unshared_bytes: Option<u64>,
     ) {
-        // Members' snapshots differ in what they know of revisions without notes. Keep only the
+        // Members' snapshots may hold different revisions from before the first note. Keep only the
         // last such document, so that the history is the same on every member.
         let noted = self.latest.is_some() || !self.past.is_empty();
         if !noted && origin.is_none() {
@@ -165,8 +166,8 @@ impl History {
         self.trim();
     }
 
-    /// A document without a note has no known size, so at most one is kept. Drops that document and
-    /// all older ones, to make room for another.
+    /// Drops the newest past document that has no note, and all older documents. The size of a
+    /// document without a note is unknown, so at most one is kept.
     fn drop_to_uncounted(&mut self) {
         let Some(at) = self.past.iter().rposition(|one| one.origin.is_none()) else { return };
         self.dropped = self.past[at].revision;
@@ -186,7 +187,7 @@ impl History {
 }
 
 impl State {
-    /// Puts `config` in force. It must differ from the current configuration.
+    /// Makes `config` the current configuration, which it must differ from.
     pub(super) fn revise(
         &mut self,
         index: u64,
@@ -202,14 +203,15 @@ impl State {
         Arc::make_mut(&mut self.history).push(replaced, origin, unshared_bytes);
     }
 
-    /// The revision in force. Number 0, where no document was ever applied, is the empty one.
+    /// The current revision. If no document was ever applied, this is revision 0, the empty
+    /// configuration.
     #[must_use]
     pub fn in_force(&self) -> Revised<'_> {
         let origin = self.history.latest.as_ref();
         Revised { revision: self.revision, origin, config: &self.config }
     }
 
-    /// Every revision that is kept, the one in force included, the oldest first.
+    /// Every revision that is kept, from the oldest to the current one.
     pub fn revisions(&self) -> impl DoubleEndedIterator<Item = Revised<'_>> {
         let past = self.history.past.iter().map(|one| Revised {
             revision: one.revision,
@@ -219,7 +221,7 @@ impl State {
         past.chain((self.revision > Revision(0)).then(|| self.in_force()))
     }
 
-    /// Revisions up to and including this one are not kept. 0: none was dropped.
+    /// The newest revision that is not kept, or 0 if none was dropped.
     #[must_use]
     pub fn dropped(&self) -> Revision {
         if self.history.is_empty() {

@@ -1,9 +1,9 @@
-//! The latest events, kept in the replicated state: every member has them, with or without a
-//! quorum, and after a restart.
+//! The most recent events. They are part of the replicated state, so every member can show them,
+//! even without a quorum or after a restart.
 //!
-//! Moves and operators' commands follow from the log entries themselves. What a member observes
-//! arrives as [`News`]. Earlier versions skip the journal in a snapshot, so members may differ in
-//! how far back theirs goes.
+//! Events for moves and operators' commands are derived from the log entries. A member's own
+//! observations arrive as [`JournalRecord`]s. Earlier versions ignore the journal in a snapshot, so
+//! some members may have fewer old events than others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,24 +13,25 @@ use serde::{Deserialize, Serialize};
 
 use super::{Account, Act, Choice, Command, Event, Move, News, State, What};
 
-/// Events that are kept, apart from the [routine](What::is_routine) ones.
+/// The most events kept, not counting [routine](EventKind::is_routine) events.
 pub const EVENTS_KEPT: usize = 1000;
 const ROUTINE_KEPT: usize = 500;
 
-/// The most names of instances in all events together. It bounds the size of a snapshot.
+/// The limit on the total number of instance names in the kept events. It bounds the size of a
+/// snapshot.
 const NAMES_KEPT: usize = 20_000;
 
 /// The upper bounds of the buckets of [`Totals::silences`], in milliseconds.
 pub const SILENCES_MS: [u64; 11] = [10, 25, 50, 100, 250, 500, 1000, 1500, 3000, 10_000, 60_000];
 
-/// Events are shared, since the journal is copied whenever it changes.
+/// The recent events. Each is in an `Arc`, because the journal is copied whenever it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Journal {
     /// The oldest first.
     events: VecDeque<Arc<Event>>,
     routine: VecDeque<Arc<Event>>,
-    /// The members that were lost and are not back, by name.
+    /// The members that are currently unreachable or stopped, by name.
     pub absent: BTreeMap<String, Absence>,
     pub totals: Totals,
 }
@@ -38,21 +39,23 @@ pub struct Journal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
     pub since_unix_ms: u64,
-    /// The member said that it stops.
+    /// The member reported that it was stopping.
     pub stopped: bool,
 }
 
-/// Counts of instances, over all moves, including those that are no longer kept.
+/// Counters over all moves, including moves dropped from the journal. A move counts once for each
+/// of its instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Totals {
     pub moves: BTreeMap<Cause, u64>,
-    /// One for each of [`SILENCES_MS`], and one for longer silences.
+    /// A histogram of outages: one bucket for each of [`OUTAGE_BUCKETS_MS`], and one for longer
+    /// outages.
     pub silences: [u64; SILENCES_MS.len() + 1],
     pub silent_ms: u64,
 }
 
-/// Maintenance: mail and alerts wait until then.
+/// A maintenance window: mail and alerts are muted until `until_unix_ms`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
     pub until_unix_ms: u64,
@@ -60,7 +63,8 @@ pub struct Silence {
     pub message: String,
 }
 
-/// The parts of the state before an entry that are needed to build its events.
+/// What must be saved from the state before an entry is applied, to build the entry's events
+/// afterwards.
 pub(super) struct Before {
     /// The previous holder of each group that the entry may move.
     holders: BTreeMap<GroupId, Option<NodeId>>,
@@ -68,7 +72,7 @@ pub(super) struct Before {
 }
 
 impl Journal {
-    /// All events. Those of one kind are in the order of the log.
+    /// All events in log order, except that routine events come after the rest.
     pub fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
         self.events.iter().chain(&self.routine)
     }
@@ -86,8 +90,8 @@ impl Journal {
         }
     }
 
-    /// A member repeats its news if it does not learn the outcome, and two leaders in a row may
-    /// miss the same member.
+    /// Filters out duplicates. A member resends a record if it does not learn the outcome, and two
+    /// successive leaders may report the same member as unreachable.
     fn is_new(&self, event: &Event) -> bool {
         let is_known = match &event.what {
             What::MemberLost { node, .. } if self.absent.contains_key(node) => true,
@@ -145,7 +149,7 @@ impl Journal {
         }
     }
 
-    /// Who asked for the `move` or `drain` that caused this.
+    /// The author of the `move` or `drain` command that caused `moved`.
     fn author_of(&self, moved: &Move) -> Option<String> {
         let is_behind = |act: &Act| match (moved.cause, act) {
             (Cause::Moved, Act::Move { instances, .. }) => moved.instances.contains(&instances[0]),
@@ -160,7 +164,7 @@ impl Journal {
 }
 
 impl State {
-    /// The silence that is in force at this time.
+    /// The alert silence that is active at `unix_ms`, if any.
     #[must_use]
     pub fn silence_at(&self, unix_ms: u64) -> Option<&Silence> {
         self.silence.as_ref().filter(|silence| unix_ms < silence.until_unix_ms)

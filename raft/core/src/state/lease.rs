@@ -3,28 +3,31 @@
 use leasehold_model::{Cause, Epoch, GroupId, NodeId, Zoned};
 use serde::{Deserialize, Serialize};
 
-/// Which node may hold a group. Only the holder's own deadline tells whether it does right now.
+/// Which node may hold a group. Whether that node is answering right now depends on its own
+/// deadline, which is not in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Absent: free for anyone.
+    /// `None` if the group is free.
     pub holder: Option<NodeId>,
     /// The index of the entry that last changed `holder`.
     pub epoch: Epoch,
-    /// When, by the proposer's wall clock; for people to read.
+    /// When `holder` last changed, by the proposer's wall clock; for display only.
     pub since_unix_ms: u64,
     pub cause: Cause,
-    /// The holder must release in favour of this node. For a share, that node serves its own share.
+    /// The holder must release in favour of this node. A share is not transferred: the named node
+    /// serves its own share instead.
     #[serde(default)]
     pub handover: Option<NodeId>,
 }
 
 /// An address that left a group while a holder may still have been answering for it.
 ///
-/// Nobody else opens the address until the log says [`Retired`](super::Command::Retired): the
-/// old holder has reported an applied index of at least `index`, or its epoch is over.
+/// No other node opens the address until a [`Retired`](super::Command::Retired) entry is applied.
+/// That entry is proposed once the old holder has reported applying `index`, or its epoch has
+/// ended.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Retiring {
-    /// The zone follows the configuration's interface names.
+    /// The zone is derived from the interface name in the configuration.
     #[serde(flatten)]
     pub vip: Zoned,
     pub group: GroupId,
@@ -32,7 +35,7 @@ pub struct Retiring {
     pub holder: NodeId,
     /// The entry that took the address out of the group.
     pub index: u64,
-    /// The group was a share. Shared instances need not wait for it.
+    /// The group was a share. Other shared instances may open the address without waiting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
 }

@@ -1,7 +1,7 @@
 //! The replicated state: what every member computes from the log, entry by entry.
 //!
-//! [`State::apply`] is a function of the state and the entry alone. Whatever depends on a clock,
-//! on a member's health or on who answers whom was decided before the entry was proposed.
+//! [`State::apply`] depends only on the state and the entry. Any decision based on clocks, health
+//! or connectivity is made before the entry is proposed.
 
 mod address;
 mod apply;
@@ -42,7 +42,7 @@ pub use shares::Shares;
 pub use timing::{Choice, Retimed};
 pub use view::{Elsewhere, Held};
 
-/// Everything the group agrees on.
+/// Everything that the members agree on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The index of the last entry applied.
@@ -51,40 +51,45 @@ pub struct State {
     pub cluster: String,
     pub members: BTreeMap<NodeId, Member>,
     pub revision: Revision,
-    /// Shared: a state is copied with every batch of entries, and this is the bulk of it.
+    /// In an `Arc`, because it is most of the state, and the state is copied for every batch of
+    /// entries.
     pub config: Arc<Config>,
-    /// Absent in snapshots of older versions. Omitted while empty, so that they can read ours.
+    /// Absent in snapshots of older versions. Omitted while empty, so that those versions can read
+    /// this version's snapshots.
     #[serde(default, skip_serializing_if = "nothing_noted")]
     pub history: Arc<History>,
     /// The revision that is being sent, if it needs several entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draft: Option<Draft>,
-    /// The group of each instance in `config` that is not shared. A sync group's have the same.
+    /// The group of each instance in `config` that is not shared. The instances of a sync group
+    /// have the same group.
     pub groups: Arc<BTreeMap<String, GroupId>>,
     /// The groups of each shared instance in `config`, one for each director.
     #[serde(default, skip_serializing_if = "nothing_shared")]
     pub shares: Arc<Shares>,
-    /// Numbers of groups are not reused: a late packet of an old group must not meet a new one.
+    /// The last group number assigned. Numbers are never reused, so a late packet of an old group
+    /// cannot match a new group.
     pub next_group: u32,
-    /// One for each group in `groups` and `shares`.
+    /// The lease of each group in `groups` and `shares`.
     pub leases: BTreeMap<GroupId, Lease>,
     /// Addresses that an old holder may still answer for.
     pub retiring: Vec<Retiring>,
-    /// Where the operator moved a group to. Outranks priority until the group leaves that node.
+    /// The node to which an operator moved each group. A pin overrides priorities until the group
+    /// leaves that node.
     pub pins: BTreeMap<GroupId, NodeId>,
-    /// Operators' overrides of real servers in `config`. Absent in snapshots of older versions.
-    /// Omitted while empty, so that they can read ours.
+    /// Operators' overrides of real servers in `config`. Omitted from snapshots while empty, so
+    /// that older versions can read them.
     #[serde(default, with = "pairs", skip_serializing_if = "none_said")]
     pub overrides: Arc<Overrides>,
     /// Unused join tokens by the hex SHA-256 of their secret.
     pub tokens: BTreeMap<String, Token>,
-    /// Earlier versions skip this and `silence` when they read a snapshot.
+    /// Earlier versions ignore `journal` and `silence` when they read a snapshot.
     #[serde(default)]
     pub journal: Arc<Journal>,
-    /// The latest silence, which may have ended.
+    /// The latest alert silence, which may have expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
-    /// Absent while the cluster has the timing that it was founded with.
+    /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retimed: Option<Retimed>,
 }
@@ -93,20 +98,20 @@ pub struct State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub name: String,
-    /// host:port, as its peers reach it.
+    /// The host:port at which peers reach this member.
     pub address: String,
     pub role: Role,
-    /// Holds nothing until undrained.
+    /// A drained member is granted no lease.
     #[serde(default)]
     pub drained: bool,
     /// The operator wants this member to vote. It becomes a voter once it has caught up.
     #[serde(default)]
     pub votes: bool,
-    /// The number of the daemon's latest start. A daemon uses no lease before the log says that
-    /// this start is the latest: what earlier ones held was released in the same step.
+    /// The number of the daemon's latest start. A daemon uses no lease until its own incarnation is
+    /// recorded here. The same entry releases the leases of earlier incarnations.
     #[serde(default)]
     pub incarnation: u64,
-    /// The latest format of entries that its daemon reads, as it said with that start.
+    /// The latest entry format that the daemon reads, as announced at its latest start.
     #[serde(default = "format::first", skip_serializing_if = "format::is_first")]
     pub format: u8,
 }
@@ -115,7 +120,8 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     pub role: Role,
-    /// Milliseconds of the Unix epoch, by the clock of the node that proposes the admission.
+    /// In milliseconds since the Unix epoch. It is compared with the clock of the node that
+    /// proposes the admission.
     pub expires_unix_ms: u64,
 }
 

@@ -1,8 +1,9 @@
-//! The state as a snapshot stores it.
+//! The compact form of the state in a snapshot.
 //!
-//! In memory, past documents and the draft share most of their items with the document in force.
-//! Written out whole, they would be a hundred times its size, and share nothing when read again.
-//! So format 3 stores each as its changes from the document before it in `documents_mut`.
+//! In memory, past documents and the draft share most of their items with the current
+//! configuration. Written out whole, they would be a hundred times its size, and would share
+//! nothing when read back. So format 3 stores each document as its changes from the previous one,
+//! in the order of `documents_mut`.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use leasehold_model::{Change, Config};
 use super::{CHANGES, State};
 
 impl State {
-    /// Empties each of the other documents, and yields the changes that restore it. A state of an
-    /// earlier format stays as it is.
+    /// Empties each past document and the draft, and yields the changes that restore it. Does
+    /// nothing to a state of a format before 3.
     pub fn pack(&mut self) -> impl Iterator<Item = Vec<Change>> {
         let is_packed = self.format() >= CHANGES;
         let mut previous = self.config.clone();
@@ -24,7 +25,7 @@ impl State {
         self.documents_mut().take_while(move |_| is_packed).map(pack)
     }
 
-    /// Undoes [`pack`](Self::pack). `None` if the changes are not this state's.
+    /// Undoes [`pack`](Self::pack). Returns `None` if the changes do not belong to this state.
     #[must_use]
     pub fn unpack(mut self, packed: impl IntoIterator<Item = Option<Vec<Change>>>) -> Option<Self> {
         let mut previous = self.config.clone();

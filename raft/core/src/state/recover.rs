@@ -1,4 +1,4 @@
-//! What a new cluster takes over from a lost one.
+//! Builds a new cluster's state from a survivor of a cluster that lost its quorum permanently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,25 +7,26 @@ use leasehold_model::{Epoch, NodeId};
 
 use super::{Lease, State};
 
-/// How many entries the lost cluster may have written that its survivor never heard of. Epochs
-/// are indices of entries, so the new cluster's begin so much later. 2^32 is fifty days of a
-/// thousand entries a second, which no cluster writes; 2^64 bears four thousand million recoveries.
+/// How far the log index jumps in a recovery. Epochs are log indices, so the jump must exceed the
+/// number of entries that the lost cluster can have written without the survivor. 2^32 is fifty
+/// days at a thousand entries a second, and still allows four billion recoveries.
 pub const RECOVERY_GAP: u64 = 1 << 32;
 
-/// Stands for a holder in the lost cluster. No node ever has this number.
+/// A placeholder for any holder in the lost cluster. No real node has this id.
 pub(super) const LOST: NodeId = NodeId(0);
 
 impl State {
-    /// The state that `survivor` starts the cluster `cluster` with, as its node 1 and only member.
+    /// The initial state of the new cluster `cluster`, with `survivor` as node 1 and only member.
+    /// Returns `None` if `survivor` is not a member.
     ///
-    /// The configuration and its revision stay. Every lease gets the placeholder holder `LOST`: the
-    /// operator says that the old holder is gone, but its kernel may answer until the lease
-    /// expires, so the first leader waits for that. Indices, and thus epochs, continue
-    /// [`RECOVERY_GAP`] after the last one here, so every fencing token of the lost cluster, even
-    /// one unknown to this member, is older than any new one. Join tokens are dropped: they name
-    /// the lost cluster's CA.
+    /// The configuration and its revision are kept. Join tokens are dropped, because they name the
+    /// lost cluster's CA.
     ///
-    /// None, where `survivor` is no member.
+    /// Every lease gets the placeholder holder `LOST`, so the first leader waits for it to expire:
+    /// the old holder's kernel may answer until then.
+    ///
+    /// Log indices, and therefore epochs, jump by [`RECOVERY_GAP`]. So every fencing token of the
+    /// lost cluster, even one unknown to this member, is lower than any new token.
     #[must_use]
     pub fn recovered(mut self, survivor: NodeId, cluster: &str) -> Option<Self> {
         let mut member = self.members.remove(&survivor)?;

@@ -1,8 +1,9 @@
 //! Shared instances: one ordinary lease for each director, called its share.
 //!
-//! A share is a group like any other, except that only its own director is ever granted it. So the
-//! lease protocol knows nothing of sharing. An instance that becomes shared, or stops being so, gets
-//! new groups, and its addresses retire from the old ones as any address that leaves a group.
+//! A share is an ordinary group, except that it is granted only to its own director. So the lease
+//! protocol needs no special case for shared instances. An instance that becomes shared, or stops
+//! being shared, gets new groups. Its addresses retire from the old groups like any address that
+//! leaves a group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +12,11 @@ use leasehold_model::{Config, GroupId, NodeId, Role};
 
 use super::State;
 
-/// By instance name, and then by director.
+/// The group of each share, by instance name and then by director.
 pub type Shares = BTreeMap<String, BTreeMap<NodeId, GroupId>>;
 
 impl State {
-    /// Every group with its instance's name. A shared instance comes once for each director.
+    /// Every instance name with its group. A shared instance appears once for each director.
     pub fn all_groups(&self) -> impl Iterator<Item = (&String, &GroupId)> {
         all(&self.groups, &self.shares)
     }
@@ -32,8 +33,9 @@ impl State {
         groups
     }
 
-    /// The state for `node`'s fence and kernel: its own shares are in `groups`, so a shared instance
-    /// looks like any other. No entry may be applied to it.
+    /// A view of the state for programming `node`'s fence and kernel. The node's own shares are
+    /// added to `groups`, so a shared instance looks like any other. Never apply an entry to this
+    /// view.
     #[must_use]
     pub fn seen_by(self: Arc<Self>, node: NodeId) -> Arc<Self> {
         if self.shares.is_empty() {
@@ -42,13 +44,14 @@ impl State {
         Arc::new(Self { groups: self.groups_at(node), ..Self::clone(&self) })
     }
 
-    /// The director whose share `group` is, if it is a share.
+    /// The director that owns `group`, if the group is a share.
     #[must_use]
     pub fn owner(&self, group: GroupId) -> Option<NodeId> {
         self.shares.values().flatten().find(|(_, one)| **one == group).map(|(node, _)| *node)
     }
 
-    /// The shares of `next` for the present directors. Those that exist keep their numbers.
+    /// The shares that `next` needs for the current directors. Existing shares keep their group
+    /// numbers.
     pub(super) fn shares_of(&mut self, next: &Config) -> Shares {
         let mut shares = Shares::new();
         for (name, _) in next.instances.iter().filter(|(_, one)| one.shared) {

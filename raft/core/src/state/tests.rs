@@ -1,4 +1,4 @@
-//! What entries do to the state, one sentence each.
+//! Tests of how each command changes the state.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ const A: NodeId = NodeId(1);
 const WEB: GroupId = GroupId(1);
 const MAIL: GroupId = GroupId(2);
 
-/// A state and the log's next index.
+/// A state, and the index of the last entry applied to it.
 struct Log {
     state: State,
     index: u64,
@@ -79,7 +79,7 @@ impl Log {
     }
 }
 
-/// Members ds1, the founder, and ds2; instances web and mail.
+/// A cluster with the members ds1 (the founder) and ds2, and the instances web and mail.
 fn log() -> (Log, NodeId) {
     let mut log = Log { state: State::default(), index: 0 };
     let found = Command::Found {
@@ -115,7 +115,7 @@ fn config(of: &[(&str, &[&str])]) -> Config {
     config
 }
 
-/// 192.0.2.1 goes from web, which `A` holds, to mail, which `b` holds.
+/// A log in which 192.0.2.1 has moved from web (held by `A`) to mail (held by `b`).
 fn moved() -> (Log, NodeId, Epoch) {
     let (mut log, b) = log();
     let epoch = log.grant(WEB, A);
@@ -272,7 +272,7 @@ fn the_end_of_the_old_epoch_lets_go_however_it_ends() {
         log.apply(end.clone());
         assert_eq!(log.state.retiring, [], "{end:?}");
     }
-    // The group is gone; its last holder still says when it stopped.
+    // The last holder's release retires the addresses even if the group has been removed.
     let (mut log, ..) = moved();
     log.configure(&[("b-mail", &["192.0.2.1", "192.0.2.3"])]);
     assert_eq!(log.state.retiring.len(), 2);
@@ -280,8 +280,7 @@ fn the_end_of_the_old_epoch_lets_go_however_it_ends() {
     assert_eq!(log.state.retiring, []);
 }
 
-/// The proposal was made when A had let go for the first time. It arrives after A took the
-/// address back and lost it again, of which A knows nothing yet.
+/// A delayed `Retired` for an address's first removal must not cover its second removal.
 #[test]
 fn letting_go_once_is_not_letting_go_twice() {
     let (mut log, b, epoch) = moved();
@@ -399,7 +398,7 @@ fn an_entry_is_applied_once() {
     log.state.skip(1);
 }
 
-/// Any entry, also nonsense.
+/// An arbitrary command, which may be invalid.
 fn command() -> impl Strategy<Value = Command> {
     let group = || (0..4u32).prop_map(GroupId);
     let node = || prop_oneof![Just(NodeId(1)), Just(NodeId(3)), Just(NodeId(9))];
@@ -438,8 +437,7 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 proptest! {
-    /// Whatever is applied: one lease for each group, an address in the hands of one node, and
-    /// epochs that only grow. Snapshots say it all.
+    /// Invariants: each group has one lease, no address is on two nodes, and epochs only grow.
     #[test]
     fn the_state_stays_whole(commands in proptest::collection::vec(command(), 1..60)) {
         let (mut log, b) = log();

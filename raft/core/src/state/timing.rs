@@ -1,5 +1,4 @@
-//! The timing of a cluster that has changed it. The [lease protocol](crate::lease) says why a change
-//! is safe.
+//! Changes of the cluster's timing. The [lease protocol](crate::lease) explains why they are safe.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,10 +11,10 @@ pub struct Retimed {
     pub timing: Timing,
     /// The log index of the change.
     pub index: u64,
-    /// An earlier timing with a longer ttl, by which a holder may still answer.
+    /// An earlier timing with a longer ttl, which a holder may still be using.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longer: Option<Timing>,
-    /// The leader keeps to the profile that the site bears.
+    /// The leader switches to the recommended profile automatically.
     pub auto: bool,
 }
 
@@ -23,11 +22,12 @@ pub struct Retimed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Choice {
-    /// An operator, who thereby ends automatic changes.
+    /// An operator chose the timing, which turns automatic changes off.
     Manual,
-    /// An operator, who leaves later changes to the leader.
+    /// An operator turned automatic changes on.
     Auto,
-    /// The leader. Without effect if an operator has ended automatic changes meanwhile.
+    /// The leader chose the timing from measurements. Refused if an operator has since turned
+    /// automatic changes off.
     Measured,
 }
 
@@ -38,7 +38,8 @@ impl State {
         self.retimed.map_or(first, |one| one.timing)
     }
 
-    /// The timing with the longest ttl that a holder may still use. The leader counts with it.
+    /// The timing with the longest ttl that a holder may still use. The leader expires leases by
+    /// this timing.
     #[must_use]
     pub fn longest_timing(&self, first: Timing) -> Timing {
         self.retimed.map_or(first, |one| one.longer.unwrap_or(one.timing))

@@ -6,14 +6,15 @@ use leasehold_model::{Epoch, GroupId, Instance, NodeId, Unit, Vip, Zoned};
 
 use super::{Lease, Member, State};
 
-/// What one lease lets one node answer for.
+/// An instance that a node holds, with the VIPs that the node may answer for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held<'a> {
     pub group: GroupId,
     pub epoch: Epoch,
     pub name: &'a str,
     pub instance: &'a Instance,
-    /// The instance's VIPs, less those that an old holder elsewhere may still answer for.
+    /// The instance's VIPs, except those that a previous holder on another node may still answer
+    /// for.
     pub vips: Vec<&'a Vip>,
     pub handover: Option<NodeId>,
 }
@@ -26,7 +27,8 @@ pub struct Elsewhere {
 }
 
 impl Elsewhere {
-    /// Whether `instance` must not answer for `vip` yet. A VIP that was and is shared never waits.
+    /// Whether `instance` must not answer for `vip` yet. A VIP that moves from one share to another
+    /// never waits.
     #[must_use]
     pub fn holds_back(&self, instance: &Instance, vip: &Vip) -> bool {
         let vip = instance.zoned(vip);
@@ -38,7 +40,7 @@ impl Elsewhere {
 }
 
 impl State {
-    /// The group, instance and lease of every instance in `groups`, by name.
+    /// The name, group, instance and lease of every instance in `groups`, sorted by name.
     pub fn instances(&self) -> impl Iterator<Item = (&str, GroupId, &Instance, &Lease)> {
         // Both maps are sorted by name, so one walk pairs them.
         let mut groups = self.groups.iter().peekable();
@@ -49,7 +51,8 @@ impl State {
         })
     }
 
-    /// What each lease covers, with its group and lease. The shares of an instance come in a row.
+    /// The instances that each lease covers, with the group and the lease. The shares of one
+    /// instance are consecutive.
     pub fn units(&self) -> impl Iterator<Item = (Unit<'_>, GroupId, &Lease)> {
         let exclusive = self.config.units().into_iter().filter_map(|unit| {
             let group = *self.groups.get(unit.members.first()?.0)?;
@@ -60,7 +63,7 @@ impl State {
         }))
     }
 
-    /// As [`instances`](Self::instances), for the shares that are not in `groups`.
+    /// Like [`instances`](Self::instances), but for the shares that are not in `groups`.
     pub fn shared(&self) -> impl Iterator<Item = (&str, GroupId, &Instance, &Lease)> {
         let apart = self.shares.iter().filter(|(name, _)| !self.groups.contains_key(*name));
         apart.flat_map(move |(name, shares)| {
@@ -71,14 +74,14 @@ impl State {
         })
     }
 
-    /// The group of the instance or sync group of this name; of a shared instance, the first.
+    /// The group of the named instance or sync group. For a shared instance, its first share.
     #[must_use]
     pub fn group_named(&self, name: &str) -> Option<GroupId> {
         let of_group = || self.units().find(|(unit, ..)| unit.name == name).map(|one| one.1);
         self.groups.get(name).copied().or_else(of_group)
     }
 
-    /// What `node` may hold, as far as the log tells.
+    /// The instances that the log has granted to `node`.
     #[must_use]
     pub fn held_by(&self, node: NodeId) -> Vec<Held<'_>> {
         let all = self.instances().chain(self.shared());
@@ -103,7 +106,7 @@ impl State {
         Elsewhere { exclusive: vips(false), shared: vips(true) }
     }
 
-    /// Whether `node` is the holder of exactly this epoch, and a member.
+    /// Whether `node` is a member and holds `group` in exactly this epoch.
     #[must_use]
     pub fn is_held(&self, group: GroupId, epoch: Epoch, node: NodeId) -> bool {
         let current = self.leases.get(&group);

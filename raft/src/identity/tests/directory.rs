@@ -1,11 +1,11 @@
-//! The data directory refuses what is not a whole node, and says why.
+//! Tests that an incomplete or damaged data directory is refused with a reason.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-/// From a file's content to a damaged one.
+/// Turns a file's content into damaged content.
 type Damage<'a> = Box<dyn Fn(&str) -> String + 'a>;
 
 fn mode(path: &Path) -> u32 {
@@ -126,7 +126,7 @@ fn a_place_that_cannot_be_written_is_named() {
     fs::write(&file, "").unwrap();
     let error = found(&file.join("d"), "ds1", "192.0.2.1:7400", json!(null)).unwrap_err();
     assert!(error.to_string().contains("file/d"), "{error}");
-    // Nobody, root included, makes a directory here.
+    // Not even root can create a directory in /proc.
     let error = found(Path::new("/proc/leasehold"), "ds1", "192.0.2.1:7400", json!(null));
     assert!(error.unwrap_err().to_string().starts_with("cannot create /proc/leasehold: "));
 }

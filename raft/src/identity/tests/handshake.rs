@@ -1,4 +1,4 @@
-//! Real TLS and gRPC over loopback: who gets through to what.
+//! Tests of authentication, with real TLS and gRPC over loopback.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::*;
 
-/// Answers anything, and remembers who asked.
+/// A `Lease` service that accepts every renewal and records its caller.
 #[derive(Clone, Default)]
 struct Service {
     callers: Arc<Mutex<Vec<Caller>>>,
@@ -78,7 +78,8 @@ struct Node {
     removed: Arc<AtomicU64>,
 }
 
-/// Node 1 of a new cluster, served on loopback: `Lease` behind a gate, `Admission` in the open.
+/// Serves node 1 of a new cluster on loopback. `Lease` requires authentication; `Admission` does
+/// not.
 async fn serve(only_nodes: bool) -> Node {
     let temp = tempfile::tempdir().unwrap();
     let identity = found_in(&temp.path().join("1")).directory.identity();
@@ -116,7 +117,7 @@ async fn renew(channel: Channel) -> Result<(), Status> {
     LeaseClient::new(channel).renew(RenewRequest::default()).await.map(|_| ())
 }
 
-/// The whole chain of causes, as a log would have it.
+/// Connects, expects a failure, and returns the error with its whole chain of causes.
 async fn refused(endpoint: Endpoint) -> String {
     let mut text = String::new();
     let error = endpoint.connect().await.expect_err("the handshake should fail");
@@ -162,21 +163,22 @@ async fn two_clusters_never_speak() {
     let there = node.identity.endpoint(NodeId(1), &stranger.address()).unwrap();
     assert!(refused(there).await.contains("certificate"));
 
-    // Even one that would trust the server: the server does not trust it.
+    // A client from another cluster is refused even if it trusts the server's CA.
     let forged = ClientCertificate {
         ca_pem: node.identity.ca_pem.clone(),
         certificate_pem: stranger.identity.certificate_pem.clone(),
         key_pem: stranger.identity.key_pem.clone(),
     };
     let endpoint = forged.endpoint(&node.address()).unwrap();
-    // TLS 1.3 tells a client of its refusal only after the client's part is done.
+    // In TLS 1.3, a client learns of the refusal only after its side of the handshake is complete.
     if let Ok(channel) = endpoint.connect().await {
         assert!(renew(channel).await.is_err());
     }
     assert!(node.callers.lock().unwrap().is_empty());
 }
 
-/// As after a recovery that kept the CA: TLS is content, the gate is not.
+/// After a recovery that kept the CA, the TLS handshake succeeds, but the interceptor must refuse
+/// the caller.
 #[tokio::test]
 async fn the_same_ca_under_another_name_is_another_cluster() {
     let node = serve(false).await;
@@ -214,7 +216,8 @@ async fn a_token_of_another_cluster_stops_at_the_handshake() {
     assert!(why.contains("it shows another CA"), "{why}");
 }
 
-/// Somebody in between who shows the right CA, which is no secret, under a certificate of his own.
+/// An impostor can present the real CA's certificate, which is public, together with its own leaf
+/// certificate.
 #[tokio::test]
 async fn showing_the_right_ca_is_not_enough() {
     let right = serve(true).await.identity;

@@ -1,4 +1,5 @@
-//! A join gives what the role needs, and believes nothing that the token does not vouch for.
+//! Tests that a joining node gets the credentials for its role, and verifies them against its
+//! token.
 
 use super::*;
 
@@ -6,7 +7,7 @@ type Spoil<'a> = &'a dyn Fn(&mut JoinResponse);
 
 fn secrets(identity: &Identity) -> Vec<String> {
     let pems = [Some(identity.key_pem.clone()), identity.authority().ok().map(Authority::key_pem)];
-    // The second line of a key's PEM is the key.
+    // The second line of the PEM text is the first line of key material.
     pems.iter().flatten().map(|pem| pem.lines().nth(1).unwrap().to_owned()).collect()
 }
 
@@ -84,7 +85,7 @@ fn a_request_gives_its_key_and_none_of_its_names() {
     assert!(SigningRequest::parse(der.der()).is_err(), "another curve");
 }
 
-/// Builds with a later rcgen founded clusters and asked to join with such keys.
+/// Builds with a later rcgen used P-384 keys, both to found clusters and to join them.
 #[test]
 fn keys_on_the_curve_of_later_builds_are_as_good() {
     let p384 = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();

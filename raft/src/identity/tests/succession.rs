@@ -1,10 +1,10 @@
-//! Another CA takes over, member by member.
+//! Tests of replacing the CA one member at a time.
 
 use std::fs;
 
 use super::*;
 
-/// Whether each lets the other in: it believes the certificate that the other shows.
+/// Whether the two nodes trust each other's certificates.
 fn meet(one: &Directory, other: &Directory) -> bool {
     let believes = |this: &Identity, that: &Identity| {
         let key = rcgen::KeyPair::from_pem(&that.key_pem).unwrap();
@@ -55,7 +55,7 @@ fn members_meet_in_the_midst_of_every_step() {
     assert!(why.unwrap_err().contains("not signed"), "the old CA counts no more");
 }
 
-/// As an editor on Windows saves it, or a form field without its last line end.
+/// The file has CRLF line endings and no final newline, as after a Windows editor or a web form.
 #[test]
 fn a_file_with_other_line_ends_is_as_good() {
     let temp = tempfile::tempdir().unwrap();
@@ -71,7 +71,7 @@ fn a_file_with_other_line_ends_is_as_good() {
     founder.adopt_successor(&file).unwrap();
 }
 
-/// The new key is written, and the power fails before the certificate is.
+/// Simulates a power failure after the new CA key is written but before the new certificate is.
 #[test]
 fn an_adoption_that_was_interrupted_can_be_taken_again() {
     let temp = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! A cluster to test on.
+//! The test cluster.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -25,7 +25,7 @@ use crate::network::server_builder;
 use crate::node::{RaftNode, RaftSettings};
 use crate::types::Peer;
 
-/// Far beyond what anything takes here.
+/// A timeout that is much longer than any step of these tests.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct Node {
@@ -36,7 +36,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Ends the node at once, as a crash does: nothing is said to anyone.
+    /// Stops the node abruptly, as in a crash, without notifying its peers.
     pub(super) fn kill(self) -> Disk {
         self.server.abort();
         self.raft.inner.end_tasks();
@@ -101,7 +101,7 @@ impl Cluster {
         &self.nodes[&NodeId(id)].raft
     }
 
-    /// The node that most recently came to lead.
+    /// The leader with the highest term.
     pub(super) fn leader(&self) -> &RaftNode {
         self.nodes
             .values()
@@ -115,7 +115,7 @@ impl Cluster {
         self.nodes.remove(&NodeId(id)).unwrap().kill()
     }
 
-    /// Waits until one of the nodes other than `not` leads, and names it.
+    /// Waits until a node other than `not` leads, and returns its id.
     pub(super) async fn led_by_another(&self, not: u64) -> NodeId {
         let waits = self.nodes.iter().filter(|(id, _)| id.0 != not).map(|(id, node)| {
             let mut leadership = node.raft.leadership();
@@ -153,7 +153,7 @@ pub(super) fn is_done(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Done)
 }
 
-/// What a daemon answers on behalf of its group.
+/// The part of the daemon's `Lease` service that the Raft node depends on.
 struct Answers(RaftNode);
 
 #[tonic::async_trait]

@@ -1,4 +1,4 @@
-//! Who leads, who may say so, and how leadership moves.
+//! Tests of elections, leadership confirmation and leadership transfer.
 
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ async fn a_dead_leader_is_replaced_within_the_detection_time() {
     cluster.kill(1);
     let start = Instant::now();
     let next = cluster.led_by_another(1).await;
-    // Twice the longest election timeout, and what two rounds of votes take on a busy machine.
+    // Allows twice the longest election timeout, plus two rounds of voting on a busy machine.
     assert!(start.elapsed() < Duration::from_secs(3), "took {:?}", start.elapsed());
     let proposed = within(cluster.raft(next.0).propose(token(1))).await.unwrap();
     cluster.applied(proposed.index).await;
@@ -52,8 +52,8 @@ async fn a_restarted_node_takes_its_place_again() {
     let next = cluster.led_by_another(1).await;
     within(cluster.raft(next.0).propose(token(1))).await.unwrap();
     cluster.start(1, disk).await;
-    // It is still known by its old address; the others cannot reach it, but it can vote for
-    // nobody and answers for itself.
+    // The node restarted on a new port, so its peers cannot reach it. It must not resume its old
+    // leadership.
     assert!(!cluster.raft(1).leadership().borrow().is_leader);
 }
 
@@ -110,7 +110,7 @@ async fn one_that_stands_for_election_leads_at_once() {
     within(cluster.raft(2).stand_for_election()).await.unwrap();
     let took = start.elapsed();
     assert!(cluster.raft(2).leadership().borrow().is_leader);
-    // No follower's timeout passed: those are 400 ms and more.
+    // Faster than any follower's election timeout, which is at least 400 ms.
     assert!(took < Duration::from_millis(400), "took {took:?}");
     within(cluster.raft(3).propose(token(2))).await.unwrap();
 }
@@ -161,7 +161,7 @@ async fn a_leader_with_a_stalled_disk_gives_up() {
     within(cluster.raft(1).confirm()).await.unwrap_err();
     within(cluster.raft(next.0).confirm()).await.unwrap();
     cluster.nodes[&NodeId(1)].disk.stall(false);
-    // Whatever it heard, the group goes on.
+    // Whatever the outcome of the stalled proposal, the cluster must keep working.
     let _ = within(proposal).await.unwrap();
     let proposed = within(cluster.raft(next.0).propose(token(2))).await.unwrap();
     cluster.applied(proposed.index).await;
@@ -185,10 +185,10 @@ async fn a_voter_tells_of_older_leaders_only_and_only_once_it_cannot_follow_them
     let term = cluster.raft(1).leadership().borrow().term;
     let vote =
         |term, node| serde_json::to_vec(&VoteOf::<TypeConfig>::new_committed(term, node)).unwrap();
-    // A leader of the future: this voter might still acknowledge the present one.
+    // A query for a future term is refused: this voter might still acknowledge the current leader.
     let early = cluster.raft(2).last_acknowledged(&vote(term + 1, 3)).unwrap_err();
     assert_eq!(early, LastAcknowledgedError::NotYet { asked: term + 1 });
-    // The present leader hears of leaders before it: there were none, so of the start.
+    // The current leader had no predecessor, so the voter reports the time since its own start.
     let old = cluster.raft(2).last_acknowledged(&vote(term, 1)).unwrap();
     within(cluster.raft(1).confirm()).await.unwrap();
     assert!(cluster.raft(2).last_acknowledged(&vote(term, 1)).unwrap() >= old);
@@ -196,18 +196,19 @@ async fn a_voter_tells_of_older_leaders_only_and_only_once_it_cannot_follow_them
     let before = Instant::now();
     within(cluster.raft(1).confirm()).await.unwrap();
     within(cluster.raft(1).transfer_leadership(NodeId(3))).await.unwrap();
-    // Others may hear of it before the task that tells this node itself has run.
+    // Node 1 may learn of the new leader before node 3 has published its own leadership.
     within(cluster.raft(3).leadership().wait_for(|one| one.is_leader)).await.unwrap();
     let asked = within(cluster.raft(3).ask_last_acknowledged()).await.unwrap();
     assert!(asked.is_enough());
     assert!(asked.answers.len() >= 2);
-    // Any quorum of answers holds one at least from after the last proof's beginning.
+    // Every quorum includes a voter that acknowledged node 1 after the last confirmation round
+    // began.
     let latest = asked.answers.iter().map(|one| one.ago).min().unwrap();
     assert!(latest <= before.elapsed());
     assert!(cluster.raft(2).last_acknowledged(b"nonsense").is_err());
 }
 
-/// A majority of the later voters, 3 and 4, need not have a voter of the earlier leader's quorum.
+/// Nodes 3 and 4, a majority of the later voters, need not intersect the earlier leader's quorum.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
     let mut cluster = Cluster::of(3).await;
@@ -232,7 +233,7 @@ async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
     assert!(!within(leader.ask_last_acknowledged()).await.unwrap().is_enough());
 }
 
-/// A lease that was over in the earlier term may have been renewed by the leader in between.
+/// A lease that had expired in the earlier term may since have been renewed by another leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_decision_of_an_earlier_term_is_refused_though_the_same_node_leads_again() {
     let cluster = Cluster::of(3).await;
@@ -256,7 +257,7 @@ async fn a_decision_of_an_earlier_term_is_refused_though_the_same_node_leads_aga
 async fn a_new_leader_does_not_send_large_entries_to_members_that_have_them() {
     let cluster = Cluster::of(3).await;
     for _ in 0..16 {
-        // Random, so that compression does not hide them.
+        // Random data, so that compression does not shrink the entries.
         let hash = (0..3000).map(|_| rand::random::<u64>().to_string()).collect();
         let role = leasehold_model::Role::Director;
         let large = Command::AddToken { hash, role, expires_unix_ms: u64::MAX };

@@ -1,4 +1,4 @@
-//! Links between nodes that can be cut: bytes then stay where they are, as on a real network.
+//! Links between test nodes. A link that is cut stalls without an error, as on a real network.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -38,7 +38,7 @@ impl Wires {
         }
     }
 
-    /// Cuts the connections that others open to `node`; its own go on.
+    /// Cuts the connections that other nodes open to `node`. Its outgoing connections keep working.
     pub(super) fn shut(&self, node: NodeId, others: impl IntoIterator<Item = NodeId>) {
         self.inner.lock().unwrap().cut.extend(others.into_iter().map(|other| (other, node)));
     }
@@ -64,7 +64,7 @@ impl Wires {
     }
 }
 
-/// The channels of one node over those links, without TLS.
+/// One node's channels over the test links, without TLS.
 #[derive(Debug)]
 pub(super) struct Plain {
     pub(super) me: NodeId,

@@ -1,4 +1,4 @@
-//! From learner to voter and out again.
+//! Tests of adding, promoting, demoting and removing members.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ async fn only_the_leader_changes_members_and_never_takes_itself_out() {
     assert_eq!(refused, MembershipError::Leads(NodeId(1)));
 }
 
-/// Commits so many entries at node 1 that a snapshot replaces the first ones. Returns the last index.
+/// Commits enough entries on node 1 for a snapshot to replace the first ones. Returns the last
+/// index.
 async fn outgrow_the_log(cluster: &Cluster) -> u64 {
     let mut last = 0;
     for batch in 0..50 {
@@ -70,7 +71,7 @@ async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
         }
     })
     .await;
-    // Sleeps for as long as several attempts take to fail.
+    // Long enough for several attempts to send the snapshot to fail.
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(!was_read());
     cluster.wires.heal();
@@ -81,7 +82,7 @@ async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
 async fn a_change_that_was_interrupted_can_be_finished() {
     let mut cluster = Cluster::of(3).await;
     cluster.join(4).await;
-    // The first of the change's two entries is appended, and nobody waits for it any more.
+    // Abort the promotion after the first of its two entries has been appended.
     let alone =
         |id| cluster.wires.isolate(NodeId(id), (1..=4).filter(|one| *one != id).map(NodeId));
     alone(2);
@@ -95,7 +96,7 @@ async fn a_change_that_was_interrupted_can_be_finished() {
     })
     .await;
     promoting.abort();
-    // Node 3 stays away: without node 1's longer log nobody else could be elected.
+    // Keep node 3 isolated, so that no node can be elected without the entry in node 1's log.
     cluster.wires.heal();
     alone(3);
     within(async {

@@ -1,5 +1,5 @@
-//! How long a change takes to be everywhere. Bounds are generous: the figures are for reading
-//! (`cargo test -p leasehold-raft speed -- --nocapture`).
+//! Measures replication latency. The asserted bound is generous; to see the figures, run `cargo
+//! test -p leasehold-raft speed -- --nocapture`.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The product's store, with its log on a disk in memory that outlives its node and can stall.
+//! The real store on a simulated in-memory disk, which survives a node's restart and can be
+//! stalled.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex};
@@ -46,7 +47,7 @@ impl Disk {
         self.directory.path().join("raft/snapshot").exists()
     }
 
-    /// Returns a function that says whether the snapshot was read since its last call.
+    /// Returns a function that reports whether the snapshot was read since its previous call.
     pub(super) fn watch_snapshot_reads(&self) -> impl Fn() -> bool + use<> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK).unwrap();
         inotify.add_watch(&self.directory.path().join("raft"), AddWatchFlags::IN_ACCESS).unwrap();

@@ -20,7 +20,7 @@ async fn retime(voters: u64) {
     within(first.propose(Command::Retime { from, to: Box::new(to), choice })).await.unwrap();
     within(async {
         while cluster.nodes.values().any(|node| node.raft.timing() != to) {
-            // Sleeps between looks: nothing announces a new engine.
+            // Poll, because there is no notification of a new engine.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
@@ -53,7 +53,7 @@ async fn a_learner_gets_heartbeats_while_the_only_voter_confirms_itself() {
     cluster.applied(within(leader.propose(token(1))).await.unwrap().index).await;
     let begun = Instant::now();
     within(async {
-        // Until a message that was sent over a second after the last entry is answered.
+        // Loop until the learner replies to a message sent more than a second after the last entry.
         while !leader.reaches(NodeId(2), begun.elapsed().saturating_sub(Duration::from_secs(1))) {
             leader.confirm().await.unwrap();
         }

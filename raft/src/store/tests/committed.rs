@@ -1,5 +1,5 @@
-//! How far the log is committed: written with the next write, or soon at idle, and never ahead of
-//! the entries that it names.
+//! Tests that the commit index is written with the next batch, or soon after when idle, and never
+//! before the entries that it covers.
 
 use std::io;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::store::mark::Mark;
 struct Batches(mpsc::Receiver<Vec<Op>>);
 
 impl Batches {
-    /// The entries of the next batch, and how far it says that the log is committed.
+    /// The entry indices and the commit index in the next batch.
     async fn next(&mut self) -> (Vec<u64>, Option<u64>) {
         let next = tokio::time::timeout(Duration::from_secs(20), self.0.recv()).await;
         let batch = next.expect("nothing is written").unwrap();
@@ -35,7 +35,8 @@ impl Batches {
     }
 }
 
-/// An empty log, and the writer, which does nothing before it is spawned.
+/// An empty log, its writer task, and the batches written. Nothing is written until the task is
+/// spawned.
 fn log(dir: &Path) -> (LogStore, impl Future<Output = ()> + Send + 'static, Batches) {
     let (mark, _) = Mark::open(dir).unwrap();
     let (told, batches) = mpsc::channel(16);

@@ -1,4 +1,4 @@
-//! A store that can't be trusted is refused, with what to do, and not changed.
+//! Tests that a damaged store is refused with a remedy, and left unchanged.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::store::mark::Mark;
 use crate::store::open::log_path;
 use crate::store::{RedbEngine, StoreError, exists, open_existing};
 
-/// Makes a store with 40 entries and a vote, and returns where its log is.
+/// Creates a store with 40 entries and a vote, and returns the path of its log.
 async fn fill(dir: &Path) -> PathBuf {
     let mut opened = open(dir).unwrap();
     opened.log.save_vote(&crate::Vote::new(4, 1)).await.unwrap();
@@ -32,7 +32,7 @@ fn refusal(dir: &Path) -> String {
     text
 }
 
-/// Writes to the log behind the store's back.
+/// Creates a store, applies `ops` directly to its engine, and returns the error from opening it.
 async fn tamper(dir: &Path, ops: &[Op]) -> String {
     let path = fill(dir).await;
     RedbEngine::open(&path).unwrap().write(ops).unwrap();
@@ -150,7 +150,7 @@ fn an_older_copy_of_the_log_is_told_from_the_newest() {
     in_a_directory(async |dir| {
         let path = fill(dir).await;
         let older = fs::read(&path).unwrap();
-        // Only the mark knows of this vote.
+        // After the older log is restored, only the mark shows that this vote was written.
         let mut opened = open(dir).unwrap();
         opened.log.save_vote(&crate::Vote::new(5, 1)).await.unwrap();
         drop(opened);
@@ -163,7 +163,7 @@ fn an_older_copy_of_the_log_is_told_from_the_newest() {
     });
 }
 
-/// Nobody may take such a directory for a new one: a member would vote twice in a term.
+/// Treating such a directory as new would let a member vote twice in a term.
 #[test]
 fn a_log_that_sled_wrote_is_refused_and_nothing_is_made_beside_it() {
     in_a_directory(async |dir| {
@@ -194,8 +194,8 @@ fn a_log_that_sled_wrote_is_refused_also_beside_one_of_redb() {
     });
 }
 
-/// Flips bits all over the engine's own file. Whatever is opened must be what was written: the
-/// damage hit nothing in use. Everything else must be refused, never shortened in silence.
+/// Flips bits throughout the redb file. Each copy must either be refused, or open with exactly the
+/// entries that were written. It must never open with entries missing.
 #[test]
 fn a_bit_flipped_anywhere_is_refused_or_harmless() {
     in_a_directory(async |dir| {

@@ -1,4 +1,4 @@
-//! A disk that fails: every promise after it is refused, and the operator is told why.
+//! Tests that after a disk failure every write is refused, with the reason.
 
 use std::io;
 
@@ -12,8 +12,7 @@ use crate::store::mark::Mark;
 #[tokio::test]
 async fn after_a_failed_write_nothing_is_promised_any_more() {
     let dir = tempfile::tempdir().unwrap();
-    // Room for so many batches. An engine whose write failed must not be asked again: the underflow
-    // would show it.
+    // The third batch fails. The engine must not be called after that: the counter would underflow.
     let mut room = 3_u32;
     let engine = Writing(move |_: &[Op]| {
         room -= 1;
@@ -37,7 +36,7 @@ async fn after_a_failed_write_nothing_is_promised_any_more() {
     assert_eq!(log.get_log_reader().await.read_vote().await.unwrap(), None);
 }
 
-/// A small filesystem, gone again at the end.
+/// A small tmpfs that is unmounted on drop.
 struct Tmpfs(tempfile::TempDir);
 
 impl Tmpfs {
@@ -60,7 +59,7 @@ impl Tmpfs {
 }
 
 impl Drop for Tmpfs {
-    /// Out of sight at once, also where a test that failed still has files of it open.
+    /// Unmounts lazily, which works even if a failed test still has files open.
     fn drop(&mut self) {
         umount2(self.0.path(), MntFlags::MNT_DETACH).expect("it was mounted");
     }
@@ -84,7 +83,7 @@ async fn a_full_disk_ends_in_an_error_that_says_so_and_loses_nothing() {
     let error = open(dir).err();
     let full = |error: &StoreError| matches!(error, StoreError::Io { .. });
     assert!(error.as_ref().is_none_or(full), "{error:?}");
-    // The operator makes room.
+    // The operator adds disk space.
     let more = Some("size=30m");
     mount(None::<&str>, dir, None::<&str>, MsFlags::MS_REMOUNT, more).unwrap();
     let mut opened = open(dir).unwrap();

@@ -1,7 +1,7 @@
 //! A store of the first release opens, and moves to format 3 with its first entry of that format.
 //!
-//! `tests/data/format-1.tar.gz` is the `raft` directory of a cluster of one that ran 0.1.0. It was
-//! given documents of 40, 41 and 42 virtual servers, and made a snapshot before the last.
+//! `tests/data/format-1.tar.gz` is the `raft` directory of a single-node cluster that ran 0.1.0.
+//! Documents with 40, 41 and 42 virtual servers were applied, with a snapshot before the last one.
 
 use leasehold_model::Config;
 use leasehold_raft_core::state::{CHANGES, Command, FIRST, Note, State};

@@ -1,4 +1,4 @@
-//! Tests of the store, on the engine that keeps it.
+//! Tests of the store on redb.
 
 mod committed;
 mod conformance;
@@ -20,7 +20,7 @@ use super::engine::{Engine, Meta, Op};
 use super::{EngineError, Opened, StoreError, open, open_existing, take_damage_behind_panic};
 use crate::{Entry, LogId, Proposal, TypeConfig};
 
-/// An engine that is only asked to write.
+/// A fake engine that passes each write to a closure, and reads as empty.
 pub(super) struct Writing<F>(pub(super) F);
 
 impl<F: FnMut(&[Op]) -> Result<(), EngineError> + Send> Engine for Writing<F> {
@@ -81,7 +81,7 @@ async fn append(opened: &mut Opened, entries: impl IntoIterator<Item = Entry>) {
     opened.log.blocking_append(entries).await.unwrap();
 }
 
-/// Applies these entries and makes a snapshot of what comes of it.
+/// Applies the entries and builds a snapshot of the resulting state.
 async fn snapshot(opened: &mut Opened, entries: impl IntoIterator<Item = Entry>) {
     use openraft::storage::RaftStateMachine;
     let entries: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();

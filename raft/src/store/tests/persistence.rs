@@ -1,4 +1,4 @@
-//! What was written is there after closing and opening.
+//! Tests that written data survives closing and reopening the store.
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
@@ -112,7 +112,7 @@ fn a_snapshot_is_what_a_restart_begins_from() {
         assert_eq!(opened.state_machine.applied_state().await.unwrap().0, Some(id(1, 2)));
         let current = opened.state_machine.get_current_snapshot().await.unwrap().unwrap();
 
-        // Another member installs it.
+        // Another member installs the snapshot.
         let other = tempfile::tempdir().unwrap();
         let mut follower = open(other.path()).unwrap();
         follower.state_machine.install_snapshot(&current.meta, current.snapshot).await.unwrap();

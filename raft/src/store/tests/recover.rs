@@ -1,4 +1,4 @@
-//! One member's store becomes that of a new cluster.
+//! Tests of building a new cluster's store from a survivor's store.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a start does about a log that may not be on the disk.
+//! Tests of opening a log that was not closed cleanly.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -34,7 +34,7 @@ fn a_log_is_written_anew_only_where_it_was_not_closed_in_good_order() {
 
         for said in [IN_USE, "no", "ye", "yes\nand more", ""] {
             fs::write(dir.join(NOTE), said).unwrap();
-            // As a renewal leaves it that was cut short itself.
+            // Simulate the leftover of an interrupted rewrite.
             fs::write(dir.join("raft/log.redb.new"), b"half of a log").unwrap();
             let file = file_of(dir);
             let mut opened = open(dir).unwrap();
@@ -57,7 +57,7 @@ fn a_copy_belongs_to_whom_the_log_belonged() {
         drop(open(dir).unwrap());
         let log = dir.join(LOG);
         fs::set_permissions(&log, fs::Permissions::from_mode(0o640)).unwrap();
-        // Root alone can give a file away.
+        // Only root can change a file's owner.
         let given = chown(&log, Some(1234), Some(1234)).is_ok();
         fs::remove_file(dir.join(NOTE)).unwrap();
         drop(open(dir).unwrap());
@@ -88,7 +88,7 @@ fn what_is_read_and_not_whole_takes_the_place_of_nothing() {
     });
 }
 
-/// An older log in its place is whole in itself: the mark alone tells.
+/// An older copy of the log is internally consistent, so only the mark reveals it.
 #[test]
 fn a_log_that_fell_back_takes_the_place_of_nothing() {
     in_a_directory(async |dir| {

@@ -1,4 +1,4 @@
-//! What a leader approves, and when it calls a lease over.
+//! Tests of which renewals a leader approves, and when it considers a lease expired.
 
 use std::collections::BTreeMap;
 
@@ -32,14 +32,14 @@ fn held(holder: NodeId, epoch: u64) -> State {
     state
 }
 
-/// Leads since 10 s. What earlier leaders approved is over at 11 030 ms.
+/// A grantor elected at 10 s. Leases approved by earlier leaders expire at 11 030 ms.
 fn leading() -> Grantor {
     let mut grantor = Grantor::new(timing());
     grantor.handle_elected(3, at(10_000));
     grantor
 }
 
-/// Takes A's renewal through a round; the answer's instant is `ms`.
+/// Approves a renewal from A at time `ms`, through a full confirmation round.
 fn approve(grantor: &mut Grantor, ms: u64) {
     grantor.handle_renew(ms, A, vec![lease(7)], at(ms));
     let Some(Confirm { round }) = grantor.poll_command() else { panic!("no round") };
@@ -82,7 +82,7 @@ fn an_earlier_term_of_its_own_counts_among_the_predecessors() {
     approve(&mut grantor, 12_000);
     grantor.handle_deposed(at(12_100));
     grantor.handle_elected(5, at(12_200));
-    // It acknowledged itself then; the voters it asks may not have.
+    // The node acknowledged itself in its earlier term, even if no voter that it asks did.
     grantor.handle_takeover_bound(5, at(9_000));
     assert_eq!(grantor.over_at(G, Epoch(7)), Some(at(13_030)));
 }
@@ -200,7 +200,7 @@ fn a_block_also_holds_for_the_round_under_way() {
     grantor.handle_renew(1, A, vec![lease(7)], at(12_000));
     drain(&mut grantor);
     grantor.block(G);
-    // Were its entry applied meanwhile, the state given here may still be the one before it.
+    // Even if the blocking entry has been applied, the state passed below may predate it.
     grantor.unblock(G);
     grantor.handle_confirm_result(1, true, &held(A, 7), at(12_001));
     assert_eq!(drain(&mut grantor), [Answer { request: 1, good: vec![] }]);
@@ -263,7 +263,7 @@ fn a_fresh_grant_has_the_time_of_a_lease_to_be_heard_of() {
     assert_eq!(grantor.over_at(G, Epoch(9)), Some(at(21_030)), "once");
 }
 
-/// A's group gave an address away in entry 20.
+/// Adds an address that left A's group in entry 20.
 fn retiring(state: &mut State) -> Retiring {
     let vip = Zoned::new("192.0.2.1".parse().unwrap(), "eth0");
     let one = Retiring { vip, group: G, epoch: Epoch(7), holder: A, index: 20, shared: false };

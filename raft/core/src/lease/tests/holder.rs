@@ -1,4 +1,4 @@
-//! What a holder does, and what it never does.
+//! Tests of when a holder renews, opens, closes and releases a lease.
 
 use leasehold_model::{BootNanos, Epoch};
 
@@ -26,7 +26,7 @@ fn release(epoch: u64) -> HolderCommand {
     Release { group: G, epoch: Epoch(epoch) }
 }
 
-/// Holds epoch 7, not confirmed; its first renewal was sent at 1000 ms.
+/// A holder that was granted epoch 7, and has sent its first renewal at 1000 ms without a reply.
 fn granted() -> Holder {
     let mut holder = Holder::new(timing(), at(0));
     holder.handle_programmed(7);
@@ -35,7 +35,7 @@ fn granted() -> Holder {
     holder
 }
 
-/// Holds epoch 7, open until 1980 ms.
+/// A holder of epoch 7, open until 1980 ms.
 fn opened() -> Holder {
     let mut holder = granted();
     holder.handle_confirmed(at(1000), &[lease(7)], at(1010));
@@ -59,11 +59,11 @@ fn a_lease_opens_only_once_the_kernel_follows_the_log_to_its_grant() {
     holder.handle_confirmed(at(1000), &[lease(7)], at(1010));
     assert_eq!(drain(&mut holder), []);
     assert_eq!(holder.poll_timeout(), Some((at(1150), HolderWake::Renew)));
-    // Asked again as soon as the kernel is there.
+    // The holder renews again as soon as the kernel reflects the grant.
     let soon = at(1020);
     holder.handle_programmed(7);
     assert!(holder.poll_timeout().is_some_and(|(due, _)| due <= soon));
-    // An earlier report that comes late takes nothing back.
+    // A late report of a lower index is ignored.
     holder.handle_programmed(5);
     holder.handle_timeout(soon);
     assert_eq!(drain(&mut holder), [renew(soon, &[7])]);
@@ -85,7 +85,7 @@ fn a_node_that_holds_nothing_renews_half_as_often() {
 fn a_grant_alone_opens_nothing_and_renews_at_once() {
     let mut holder = Holder::new(timing(), at(0));
     drain(&mut holder);
-    // The renewal of instant 0 is in flight still.
+    // The renewal sent at time 0 is still in flight.
     holder.handle_applied(&[lease(7)], at(1));
     assert_eq!(drain(&mut holder), [renew(at(1), &[7])]);
     assert_eq!(holder.leases().next().unwrap().open_until, None);
@@ -140,7 +140,7 @@ fn an_answer_to_what_was_never_asked_opens_nothing() {
     let mut holder = granted();
     holder.handle_confirmed(at(1001), &[lease(7)], at(1010));
     assert_eq!(drain(&mut holder), []);
-    // The renewal of instant 0 asked for no lease; the leader can't have approved one then.
+    // The renewal sent at time 0 requested no lease, so its reply cannot approve one.
     let mut holder = Holder::new(timing(), at(0));
     holder.handle_applied(&[lease(7)], at(10));
     drain(&mut holder);
@@ -172,7 +172,7 @@ fn a_failed_renewal_is_repeated_soon_but_not_at_once() {
     holder.handle_failed(at(1150), at(1151));
     assert_eq!(drain(&mut holder), []);
     assert_eq!(holder.poll_timeout(), Some((at(1201), HolderWake::Renew)));
-    // The lease itself is as good as before.
+    // The failed renewal does not change the deadline.
     assert_eq!(holder.leases().next().unwrap().open_until, Some(at(1980)));
 }
 
@@ -229,9 +229,9 @@ fn a_surrendered_lease_never_opens_again() {
     holder.handle_surrender(G, at(1160));
     holder.handle_surrender(G, at(1161));
     drain(&mut holder);
-    // The confirmation that was in flight.
+    // The reply to the renewal that was in flight arrives.
     holder.handle_confirmed(at(1150), &[lease(7)], at(1170));
-    // A state that still has it; one without it; and, out of order, one that has it again.
+    // Apply a state with the lease, then one without it, then a stale one that has it again.
     holder.handle_applied(&[lease(7)], at(1180));
     holder.handle_applied(&[], at(1190));
     holder.handle_applied(&[lease(7)], at(1195));
@@ -263,7 +263,7 @@ fn a_clock_jump_closes_first_forgets_answers_and_renews_second() {
     holder.handle_timeout(at(1150));
     holder.handle_timeout(at(1300));
     holder.handle_clock_jump(at(1400));
-    // The renewals that were not sent yet are not sent any more.
+    // Renewals that were queued before the clock jump are dropped.
     assert_eq!(drain(&mut holder), [close(7, Closed::ClockJump), renew(at(1400), &[7])]);
     holder.handle_confirmed(at(1300), &[lease(7)], at(1410));
     assert_eq!(drain(&mut holder), []);
@@ -292,7 +292,7 @@ fn renewals_in_flight_are_bounded_and_the_oldest_is_forgotten() {
 }
 
 #[expect(clippy::too_many_lines, reason = "it is one table")]
-/// Every event in every phase: the phase after it, and what is said about the lease itself.
+/// Checks every event in every phase: the resulting phase, and the commands other than `Renew`.
 #[test]
 fn the_table() {
     type Event = (&'static str, fn(&mut Holder));

@@ -1,5 +1,5 @@
-//! The protocol's sentences, one test each. `jepsen/model/src` and `jepsen/sim` put the whole
-//! protocol through faults.
+//! One test for each rule of the lease protocol. `jepsen/model/src` and `jepsen/sim` test the whole
+//! protocol under faults.
 
 mod grantor;
 mod holder;
@@ -21,7 +21,7 @@ pub(super) fn timing() -> Timing {
     Timing::profile(Profile::Relaxed)
 }
 
-/// An instant, in milliseconds.
+/// The time `ms` milliseconds after boot.
 pub(super) fn at(ms: u64) -> BootNanos {
     BootNanos(0).after(Duration::from_millis(ms))
 }

@@ -1,4 +1,4 @@
-//! What a new leader infers, and what it must not.
+//! Tests of how a new leader bounds the approvals of earlier leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,7 +49,7 @@ fn while_membership_changes_both_voter_sets_must_answer() {
 
 #[test]
 fn a_voter_whose_clock_runs_fast_does_not_shorten_the_wait() {
-    // It says 1010 ms; by a clock that is 1 % slower only 1000 ms went by.
+    // The voter reports 1010 ms. On a clock that is 1 % slower, only 1000 ms have passed.
     let heard = answers(&[(A, 1010, 9000)]);
     assert_eq!(takeover(&timing(), &[set(&[A])], &heard), Some(at(8000)));
 }
@@ -69,7 +69,8 @@ fn only_leaders_before_the_one_that_asks_count() {
     let ms = Duration::from_millis;
     assert_eq!(acks.ago(&7, at(400)), ms(300));
     assert_eq!(acks.ago(&8, at(400)), ms(100));
-    // Raft doesn't acknowledge an older leader after a newer one. Were it to, it would count.
+    // Raft never acknowledges an older leader after a newer one, but the record would count that
+    // too.
     acks.handle_acknowledged(&5, at(350));
     assert_eq!(acks.ago(&7, at(400)), ms(50));
 }

@@ -1,4 +1,4 @@
-//! The settings' rules.
+//! Tests of timing validation and deadline arithmetic.
 
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ fn settings_survive_json_and_absurd_ones_do_not_overflow() {
 fn the_holder_stops_before_the_grantor_counts_it_over_at_any_drift() {
     let timing = timing();
     assert_eq!(timing.holder_deadline(at(5000)), at(5980));
-    // 1000 ms and 1 % and the margin of 20 ms.
+    // The ttl of 1000 ms, plus 1 % drift, plus the margin of 20 ms.
     assert_eq!(timing.grantor_over(at(5000)), at(6030));
     assert_eq!(timing.stretched(Duration::from_nanos(1)), Duration::from_nanos(2));
     assert_eq!(timing.shrunk(Duration::from_nanos(1)), Duration::ZERO);

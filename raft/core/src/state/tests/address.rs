@@ -1,4 +1,4 @@
-//! A member that is reached at another address.
+//! Tests of changing a member's address.
 
 use super::*;
 

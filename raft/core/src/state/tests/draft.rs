@@ -1,4 +1,4 @@
-//! Revisions that come as their changes.
+//! Tests of revisions that are logged as changes.
 
 use leasehold_model::{Protocol, RealServer, Service, VirtualServer};
 
@@ -83,7 +83,7 @@ fn the_noted_length_is_that_of_the_whole_document() {
 #[test]
 fn small_changes_of_a_large_document_are_all_kept_and_cost_a_snapshot_little() {
     let (mut log, _) = log();
-    // A hundred whole copies would be more than the history takes.
+    // A hundred whole copies of this document would exceed the history's size limit.
     log.send(None, &log.parts(&document(0..2000)));
     for nth in 0..150 {
         let mut next = Config::clone(&log.state.config);

@@ -1,4 +1,4 @@
-//! Members of several versions in one cluster.
+//! Tests of clusters whose members run different versions.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn what_a_member_can_t_read_is_not_proposed() {
     assert_eq!(log.state.not_understood(&start(A, 2, FORMAT)), None);
     log.apply(start(b, 2, FORMAT));
     assert_eq!((refused(&log), log.state.format_read()), (None, FORMAT));
-    // It went back to the earlier version.
+    // The member is downgraded to the earlier version.
     log.apply(start(b, 3, FIRST));
     assert!(refused(&log).is_some());
 }
@@ -56,7 +56,7 @@ fn changes_of_leases_in_one_entry_are_judged_one_by_one() {
     assert_eq!((log.holder(WEB), log.holder(MAIL)), ((Some(A), epoch), (Some(b), epoch)));
 }
 
-/// As after an upgrade node by node: the first release left the format out of the log.
+/// This happens in a rolling upgrade, because the first release omits the format from the log.
 #[test]
 fn what_a_member_reads_can_be_said_again_and_ends_no_lease() {
     let (mut log, _) = log();

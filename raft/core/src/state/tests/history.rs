@@ -1,4 +1,4 @@
-//! What is kept of the past, and for how long.
+//! Tests of which revisions the history keeps.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ fn note(bytes: u64) -> Option<Note> {
     Some(Note { author: "uid 0 (root)".to_owned(), message: "more".to_owned(), bytes })
 }
 
-/// A document like no other of another number.
+/// A document that is different for each `number`.
 fn document(number: usize) -> Config {
     config(&[(&format!("i{number}"), &["192.0.2.1"])])
 }
@@ -33,7 +33,7 @@ impl Log {
     }
 }
 
-/// As far as a cluster without a configuration.
+/// A newly founded cluster without a configuration.
 fn empty() -> Log {
     let mut log = Log { state: State::default(), index: 0 };
     let found = Command::Found {
@@ -56,7 +56,7 @@ fn every_change_has_its_author_its_time_and_its_message() {
     let past = log.state.revised(one).unwrap();
     assert_eq!((past.origin, &**past.config), (Some(&origin), &document(1)));
     assert_eq!(log.state.revised(two).unwrap(), log.state.in_force());
-    // The same once more is no change.
+    // Applying the same document again creates no revision.
     let again = Command::Apply { config: Arc::new(document(2)), if_revision: None, note: note(99) };
     assert_eq!(log.apply(again), Outcome::Applied { revision: two, changed: false });
     assert_eq!(log.state.in_force().origin.map(|one| one.note.bytes), Some(20));
@@ -142,7 +142,7 @@ fn a_recovered_cluster_still_has_them_all() {
     assert_eq!(recovered.in_force(), log.state.in_force());
 }
 
-/// The forms that logs and snapshots on disk have. They must be read for ever.
+/// Pins the on-disk format of entries and snapshots, which every later version must read.
 #[test]
 fn entries_and_snapshots_are_written_as_they_always_were() {
     let before =
@@ -170,7 +170,7 @@ fn entries_and_snapshots_are_written_as_they_always_were() {
     assert_eq!(serde_json::from_str::<State>(&snapshot).unwrap(), log.state);
 }
 
-/// The document that was in force when the first change was noted can be put back.
+/// The document that was current before the first change with a note can be restored.
 #[test]
 fn the_last_document_from_before_there_were_notes_is_kept() {
     let mut log = empty();
@@ -185,8 +185,8 @@ fn the_last_document_from_before_there_were_notes_is_kept() {
     assert_eq!((past.origin, &**past.config), (None, &document(2)));
 }
 
-/// Where members of a version that notes nothing make changes among others, as they may during an
-/// upgrade: what nobody counted must not grow beyond bounds.
+/// During an upgrade, older members may make changes without notes. The sizes of those documents
+/// are unknown, so their number must be bounded.
 #[test]
 fn of_documents_that_nobody_counted_one_is_kept() {
     let mut log = empty();
@@ -201,9 +201,9 @@ fn of_documents_that_nobody_counted_one_is_kept() {
 }
 
 proptest! {
-    /// Whatever the documents' sizes, and whoever noted them: a member that came by a snapshot at
-    /// any instant has the same past as one that applied every entry, also where the snapshot is
-    /// of a version that had none.
+    /// A member restored from a snapshot at any point has the same history as a member that applied
+    /// every entry. This holds for any document sizes, with or without notes, and for a snapshot
+    /// from a version without a history.
     #[test]
     fn every_member_keeps_the_same(
         before in 0..4usize,

@@ -1,4 +1,4 @@
-//! The events that follow from log entries, and those that members add.
+//! Tests of the events that are derived from log entries or recorded by members.
 
 use super::*;
 use crate::state::{Account, Act, EVENTS_KEPT, Event, Move, News, State, What};

@@ -1,4 +1,4 @@
-//! What operators say of real servers, and how it is written.
+//! Tests of operators' overrides of real servers, and of their stored format.
 
 use std::sync::Arc;
 
@@ -41,7 +41,8 @@ impl Log {
 
 const REAL: [&str; 2] = ["10.0.0.8:80", "10.0.0.9:80"];
 
-/// Two virtual servers with the same two real servers, one of them said to drain in the first.
+/// Two virtual servers with the same two real servers. One real server is drained in the first
+/// virtual server.
 fn drained() -> (Log, VirtualServer, RealName) {
     let (mut log, _) = log();
     let (web, mark) = (web(&REAL), Service::Fwmark(Fwmark { mark: 7, family: Family::Inet }));
@@ -120,7 +121,7 @@ fn a_recovered_cluster_still_has_them() {
     assert_eq!(recovered.overrides, log.state.overrides);
 }
 
-/// The forms that logs and snapshots on disk have. They must be read for ever.
+/// Pins the on-disk format of entries and snapshots, which every later version must read.
 #[test]
 fn entries_and_snapshots_are_written_as_they_always_were() {
     let (log, _, nine) = drained();
@@ -144,7 +145,7 @@ fn entries_and_snapshots_are_written_as_they_always_were() {
     assert_eq!(serde_json::from_str::<State>(&snapshot).unwrap(), log.state);
 }
 
-/// As it was written before checks had more settings than these.
+/// The JSON is a health check as an earlier version wrote it, with fewer settings.
 #[test]
 fn a_check_of_an_earlier_version_is_read_and_written_alike() {
     let written = r#"{"kind":{"http":{"urls":[{"path":"/","status_code":[[200,200]]}]}},"delay_loop_ms":6000,"connect_timeout_ms":3000,"retry":3,"delay_before_retry_ms":3000}"#;

@@ -1,4 +1,4 @@
-//! Shared instances: a lease for each director, and the way from and to one holder.
+//! Tests of shared instances, and of switching an instance between shared and exclusive.
 
 use super::*;
 use crate::state::Note;
@@ -24,7 +24,7 @@ impl Log {
     }
 }
 
-/// Both directors serve.
+/// A shared instance that both directors serve.
 fn sharing() -> (Log, NodeId) {
     let (mut log, b) = log();
     log.set(web(true));

@@ -1,4 +1,4 @@
-//! Changes of the timing.
+//! Tests of timing changes.
 
 use super::super::Choice;
 use super::{Command, Log, Outcome, State};
@@ -9,13 +9,13 @@ fn log() -> Log {
     Log { state: State::default(), index: 0 }
 }
 
-/// In a cluster that was founded with `relaxed`.
+/// A command that changes the timing of a cluster founded with the `relaxed` profile.
 fn retime(to: Profile, choice: Choice) -> Command {
     let [from, to] = [Relaxed, to].map(|profile| Box::new(Timing::profile(profile)));
     Command::Retime { from, to, choice }
 }
 
-/// The profiles of holders and of the leader.
+/// The profile that holders use, and the profile by which the leader expires leases.
 fn profiles(log: &Log) -> [Profile; 2] {
     let first = Timing::profile(Relaxed);
     [log.state.timing(first), log.state.longest_timing(first)].map(|one| one.name().unwrap())

@@ -1,4 +1,4 @@
-//! One address on several links, each in an instance of its own.
+//! Tests of one address that is used on several links, by a separate instance on each.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn one_link_loses_its_address_and_the_other_keeps_it() {
     assert_eq!(log.vips(b), [ROUTER]);
 }
 
-/// Its leader names what retired without the link, and so do its snapshots.
+/// The first release omits the zone from `Retired` entries and from snapshots.
 #[test]
 fn an_address_of_a_link_retires_by_the_word_of_the_first_release() {
     let (mut log, b) = log();
