@@ -1,5 +1,6 @@
-//! The content and addressing of an instance's VRRP adverts at one director, from the configuration
-//! and this machine's addresses. Used by the vrrp thread, and by the guard for its last advert.
+//! The content and addressing of an instance's VRRP adverts on this director, built from the
+//! configuration and this machine's addresses. Used by the vrrp thread, and by the guard for its
+//! final advert.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,8 +17,8 @@ use leasehold_model::{
 use leasehold_node_core::placement;
 use serde::{Deserialize, Serialize};
 
-/// The priority that a spare director advertises. It can't use 0, which means that the master has
-/// stopped (RFC 9568, 5.2.4).
+/// The lowest priority that a director advertises, even if it is a spare. Priority 0 is reserved:
+/// it means that the master has stopped (RFC 9568, 5.2.4).
 const LOWEST: u8 = 1;
 
 /// How many IPv6 addresses fit into 1500 bytes, after the IPv6 and VRRP headers.
@@ -33,7 +34,7 @@ pub(crate) struct Spoken {
     /// The multicast group; absent with `unicast_peer`.
     pub(crate) group: Option<IpAddr>,
     pub(crate) source: Option<IpAddr>,
-    /// The group, or each peer that is not this director.
+    /// The destinations: the multicast group, or each unicast peer except this director.
     pub(crate) to: Vec<IpAddr>,
     pub(crate) manner: Manner,
     vrid: u8,
@@ -44,9 +45,9 @@ pub(crate) struct Spoken {
     priority: u8,
     peers: BTreeSet<IpAddr>,
     policy: ForeignMaster,
-    /// The interface was up when the source was looked for.
+    /// Whether the interface was up when the source address was chosen.
     up: bool,
-    /// Without neighbours on the interface, adverts are neither sent nor heard.
+    /// Whether the interface can have neighbours. If not, adverts are neither sent nor received.
     has_neighbours: bool,
 }
 
@@ -75,8 +76,10 @@ impl Sources {
 }
 
 impl Spoken {
-    /// The adverts of `director`, whose tracking adds `delta` to its priority. `known` is the
-    /// previous value: its source is kept unless that became a VIP or the interface changed.
+    /// Builds the advert parameters of `director`. Tracking adds `delta` to its priority.
+    ///
+    /// `known` holds the previous parameters. Their source address is kept, unless it has become a
+    /// VIP or the interface has changed.
     pub(crate) fn new(
         global: &Global,
         instance: &Instance,
@@ -140,17 +143,18 @@ impl Spoken {
         }
     }
 
-    /// Whether adverts wait for the interface to get an address.
+    /// Whether adverts can't be sent because the interface has no source address yet.
     pub(crate) fn lacks_source(&self) -> bool {
         self.has_neighbours && self.source.is_none()
     }
 
-    /// Whether one of these addresses is the instance's.
+    /// Whether the instance advertises any of `addresses`.
     pub(crate) fn has_any(&self, addresses: &BTreeSet<IpAddr>) -> bool {
         self.addresses.iter().any(|one| addresses.contains(one))
     }
 
-    /// `heard` is the highest authentication sequence number so far.
+    /// The settings for the VRRP state machine. `heard` is the highest authentication sequence
+    /// number so far.
     pub(crate) fn settings(&self, heard: u32) -> Settings {
         let audience = match self.group {
             Some(group) => Audience::Group(group),
@@ -172,7 +176,8 @@ impl Spoken {
         }
     }
 
-    /// An advert needs a listener and, in VRRPv3, at least one address (RFC 9568, 5.2.5).
+    /// Whether no adverts are sent: the interface has no neighbours, or a VRRPv3 advert would have
+    /// no address (RFC 9568, 5.2.5).
     pub(crate) fn is_silent(&self) -> bool {
         !self.has_neighbours || (self.version == VrrpVersion::V3 && self.addresses.is_empty())
     }
@@ -188,7 +193,7 @@ impl Spoken {
         }
     }
 
-    /// What the guard needs to say that this director has stopped.
+    /// The data that the guard needs to send an advert of priority 0 if the daemon dies.
     pub(crate) fn farewell(&self, sequence: u32) -> Option<Farewell> {
         Some(Farewell {
             interface: self.leaves_by.clone(),
@@ -227,7 +232,7 @@ pub(crate) struct Farewell {
 }
 
 impl Farewell {
-    /// The same but for the sequence number.
+    /// Whether both are equal, ignoring the sequence number.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let sequence = self.sequence;
         *self == Self { sequence, ..other.clone() }
@@ -236,7 +241,7 @@ impl Farewell {
     pub(crate) fn advert(&self, unix_seconds: u64) -> Advert {
         let mut sequence = wire::Sequence::default();
         sequence.hear(self.sequence);
-        // One above what may have been sent in this second.
+        // Use a sequence number above any that the daemon may have sent in this second.
         let next = sequence.next(unix_seconds.saturating_add(1)).unwrap_or(u32::MAX);
         Advert {
             version: self.version,
@@ -254,7 +259,7 @@ impl Farewell {
     }
 }
 
-/// The addresses that an advert names.
+/// The addresses that an advert lists.
 ///
 /// RFC 9568, 5.2.9: "For IPv6, the first address MUST be the IPv6 link-local address associated
 /// with the Virtual Router." The list is cut because keepalived reads only one MTU of an advert.

@@ -1,6 +1,7 @@
-//! The handover thread: sends the connections of the groups that this director gives up.
+//! The handover thread: when this director gives up a group, sends the group's IPVS connections to
+//! the other directors.
 //!
-//! The VIPs are silent meanwhile, so it does not queue behind the services thread.
+//! The VIPs are down during a handover, so this work must not queue behind the services thread.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Removes what an earlier start of this node left in the kernel.
 //!
-//! This runs before the log, or a service manager, learns that this node answers for no VIP. That
-//! must then be true, whether or not the earlier start used the BPF fence.
+//! This cleanup runs before the node reports, to the Raft log or a service manager, that it serves
+//! no VIP. That report must be true whether or not the earlier start used the BPF fence.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -17,11 +17,11 @@ use leasehold_raft::identity::Directory;
 use leasehold_raft::state::State;
 use leasehold_raft::store;
 
-/// What the operator must know of a clean stop.
+/// The note for the operator after a clean stop.
 pub(crate) const FENCE_STAYS: &str = "the VIPs stay fenced on this machine until another program \
     binds and announces them, as keepalived does; `leasehold close --all` frees them at once";
 
-/// Unbinds what an earlier start bound, as far as this node's log tells.
+/// Unbinds the VIPs that an earlier start may have bound, according to this node's Raft log.
 pub(crate) async fn unbind(directory: &Directory) -> anyhow::Result<()> {
     if !store::exists(&directory.store())? || directory.settings().incarnation == 0 {
         return Ok(());
@@ -32,8 +32,8 @@ pub(crate) async fn unbind(directory: &Directory) -> anyhow::Result<()> {
     stripped.map(drop).context("unbinding what an earlier start left")
 }
 
-/// Every address that `node` may have bound: those of the configuration, and those that left it
-/// while `node` held them.
+/// Every address that `node` may have bound: the configured VIPs, and VIPs that were removed from
+/// the configuration while `node` held them.
 fn bindable(state: &State, node: NodeId) -> BTreeSet<IpAddr> {
     let configured = state.config.instances.values().flat_map(Instance::vips);
     let leaving = state.retiring.iter().filter(|one| one.holder == node);
@@ -42,8 +42,8 @@ fn bindable(state: &State, node: NodeId) -> BTreeSet<IpAddr> {
 
 /// Closes the BPF fence pinned at `pin_dir`, if there is one, and unbinds its VIPs.
 ///
-/// A process killed while pinning leaves an incomplete fence. That was never opened and has no
-/// VIPs, so it is only reported to `complain`.
+/// A process that is killed while pinning leaves an incomplete fence. Such a fence was never opened
+/// and has no VIPs, so it is only reported through `complain`.
 pub(crate) async fn strip_program(
     pin_dir: &Path,
     complain: impl FnOnce(&str),
@@ -79,8 +79,9 @@ fn last_deadline(pin_dir: &Path) -> Result<Option<BootNanos>, FenceError> {
     groups.into_iter().try_fold(None, |last, group| Ok(last.max(gate.deadline(group)?)))
 }
 
-/// Ends a clean stop. The fence stays, because NAT entries and IPv6 sockets outlive the addresses,
-/// and would go on sending from the VIPs. It lets another program have a VIP that it binds.
+/// The last step of a clean stop. The fence stays attached, because NAT entries and IPv6 sockets
+/// outlive the addresses and would keep sending from the VIPs. The fence unblocks a VIP when
+/// another program binds it.
 pub(crate) async fn leave_fence_closed(pin_dir: &Path) -> anyhow::Result<()> {
     if !pin_dir.exists() {
         return Ok(());
@@ -105,7 +106,8 @@ pub(crate) async fn remove_fence(pin_dir: &Path) -> anyhow::Result<()> {
     Fence::remove(pin_dir).context("taking the fence down")
 }
 
-/// Another director may hold a VIP that is bound here, and two machines would answer.
+/// Fails if a VIP is bound here. Another director may hold that VIP, so without the fence two
+/// machines would serve it.
 async fn refuse_if_bound(vips: &Fenced) -> anyhow::Result<()> {
     let bound = Addresses::open()?.read().await?;
     let Some(Bound { address, interface, .. }) =
@@ -119,8 +121,8 @@ async fn refuse_if_bound(vips: &Fenced) -> anyhow::Result<()> {
     )
 }
 
-/// Frees the VIPs for other programs, however the daemon ended. Only for when no director serves
-/// them any more. An address that another program has bound meanwhile stays.
+/// Frees the VIPs for other programs, however the daemon ended. Use it only when no director serves
+/// the VIPs any more. An address that another program has bound meanwhile stays bound.
 pub(crate) async fn abandon(pin_dir: &Path) -> anyhow::Result<()> {
     outlast_leases(pin_dir).await;
     // Nothing was ever bound behind an incomplete fence.

@@ -1,5 +1,6 @@
-//! What a director does: it holds leases, binds VIPs, balances, checks and notifies. Each folder
-//! but `script` is one thread, or the guard process. The modules are ranked as in `main.rs`.
+//! A director's work: holding leases, binding VIPs, load balancing, health checks and
+//! notifications. Each folder except `script` is one thread, or the guard process. The modules are
+//! listed by rank, as explained in `main.rs`.
 
 pub(crate) mod connectivity;
 pub(crate) mod health;

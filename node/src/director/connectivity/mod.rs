@@ -1,10 +1,10 @@
-//! Reports this director's connectivity to clients, for the leader to compare: which directors it
-//! hears on the networks of its VIPs, whether their gateways answer, and which addresses and routes
-//! it lacks there.
+//! Reports this director's connectivity to clients, so that the leader can compare directors. For
+//! each network of a VIP, the report lists the reachable directors, whether the gateways reply, and
+//! which addresses and routes are missing.
 //!
-//! A link can be up and carry nothing, like a switch port that lost its VLAN. So every director
-//! sends a greeting frame every 0.4 s on each of these networks, and reports whose it receives.
-//! The same frames show other clusters on these networks.
+//! A link can be up and carry no traffic, for example if a switch port has lost its VLAN. To detect
+//! that, every director sends a hello frame every 0.4 s on each of these networks, and reports
+//! whose hellos it receives. The same frames reveal other clusters.
 
 mod other_clusters;
 mod way_out;
@@ -36,7 +36,7 @@ use crate::director::services::forwarding;
 use crate::support::paced::Paced;
 use way_out::Needs;
 
-/// Between two greetings.
+/// The interval between two hellos.
 const ROUND: Duration = Duration::from_millis(400);
 
 /// Addresses and routes are checked once in this many rounds.
@@ -46,7 +46,7 @@ pub(crate) struct Inputs {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) cluster: String,
-    /// The number of this start of the daemon.
+    /// A counter of the daemon's starts.
     pub(crate) incarnation: u64,
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
@@ -92,14 +92,15 @@ pub(crate) async fn run(inputs: Inputs) {
         said: BTreeSet::new(),
     };
     let mut rounds = interval(ROUND);
-    // Don't catch up on missed rounds: they would count as silence of the other directors.
+    // Don't catch up on missed rounds: the other directors would appear to have missed hellos.
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !reach.inputs.eligibility.borrow().stopping {
         let outcome = tokio::select! {
             _ = rounds.tick() => reach.round().await,
             changed = reach.inputs.state.changed() => {
                 if changed.is_err() { return }
-                // Other changes wait for the next round, so a burst of them costs no netlink calls.
+                // Only a change of instances is handled at once. Other changes wait for the next
+                // round, so a burst of them costs no netlink calls.
                 let config = reach.inputs.state.borrow().config.clone();
                 let same = Arc::ptr_eq(&config, &reach.config)
                     || config.instances == reach.config.instances;
@@ -125,15 +126,17 @@ struct ConnectivityThread {
     needs: Needs,
     /// The addresses and routes that the last check found missing.
     lacks: Vec<ConnectivityFault>,
-    /// The interfaces that instances need here.
+    /// The interfaces that the instances need on this director.
     interfaces: BTreeSet<String>,
-    /// Interfaces of VIPs that need not be up. Greetings there are only for other clusters.
+    /// The interfaces of instances with `dont_track_primary`. Hellos are sent on them only so that
+    /// other clusters detect this cluster.
     untracked: BTreeSet<String>,
-    /// Which directors are heard on each needed interface that has neighbours.
+    /// Tracks the hellos of other directors, on each needed interface that has neighbours.
     ears: BTreeMap<String, HelloMonitor>,
     gateways: Gateways,
     census: Census,
-    /// By interface: the source address for probing IPv6 gateways, and the link it was read from.
+    /// By interface: the source address for probing IPv6 gateways, and the state of the link when
+    /// that address was read.
     sources: BTreeMap<String, (Link, Ipv6Addr)>,
     /// The report for the leader, which each round updates.
     ways: Connectivity,
@@ -143,10 +146,12 @@ struct ConnectivityThread {
 
 impl ConnectivityThread {
     async fn round(&mut self) -> Result<(), DataplaneError> {
-        // Go on greeting after an error, or the other directors would count this one as lost.
+        // Keep sending hellos after an error, or other directors would report this director as
+        // unreachable.
         let followed = self.follow().await;
         let links = links::list(self.addresses.handle()).await?;
-        // Once a round, or a burst of writes would be a burst of reports.
+        // Update the revision only once per round, or each change of the configuration would
+        // trigger a report.
         self.ways.revision = self.revision;
         self.place_ears(&links);
         let (greetings, answers) = (self.greeter.hear(), self.greeter.answered());
@@ -165,8 +170,9 @@ impl ConnectivityThread {
             }
         }
         self.rounds = self.rounds.wrapping_add(1);
-        // After a start, `looking` keeps this director from preempting a holder until it has heard
-        // directors and gateways on every link, or has waited long enough to report their silence.
+        // After a start, `looking` keeps this director from preempting a holder. The flag is
+        // cleared once directors and gateways have responded on every link, or after enough rounds
+        // to report them as unreachable.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
         self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
         let answered = self.ask(&links, &answers)?;
@@ -176,11 +182,12 @@ impl ConnectivityThread {
         if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { followed }
     }
 
-    /// Checks at once the links, addresses and routes that a new configuration needs here.
+    /// Applies a new configuration, and immediately checks the links, addresses and routes it
+    /// needs.
     async fn follow(&mut self) -> Result<(), DataplaneError> {
         let state = self.inputs.state.borrow_and_update().clone();
         let own = state.members.get(&self.inputs.node);
-        // Until the log has this start, the configuration may be an old one.
+        // The configuration may be outdated until the log contains this daemon's incarnation.
         let caught_up = own.is_some_and(|one| one.incarnation >= self.inputs.incarnation);
         if Arc::ptr_eq(&state.config, &self.config) && self.caught_up.is_some() == caught_up {
             return Ok(());
@@ -197,7 +204,8 @@ impl ConnectivityThread {
         self.untracked = untracked.map(|it| it.interface_at(name).to_owned()).collect();
         let links = links::list(self.addresses.handle()).await?;
         self.place_ears(&links);
-        // Greet at once: after a restart, the others count this director as lost until it does.
+        // Send a hello at once. After a restart, the other directors consider this director
+        // unreachable until they receive a hello.
         self.greet(&links)?;
         self.look(&links).await?;
         self.caught_up = self.caught_up.or(caught_up.then_some(self.rounds));
@@ -205,7 +213,7 @@ impl ConnectivityThread {
         Ok(())
     }
 
-    /// Listens on the needed interfaces, except those that have no neighbours to hear.
+    /// Keeps a hello monitor for each needed interface that has neighbours.
     fn place_ears(&mut self, links: &BTreeMap<String, Link>) {
         let mut before = std::mem::take(&mut self.ears);
         for name in &self.interfaces {
@@ -216,7 +224,7 @@ impl ConnectivityThread {
     }
 
     async fn look(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
-        // Clear the lacks first: if the check fails, nothing is held against this director.
+        // Clear the faults first, so that this director reports none if the check itself fails.
         let before = std::mem::take(&mut self.lacks);
         let reported = std::mem::take(&mut self.ways.lacks);
         self.lacks = way_out::look(&self.needs, &self.addresses, links, &before).await?;
@@ -236,7 +244,7 @@ impl ConnectivityThread {
     fn hear(&mut self, links: &BTreeMap<String, Link>, greetings: &[ReceivedHello]) {
         for ReceivedHello { interface, greeting, .. } in greetings {
             let is_it = |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
-            // A bridge or a bond may hand back what this machine sent.
+            // Ignore our own hellos: a bridge or a bond may loop them back.
             let other =
                 greeting.cluster == self.greeting.cluster && greeting.director != self.inputs.node;
             if let Some((_, ear)) = self.ears.iter_mut().find(|(name, _)| other && is_it(name)) {
@@ -245,7 +253,7 @@ impl ConnectivityThread {
         }
     }
 
-    /// Notes the gateways' replies and probes them again. True if all of them had answered.
+    /// Records the gateways' replies and probes them again. Returns true if all gateways replied.
     fn ask(
         &mut self,
         links: &BTreeMap<String, Link>,
@@ -271,7 +279,7 @@ impl ConnectivityThread {
         outcome
     }
 
-    /// Asks who has `address`, by ARP or a neighbour solicitation.
+    /// Sends an ARP request or a neighbour solicitation for `address`.
     fn probe(
         &mut self,
         interface: &str,

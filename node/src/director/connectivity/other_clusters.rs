@@ -1,5 +1,5 @@
-//! Drives the [`Census`](leasehold_node_core::other_clusters::Census) of other clusters with the
-//! frames that this thread receives.
+//! Detects other clusters, by passing the frames that this thread receives to the
+//! [`Census`](leasehold_node_core::other_clusters::Census).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use leasehold_node_lease::holding::Order;
 use super::ConnectivityThread;
 
 impl ConnectivityThread {
-    /// Ends the census's round, and sends the probes that it asks for.
+    /// Passes this round's hellos and replies to the census, and sends the probes that it requests.
     pub(super) fn probe_for_other_clusters(
         &mut self,
         links: &BTreeMap<String, Link>,
@@ -45,8 +45,9 @@ impl ConnectivityThread {
         outcome
     }
 
-    /// Tells the kernel thread what it may bind, and the leader what is in use. Gives up a lease
-    /// that has no VIP to bind, so that no adverts and notifications claim it.
+    /// Publishes the VIPs that the kernel thread may bind, and reports to the leader the VIPs that
+    /// other clusters use. Surrenders any lease whose VIPs are all blocked, so that this director
+    /// does not claim to be master in adverts and notifications.
     pub(super) fn report_other_clusters(&self) {
         let clearance = self.census.clearance();
         self.inputs.clearance.send_if_modified(|before| {
@@ -59,7 +60,7 @@ impl ConnectivityThread {
         if before != now {
             self.report_change(before.as_ref(), now.clone());
         }
-        // After the report, or the leader would grant the lease straight back.
+        // Surrender after the report, or the leader would grant the lease straight back.
         let state = self.inputs.state.borrow().clone();
         for instance in now.iter().flat_map(|now| now.blocked.keys()) {
             let is_held_here = |group: &&GroupId| {

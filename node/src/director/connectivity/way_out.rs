@@ -1,4 +1,4 @@
-//! Finds the addresses and routes that this director lacks to answer the clients of its VIPs.
+//! Finds missing addresses and routes that this director needs to reply to the clients of its VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use leasehold_dataplane::{DataplaneError, sysctl};
 use leasehold_model::{Config, ConnectivityFault, Network};
 use leasehold_node_core::placement;
 
-/// The networks of VIPs, by their interface here.
+/// The networks of the VIPs, keyed by local interface and network.
 pub(super) type Needs = BTreeMap<(String, Network), Need>;
 
 #[derive(Default)]
@@ -49,7 +49,8 @@ pub(super) async fn look(
     let mut lacks = Vec::new();
     for ((interface, network), need) in needs {
         let Some(vip) = need.vips.first().copied() else { continue };
-        // Clients of such a VIP come by another interface, which the routing daemon watches.
+        // Without neighbours, clients arrive on another interface, which the routing daemon
+        // monitors.
         if links.get(interface).is_some_and(|link| !link.has_neighbours) {
             continue;
         }
@@ -57,14 +58,15 @@ pub(super) async fn look(
         let is_it =
             |lack: &&ConnectivityFault| lack.interface == *interface && lack.network == *network;
         let known = before.iter().find(is_it);
-        // Keep a known lack while a VIP is bound: routes that come with the lease, by the VIP's
-        // prefix or by a script, would hide it.
+        // Keep a known fault while a VIP is bound. The VIP's prefix or a notify script may add
+        // routes that exist only during the lease, and these would hide the fault.
         let here = !need.vips.is_disjoint(&bound);
         let kept = known.filter(|_| here || link.is_none());
         lacks.extend(kept.cloned());
         let Some(link) = link else { continue };
         let Some(near) = beside(vip, *network, &taken) else { continue };
-        // An error may be a deliberate blackhole route, which is no lack.
+        // A failed route lookup may be caused by a deliberate blackhole route, which is not a
+        // fault.
         let (Ok(near), Ok(far)) = (way(handle, near).await, &far[usize::from(vip.is_ipv6())])
         else {
             continue;
@@ -81,7 +83,7 @@ pub(super) async fn look(
             far: *far,
             strict: vip.is_ipv4() && sysctl::drops_detours(interface),
         };
-        // If a lack was kept, add only a worse one.
+        // If a known fault was kept, add a new fault only if it is more severe.
         let is_new = |found: &Shortfall| {
             kept.is_none_or(|kept| !kept.cut_off && *found == Shortfall::Nothing)
         };
@@ -97,7 +99,7 @@ pub(super) async fn look(
     Ok(lacks)
 }
 
-/// A lack for each network whose link is down: its routes can't be checked until it is up.
+/// Returns a fault for each network whose link is down, since its routes can't be checked.
 pub(super) fn unseen(
     needs: &Needs,
     links: &BTreeMap<String, Link>,

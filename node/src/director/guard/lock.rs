@@ -1,4 +1,4 @@
-//! One guard per data directory.
+//! A file lock that allows only one guard per data directory.
 
 use std::fs::File;
 use std::path::Path;
@@ -8,7 +8,8 @@ use anyhow::Context;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// A guard finishes in milliseconds, unless its daemon hangs in the kernel.
+/// How long to wait for the previous guard. A guard exits within milliseconds, unless its daemon
+/// hangs in the kernel.
 const PREDECESSOR_WITHIN: Duration = Duration::from_secs(15);
 
 fn open(data_dir: &Path) -> anyhow::Result<File> {
@@ -17,7 +18,7 @@ fn open(data_dir: &Path) -> anyhow::Result<File> {
     file.with_context(|| format!("opening {}", path.display()))
 }
 
-/// Held until the guard ends.
+/// Takes the lock, which the guard holds until it exits.
 pub(super) fn take(data_dir: &Path) -> anyhow::Result<Flock<File>> {
     Flock::lock(open(data_dir)?, FlockArg::LockExclusiveNonblock)
         .map_err(|(_, error)| error)

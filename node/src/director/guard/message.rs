@@ -1,4 +1,4 @@
-//! What a daemon tells its guard, one JSON line each.
+//! Messages from the daemon to its guard, sent as one JSON line each.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -17,18 +17,18 @@ use crate::director::adverts::Farewell;
 pub(crate) enum Line {
     /// The lease thread is alive.
     Beat,
-    /// The timing has changed: from now on, a silence of this length is a hang.
+    /// The timing has changed: the daemon counts as hung after this long without a heartbeat.
     HungAfter(Duration),
-    /// These three replace one part of the [`Charge`] each, so a lease that moves does not have
-    /// thousands of VIPs sent again.
+    /// This variant and the next two each replace one part of the [`Cleanup`]. They are separate so
+    /// that thousands of VIPs need not be sent again whenever a lease moves.
     Vips(BTreeSet<IpAddr>),
     Leases(Leases),
     Farewells(Arc<Vec<Farewell>>),
-    /// The daemon stops in good order and has cleaned up.
+    /// The daemon has cleaned up and is stopping normally.
     Goodbye,
 }
 
-/// What the guard must finish if the daemon dies.
+/// What the guard must clean up if the daemon dies.
 #[derive(Debug, Default)]
 pub(crate) struct Charge {
     /// Every address that the daemon may bind.
@@ -38,10 +38,10 @@ pub(crate) struct Charge {
     pub(crate) farewells: Arc<Vec<Farewell>>,
 }
 
-/// The leases to release, and whom to tell.
+/// The leases to release, and the peers to notify.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Leases {
-    /// All that the log gives to this node, open or not: a dead daemon will open none.
+    /// All leases that the log grants to this node, whether or not the daemon has opened them.
     pub(crate) held: Vec<(GroupId, Epoch)>,
     /// This daemon is the Raft leader.
     pub(crate) leading: bool,

@@ -1,10 +1,12 @@
 //! `leasehold guard`: a small process that cleans up when its daemon dies or hangs.
 //!
-//! The guard reads heartbeats from a pipe. When the pipe closes or the beats stop, it first kills
-//! the daemon and waits until it is gone, because a hung daemon that woke later would reopen the
-//! fence under the next holder. Then it closes the fence, tells the peers which leases are over,
-//! and unbinds the addresses. So a failover need not wait for the ttl. If the guard is killed too,
-//! the fence still closes at its deadlines.
+//! The guard reads heartbeats from a pipe. When the pipe closes or the heartbeats stop, the guard
+//! first kills the daemon and waits for it to exit. Otherwise a hung daemon could wake later and
+//! reopen the fence while another director holds the lease.
+//!
+//! The guard then closes the fence, notifies the peers that the leases are released, and unbinds
+//! the addresses. This way a failover need not wait for the ttl. If the guard is killed too, the
+//! fence still closes at its deadlines.
 
 mod lock;
 mod message;
@@ -40,12 +42,13 @@ pub(crate) struct Settings {
     pub(crate) pin_dir: Option<PathBuf>,
     /// The watchdog device to feed.
     pub(crate) watchdog: Option<PathBuf>,
-    /// Silence that means a hung daemon, while the guard itself is awake.
+    /// The daemon counts as hung after this long without a heartbeat. Time during which the guard
+    /// itself is paused does not count.
     pub(crate) hung_after: Duration,
 }
 
-/// A ttl, but a second at least: a shorter lease has expired by then anyway, and its daemon may yet
-/// recover.
+/// The heartbeat timeout: the ttl, but at least one second. A shorter lease expires by itself
+/// anyway, and the extra time lets the daemon recover.
 pub(crate) fn hung_after(timing: &Timing) -> Duration {
     timing.ttl.max(Duration::from_secs(1))
 }
@@ -55,7 +58,8 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     nix::unistd::setsid().context("guard: setsid")?;
     ignore_termination()?;
     let _lock = lock::take(&settings.data_dir)?;
-    // All that is needed later is read now: the disk or the pins may be what kills the daemon.
+    // Read everything that the cleanup needs up front: a failure of the disk or of the BPF pins may
+    // be what kills the daemon.
     let (node, identity) = Identity::read(&settings.data_dir)?;
     crate::support::log::name_node(&node.name);
     let services = services_journal(&identity)?;
@@ -73,14 +77,15 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
                 return Ok(());
             }
             End::Silent(charge) => {
-                // It may be dead already.
+                // The daemon may be dead already.
                 let _ = pidfd_send_signal(&handle, Signal::KILL);
                 wait_until_gone(handle.as_fd())?;
                 charge
             }
         }
     } else {
-        // The daemon died before the guard came up, holding nothing. Its pid may be reused by now.
+        // The daemon died before the guard started, so it held no leases. Send no signal: its pid
+        // may have been reused.
         Charge::default()
     };
     finish(gate.as_mut(), identity, &charge, &services, watchdog)
@@ -90,18 +95,21 @@ fn disarm(watchdog: Option<Watchdog>) {
     watchdog.into_iter().for_each(Watchdog::disarm);
 }
 
-/// The daemon counts as hung after this many poll timeouts in a row. A clock would not do: after a
-/// pause of the whole machine, such as a VM migration, it shows a long silence. Counted this way,
-/// the pause costs one timeout, and the daemon has the others to beat again.
+/// The daemon counts as hung after this many poll timeouts in a row.
+///
+/// Timeouts are counted because elapsed time is misleading after a pause of the whole machine, such
+/// as a VM migration. Such a pause costs only one timeout, so the daemon has time to send another
+/// heartbeat.
 const LOOKS: u32 = 8;
 
 enum End {
-    /// The daemon stopped in good order.
+    /// The daemon stopped normally.
     Dismissed,
     Silent(Charge),
 }
 
-/// Reads lines until they say goodbye, end, or stop coming. Feeds the watchdog until then.
+/// Reads the daemon's messages and feeds the watchdog. Returns on a goodbye, at the end of the
+/// pipe, or when the heartbeats stop.
 fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Result<End> {
     let mut stdin = std::io::stdin().lock();
     let mut buffer: Vec<u8> = Vec::new();
@@ -159,9 +167,9 @@ fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
     }
 }
 
-/// Cleans up after the dead daemon. Logs only at the end: the log's reader may be what is stuck.
+/// Cleans up after the dead daemon. Logs only at the end, because writing to the log may block.
 ///
-/// The watchdog stays armed until this machine answers for no VIP.
+/// The watchdog stays armed until this machine can't send traffic from any VIP.
 fn finish(
     gate: Option<&mut Gate>,
     identity: Identity,
@@ -188,7 +196,8 @@ fn finish(
                 gate.close_all().context("guard: closing the fence")?;
                 disarm(watchdog);
                 say_farewell(&charge.farewells);
-                // The fence is closed, so release first: unbinding may be slow.
+                // The fence is closed, so it is safe to release the leases before unbinding, which
+                // may be slow.
                 let told = report::tell_peers(identity, charge).await;
                 unbind(Some(gate), charge).await?;
                 clear(services)?;
@@ -214,7 +223,7 @@ fn finish(
 /// Sends adverts of priority 0, so that plain VRRP routers need not wait for their timeout.
 fn say_farewell(farewells: &[Farewell]) {
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    // Without a socket, those routers fall back on their timeout.
+    // If the socket can't be opened, the VRRP routers fall back on their timeout.
     let Ok(mut transmitter) = Transmitter::open() else { return };
     for one in farewells {
         let advert = one.advert(unix);
@@ -227,14 +236,15 @@ async fn unbind(gate: Option<&mut Gate>, charge: &Charge) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Virtual servers go last: no client reaches them any more, and the disk may be what is stuck.
+/// Removes the virtual servers. This is the last step: clients can't reach them anyway, and it
+/// needs the disk, which may hang.
 fn clear(services: &Path) -> anyhow::Result<()> {
     leasehold_dataplane::clear(services).context("guard: removing virtual servers")
 }
 
 fn ignore_termination() -> anyhow::Result<()> {
     use nix::sys::signal::{SigSet, Signal};
-    // Blocked, not ignored: no handler, so nothing unsafe.
+    // Block the signals instead of ignoring them: setting a handler would need unsafe code.
     let mut set = SigSet::empty();
     set.add(Signal::SIGTERM);
     set.add(Signal::SIGINT);

@@ -17,20 +17,21 @@ use super::Settings;
 use super::message::{Leases, Line};
 use crate::director::adverts::Farewell;
 
-/// Room for the leases of every group at once: a write never waits for the guard.
+/// The pipe's capacity: enough for the leases of all groups, so a write need not wait for the
+/// guard.
 const PIPE_BYTES: i32 = 1 << 20;
 
 pub(crate) struct GuardPipe {
     node: NodeId,
     pipe: OwnedFd,
     told: Told,
-    /// When a beat was last written.
+    /// When the last heartbeat was written.
     beaten: BootNanos,
     /// Bytes that did not fit into the pipe yet.
     pending: Vec<u8>,
 }
 
-/// What the guard knows already.
+/// The state that was last sent to the guard.
 #[derive(Default)]
 struct Told {
     hung_after: Duration,
@@ -45,7 +46,7 @@ struct Told {
 pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardPipe, Child)> {
     let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).context("guard: pipe")?;
     fcntl(&write, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context("guard: pipe flags")?;
-    // Where the limit for pipes is lower, long lines just take several beats.
+    // If the system limits pipes to a smaller size, long lines are written over several heartbeats.
     let _ = fcntl(&write, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES));
     let program = std::env::current_exe().context("guard: this program's path")?;
     let mut command = Command::new(program);
@@ -68,7 +69,7 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
 }
 
 impl GuardPipe {
-    /// Sends the parts of the guard's charge that changed.
+    /// Sends the guard the parts of its cleanup data that have changed.
     pub(crate) fn charge(
         &mut self,
         state: &State,
@@ -76,7 +77,7 @@ impl GuardPipe {
         leading: bool,
         farewells: Arc<Vec<Farewell>>,
     ) {
-        // VIPs first: the guard must not release a lease whose addresses it would leave bound.
+        // Send the VIPs first: the guard must not release a lease without unbinding its addresses.
         if !Arc::ptr_eq(&self.told.vips, vips) {
             self.told.vips = vips.clone();
             self.write(&Line::Vips(vips.iter().map(|vip| vip.address).collect()));
@@ -103,7 +104,7 @@ impl GuardPipe {
         }
     }
 
-    /// Tells the guard how long to wait for a beat, if `timing` changes that.
+    /// Sends the guard a new heartbeat timeout, if `timing` changes it.
     pub(crate) fn follow(&mut self, timing: &Timing) {
         let hung_after = super::hung_after(timing);
         if std::mem::replace(&mut self.told.hung_after, hung_after) != hung_after {
@@ -111,7 +112,7 @@ impl GuardPipe {
         }
     }
 
-    /// When a beat was last written.
+    /// When the last heartbeat was written.
     pub(crate) fn beaten(&self) -> BootNanos {
         self.beaten
     }
@@ -124,14 +125,14 @@ impl GuardPipe {
         }
     }
 
-    /// The daemon has cleaned up after itself.
+    /// Notifies the guard that the daemon has cleaned up and is stopping normally.
     pub(crate) fn goodbye(&mut self) {
         self.write(&Line::Goodbye);
     }
 
     fn write(&mut self, line: &Line) {
         if self.pending.is_empty() || *line != Line::Beat {
-            // A line is made of strings and numbers: it always encodes.
+            // Encoding can't fail: a line contains only strings and numbers.
             self.pending.extend(serde_json::to_vec(line).unwrap_or_default());
             self.pending.push(b'\n');
         }
@@ -139,7 +140,8 @@ impl GuardPipe {
             match nix::unistd::write(&self.pipe, &self.pending) {
                 Ok(written) => drop(self.pending.drain(..written)),
                 Err(nix::errno::Errno::EINTR) => {}
-                // Full: the next write retries. Or the guard is gone, which ends the daemon.
+                // If the pipe is full, the next write retries. If the guard has exited, the daemon
+                // is about to exit too.
                 Err(_) => return,
             }
         }

@@ -1,8 +1,8 @@
-//! Whether a daemon runs in this network namespace: each has a guard, whatever its data directory.
+//! Detects a daemon in this network namespace, whatever its data directory, by finding its guard.
 
 use std::fs;
 
-/// The process id of such a guard.
+/// The process id of any guard that runs in this network namespace.
 pub(crate) fn any_here() -> Option<i32> {
     let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let here = namespace("self")?;
@@ -15,7 +15,7 @@ pub(crate) fn any_here() -> Option<i32> {
     pid?.parse().ok()
 }
 
-/// `words` is the content of `/proc/PID/cmdline`: each argument ends in a NUL.
+/// Whether the contents of `/proc/PID/cmdline` belong to a guard. Each argument ends in a NUL.
 fn is_guard(words: &[u8]) -> bool {
     let mut words = words.split(|byte| *byte == 0);
     words.nth(1) == Some(b"guard") && words.any(|word| word == b"--hung-after-ms")

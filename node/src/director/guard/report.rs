@@ -1,4 +1,4 @@
-//! Tells the peers that this node's daemon is dead.
+//! Notifies the peers that this node's daemon is dead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use super::message::Charge;
 use crate::member::dial::{Dialer, read_sources};
 
-/// After this, the cluster has noticed by itself.
+/// The time limit for notifying the peers. By then the cluster has detected the failure anyway.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// A peer that is up answers a handshake within this.
+/// The time limit for connecting to a peer. A running peer completes the handshake sooner.
 const HANDSHAKE: Duration = Duration::from_millis(200);
 
 /// The result of the call to each peer, by name.
@@ -28,7 +28,8 @@ pub(super) type Told = Vec<(String, anyhow::Result<()>)>;
 /// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
 /// stand for election at once, which saves the election timeout.
 pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
-    // The VIPs are still bound, behind a closed fence: a connection from one would get nowhere.
+    // Don't use a VIP as the source address: the VIPs are still bound, but the fence drops their
+    // traffic.
     let sources = read_sources(|one| charge.vips.contains(&one.address));
     let sources = tokio::time::timeout(HANDSHAKE, sources).await.unwrap_or_default();
     let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });

@@ -1,7 +1,7 @@
 //! A watchdog device, which resets the machine if the guard stops feeding it.
 //!
-//! The guard feeds it, not the daemon: a guard that runs can deal with a dead or hung daemon
-//! without a reset. See `Documentation/watchdog/watchdog-api.rst` in the kernel's sources.
+//! The guard feeds the watchdog, not the daemon: a running guard can clean up after a dead or hung
+//! daemon without a reset. See `Documentation/watchdog/watchdog-api.rst` in the kernel's sources.
 
 mod nowayout;
 
@@ -17,7 +17,8 @@ use nix::sys::stat::{major, minor};
 
 use crate::support::sys;
 
-/// Used if no timeout can be shorter than the lease: a short one would only risk needless resets.
+/// The timeout to use if a lease can move in under a second. No watchdog is that fast, so a short
+/// timeout would only risk needless resets.
 const LENIENT_SECONDS: u64 = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,12 +27,14 @@ pub(crate) enum Need {
     Required,
 }
 
-/// The shortest time from a hang until a lease can move: it may begin just before a renewal is due.
+/// The shortest time from the start of a hang until the lease can move. In the worst case the hang
+/// starts just before a renewal is due.
 fn limit(timing: &Timing) -> Duration {
     timing.ttl.saturating_sub(timing.renew_interval)
 }
 
-/// Whether a timeout that was set in whole seconds for `prepared` is short enough for `other`.
+/// Whether the watchdog timeout that was set for `prepared`, in whole seconds, is also short enough
+/// for the second timing.
 pub(crate) fn suits(prepared: &Timing, other: &Timing) -> bool {
     limit(other).as_secs() >= limit(prepared).as_secs()
 }
@@ -62,10 +65,11 @@ pub(crate) fn prepare(path: &Path, need: Need, timing: &Timing) -> anyhow::Resul
     Ok(device)
 }
 
-/// Returns the timeout that the driver chose. It keeps that after the device is closed.
+/// Sets the timeout, and returns the value that the driver chose. The driver keeps that value after
+/// the device is closed.
 fn set_timeout(path: &Path, limit: Duration) -> anyhow::Result<Duration> {
     let watchdog = Watchdog::arm(path)?;
-    // Drivers count in seconds, and refuse what is below their minimum.
+    // Drivers take whole seconds, and reject a timeout below their minimum.
     let shortest = if limit.as_secs() > 0 { limit.as_secs() } else { LENIENT_SECONDS };
     let mut candidates = shortest..=60;
     let seconds = candidates.find_map(|one| sys::set_watchdog_timeout(&watchdog.0, one).ok());
@@ -73,7 +77,8 @@ fn set_timeout(path: &Path, limit: Duration) -> anyhow::Result<Duration> {
     seconds.map(Duration::from_secs).context("its driver takes no timeout of up to a minute")
 }
 
-/// Armed until [`disarm`](Self::disarm): a guard that fails or is killed leaves it armed.
+/// An armed watchdog. Only [`disarm`](Self::disarm) stops it, so it stays armed if the guard fails
+/// or is killed.
 pub(super) struct Watchdog(File);
 
 impl Watchdog {
@@ -99,7 +104,8 @@ impl Watchdog {
     }
 }
 
-/// Fails for anything but a watchdog, which must not be written to.
+/// Whether the watchdog can't be disarmed. Fails if `path` is not a watchdog, so that the guard
+/// never writes to another device.
 fn is_unstoppable(path: &Path) -> anyhow::Result<bool> {
     let device = fs::metadata(path).context("load its driver, or softdog")?;
     ensure!(device.file_type().is_char_device(), "it is no watchdog device");

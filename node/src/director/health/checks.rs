@@ -1,4 +1,4 @@
-//! Runs each configured health check as a task that probes for ever and reports changes.
+//! Runs each configured health check as a task that probes in a loop and reports changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,10 +23,11 @@ use crate::support::wake;
 /// Checks that start together are staggered by this much.
 const BEGIN_APART: Duration = Duration::from_micros(200);
 
-/// One check's place: virtual server, real server, and which of its checks.
+/// Identifies a check: the virtual server, the real server, and the index among its checks.
 type Place = (Name, SocketAddr, usize);
 
-/// A check's report. `number` identifies the task, which may have been replaced at `place` since.
+/// A report from a check's task. `number` identifies the task, so that reports from a replaced task
+/// can be ignored.
 pub(super) struct Heard {
     place: Place,
     number: u64,
@@ -55,12 +56,12 @@ struct Running {
     task: AbortHandle,
 }
 
-/// Virtual servers whose checks pause.
+/// The virtual servers whose checks are paused.
 type Suspended = BTreeSet<Name>;
 
 pub(super) struct Checks {
     running: BTreeMap<Place, Running>,
-    /// Checks begun so far.
+    /// The number of check tasks started so far.
     started: u64,
     suspended: watch::Sender<Suspended>,
     shared: Shared,
@@ -90,7 +91,8 @@ impl Checks {
         }
     }
 
-    /// Reconciles the checks of the virtual servers `names` with `config`, their excerpt.
+    /// Reconciles the checks of the virtual servers in `names`. `config` is an excerpt of the
+    /// configuration that contains only these virtual servers.
     pub(super) fn follow(&mut self, names: &BTreeSet<Name>, config: &Config) {
         let wanted = wanted(config);
         let mut before: BTreeMap<(Name, SocketAddr), Vec<(Wanted, Said)>> = BTreeMap::new();
@@ -141,7 +143,8 @@ impl Checks {
         self.running.insert(place, Running { wanted, number, said, task });
     }
 
-    /// Among the virtual servers `names`, pauses the checks of `paused` and resumes the others.
+    /// For each virtual server in `names`, pauses its checks if it is in `paused`, or else resumes
+    /// them.
     pub(super) fn suspend(&self, names: &BTreeSet<Name>, paused: &BTreeSet<Name>) {
         self.suspended.send_if_modified(|known| {
             let mut differs = false;
@@ -180,8 +183,9 @@ impl Checks {
     }
 }
 
-/// A new check's first verdict, from the real server's previous checks: that of an identical check
-/// (the list was reordered, say), or else the combined verdict of all of them.
+/// The initial verdict of a new check, taken from the real server's previous checks. If there was
+/// an identical check (say, the list was reordered), its verdict is used. Otherwise the verdicts of
+/// all previous checks are combined.
 fn inherited(wanted: &Wanted, known: &[(Wanted, Said)]) -> Option<Verdict> {
     let same = known.iter().find(|(one, _)| one == wanted);
     let said = same.map_or(known, std::slice::from_ref);
@@ -196,7 +200,8 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
             for (index, check) in real.checks.iter().enumerate() {
                 let (mut alerts, mut file) = (None, None);
                 match &check.kind {
-                    // Only user and group: other alert settings must not restart the check.
+                    // Copy only the user and group: a change of other alert settings must not
+                    // restart the check.
                     CheckKind::Misc(_) => {
                         let Alerts { script_user, script_group, .. } = config.global.alerts.clone();
                         alerts = Some(Alerts { script_user, script_group, ..Alerts::default() });
@@ -224,22 +229,22 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
     wanted
 }
 
-/// A check that goes on until it is aborted.
+/// The task of one health check. Runs until it is aborted.
 struct One {
     method: Method,
     log_all: bool,
     place: Place,
     number: u64,
     checker: Checker,
-    /// The last probe could not be made, through a fault of this machine.
+    /// The last probe could not run because of a local problem.
     hindered: bool,
-    /// Present with `ha_suspend`, under which the check may have to pause.
+    /// The set of paused virtual servers. Present only with `ha_suspend`.
     suspended: Option<watch::Receiver<Suspended>>,
     shared: Shared,
 }
 
 impl One {
-    /// Probes for ever, and reports the first result and every change.
+    /// Probes in a loop, and reports the first result and every change.
     async fn run(mut self) {
         loop {
             if self.is_suspended() {
@@ -274,7 +279,8 @@ impl One {
         }
     }
 
-    /// True if probing has just become impossible. That is logged once, and the verdict stays.
+    /// Returns true if this is the first probe that could not run, and logs the problem. The check
+    /// keeps its verdict meanwhile.
     fn is_hindered_anew(&mut self, outcome: &Outcome) -> bool {
         let ((service, _), real, _) = &self.place;
         match (outcome, self.hindered) {
@@ -333,7 +339,7 @@ impl One {
 /// Resolves when the set of suspended virtual servers changes; never without `ha_suspend`.
 async fn changed(suspended: &mut Option<watch::Receiver<Suspended>>) {
     match suspended {
-        // Without a sender the thread is at its end, and this task with it.
+        // An error means that the health thread is ending, which also ends this task.
         Some(all) => drop(all.changed().await),
         None => std::future::pending().await,
     }

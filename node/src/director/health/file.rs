@@ -1,9 +1,12 @@
-//! `FILE_CHECK`: the number in a tracked file, as keepalived's checkers count it.
+//! `FILE_CHECK`: a health check by the number in a tracked file, with keepalived's semantics.
 //!
-//! With weight 0 the real server is up while the number is 0, or with `reverse` while it is not.
-//! Otherwise the number times the weight is added to the real server's weight. An instance has a
-//! fault at -254, but a check fails only at `i32::MIN`, as in keepalived; a real server whose
-//! weight falls to 0 just takes no new connections. There are no retries.
+//! With weight 0, the real server is up while the number is 0; `reverse` inverts this. With any
+//! other weight, the number times the weight is added to the real server's weight. There are no
+//! retries.
+//!
+//! As in keepalived, a weighted check fails only when the product reaches `i32::MIN`, whereas an
+//! instance has a fault at -254. A real server whose weight falls to 0 just gets no new
+//! connections.
 //!
 //! The tracking thread reads the files, and publishes their [`Numbers`](crate::director::tracking::Numbers).
 
@@ -37,8 +40,9 @@ pub(super) fn judge(check: &FileCheck, file: &TrackFile, number: i64) -> Outcome
     }
 }
 
-/// Weight and `reverse`: both the check's, if it sets a weight. Otherwise the file's weight
-/// (default 1), reversed if the check or the file says so.
+/// Returns the effective weight and `reverse`. If the check sets a weight, both come from the
+/// check. Otherwise the weight is the file's (default 1), and `reverse` applies if either the check
+/// or the file sets it.
 fn weight(check: &FileCheck, file: &TrackFile) -> (i64, bool) {
     let own = check.weight;
     match own.weight {
@@ -56,7 +60,7 @@ mod tests {
 
     use super::*;
 
-    /// The check's weight and the file's, each with its `reverse`.
+    /// The outcome for `number`. `check` and `file` are each a pair of weight and `reverse`.
     fn outcome(check: (Option<i16>, bool), file: (Option<i16>, bool), number: i64) -> Outcome {
         let weight = |(weight, reverse)| Weight { weight, reverse };
         let check = FileCheck { track_file: "load".to_owned(), weight: weight(check) };

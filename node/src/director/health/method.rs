@@ -1,4 +1,4 @@
-//! How a health check probes: over the network, by a program, or by the number in a file.
+//! The ways to probe a real server: over the network, by running a program, or by reading a file.
 
 use std::net::SocketAddr;
 
@@ -15,9 +15,9 @@ use crate::director::tracking::Numbers;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Passed(Effect),
-    /// The reason, worded to follow the name of what was probed.
+    /// The probe failed. The reason is worded to follow the real server's name in a message.
     Failed(String),
-    /// Why this machine could not probe. Says nothing about the real server.
+    /// The probe could not run, for this local reason. The real server's health is unknown.
     Unknown(String),
 }
 
@@ -85,7 +85,8 @@ impl Method {
     }
 }
 
-/// Turns retries, rise and warmup off for file checks: a second reading would give the same.
+/// Disables retries, rise and warmup for file checks, since reading the file again would give the
+/// same result.
 pub(super) fn plain(check: &Check) -> Check {
     match check.kind.file() {
         Some(_) => Check { retry: 0, rise: 1, warmup_ms: Some(0), ..check.clone() },

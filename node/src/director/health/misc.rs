@@ -1,10 +1,12 @@
 //! `MISC_CHECK`: a health check by the exit status of an operator's program.
 //!
 //! As in keepalived, status 0 passes and any other fails. With `misc_dynamic`, 2 to 255 pass too
-//! and set the real server's weight to the status minus 2; 0 restores the configured weight. Death
-//! by a signal or a timeout fails. The program gets no extra arguments or variables. If it can't be
-//! started, that is this machine's fault and not the real server's: keepalived drops such a check
-//! when it reads its configuration.
+//! and set the real server's weight to the status minus 2; 0 restores the configured weight. The
+//! check also fails if the program times out or is killed by a signal. The program gets no extra
+//! arguments or variables.
+//!
+//! A program that can't be started is a local problem, and does not count against the real server.
+//! keepalived likewise drops such a check when it reads its configuration.
 
 use std::time::Duration;
 
@@ -16,21 +18,23 @@ use tokio::time::timeout;
 use super::method::Outcome;
 use crate::director::script::{Ended, Job, Leftover, Turn, WordsError, run_check};
 
-/// Limits concurrent starts. Not shared, so that starts that hang here delay no other scripts.
+/// Limits concurrent starts of check programs. Other scripts have their own semaphores, so starts
+/// that hang here don't delay them.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
 /// Limits the programs that run at once. A check waits for a permit for up to its timeout, and then
-/// has its full timeout to run. An unkillable program gives its permit back, or other checks would
-/// wait for it for ever.
+/// has its full timeout to run. The permit of an unkillable program is released, or other checks
+/// would wait for it for ever.
 static RUNNING: Semaphore = Semaphore::const_new(RUN);
 const RUN: usize = 256;
 
-/// The program of one check, to be run again and again.
+/// The program of one check, which runs once per probe.
 pub(super) struct Program {
     job: Result<Job, WordsError>,
     dynamic: bool,
     running: &'static Semaphore,
-    /// The previous run and its outcome, if it could not be killed. No new run starts beside it.
+    /// The previous run and its outcome, if that run could not be killed. No new run starts until
+    /// it has exited.
     left: Option<(Leftover, Outcome)>,
 }
 

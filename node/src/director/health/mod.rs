@@ -1,7 +1,7 @@
 //! The health thread. Every director checks all real servers, whichever leases it holds.
 //!
-//! So a new holder has results at once. Nothing here can hold up a lease: probes are tasks of this
-//! thread alone, programs are separate processes, and the tracking thread reads the files.
+//! A new holder therefore has results at once. Nothing here can delay a lease renewal: probes are
+//! tasks of this thread, programs are separate processes, and the tracking thread reads the files.
 
 mod checks;
 mod file;
@@ -34,7 +34,8 @@ use checks::{Checks, Heard};
 use summary::Reasons;
 use telling::{Look, Telling};
 
-/// The most probes at once. Each needs a socket, and the daemon needs some for itself.
+/// The maximum number of concurrent probes. Each needs a socket, and the daemon needs sockets for
+/// other work too.
 pub(crate) const AT_ONCE: usize = 4096;
 
 /// The capacity of the result queue. When it is full, checks delay their next probe.
@@ -43,7 +44,8 @@ const ANSWERS: usize = 1024;
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
     pub(crate) state: Paced<Arc<State>>,
-    /// With `ha_suspend` only the holder checks; with `omega` it notifies when its lease ends.
+    /// The open leases. With `ha_suspend`, only the holder runs the checks. With `omega`, the
+    /// holder sends notifications when its lease ends.
     pub(crate) open: watch::Receiver<OpenLeases>,
     /// The numbers in tracked files.
     pub(crate) numbers: watch::Receiver<Numbers>,
@@ -52,11 +54,11 @@ pub(crate) struct Inputs {
     pub(crate) sources: Sources,
     /// How many sockets the checks may have open at once.
     pub(crate) sockets: usize,
-    /// To the notify thread.
+    /// Sends changes of real servers and quorums to the notify thread.
     pub(crate) server_changes: ServerChangeSender,
 }
 
-/// Runs until the daemon drops the other ends.
+/// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
     let (tell, mut told) = mpsc::channel(ANSWERS);
     let Inputs {
@@ -88,7 +90,7 @@ pub(crate) async fn run(inputs: Inputs) {
             biased;
             changed = open.changed() => {
                 if changed.is_err() {
-                    // The lease thread has ended: nothing is served here any more.
+                    // The lease thread has ended, so this director serves nothing.
                     return thread.handle_open(&OpenLeases::new());
                 }
                 let open = open.borrow_and_update().clone();
@@ -119,7 +121,7 @@ struct Thread {
 impl Thread {
     fn handle_state(&mut self, state: &State) {
         let overrides = std::mem::replace(&mut self.overrides, state.overrides.clone());
-        // A director gets its shares when it is admitted, under the configuration in force.
+        // A newly admitted director gets its shares without any change of the configuration.
         let is_admitted = !state.shares.is_empty() && self.groups != state.groups_at(self.node);
         if is_admitted || !Arc::ptr_eq(&self.config, &state.config) {
             self.handle_config(state);
@@ -132,7 +134,7 @@ impl Thread {
         }
     }
 
-    /// Follows the virtual servers that a new configuration affects, and visits no others.
+    /// Updates only the virtual servers that a new configuration affects.
     fn handle_config(&mut self, state: &State) {
         let mut names = state.config.affected_since(&self.config);
         let groups = state.groups_at(self.node);
@@ -194,7 +196,8 @@ impl Thread {
         let Some(name) = self.checks.hear(heard) else { return };
         let config = self.config.clone();
         let Some((server, real)) = config.real_server(&name) else { return };
-        // Publish the reason first: a reader that sees the verdict looks the reason up.
+        // Publish the reason before the verdict, because a reader of the verdict looks up the
+        // reason.
         if let Some(why) = why {
             self.reasons.send_modify(|all| drop(all.insert(name, why)));
         }
@@ -207,7 +210,7 @@ impl Thread {
         }
     }
 
-    /// Judges the real servers again whose hold-down time is over.
+    /// Re-evaluates the real servers whose hold-down time has expired.
     fn let_go(&mut self) {
         let mut names = BTreeSet::new();
         self.health.send_if_modified(|health| {
@@ -218,7 +221,7 @@ impl Thread {
     }
 }
 
-/// Raises the limit of open files, and returns how many sockets checks may use: a quarter of it.
+/// Raises the limit on open files. Returns how many sockets checks may use: a quarter of the limit.
 pub(crate) fn socket_limit() -> anyhow::Result<usize> {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("the limit of open files")?;

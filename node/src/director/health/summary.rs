@@ -1,7 +1,8 @@
 //! Reports to the leader which real servers fail this director's health checks.
 //!
-//! Each change of the report triggers a renewal, and every later renewal carries the report. So it
-//! names a limited number of real servers, and changes at most a few times a second.
+//! Each change of the report triggers a renewal, and every later renewal carries the report. To
+//! limit that cost, the report names only a bounded number of real servers, and changes at most a
+//! few times a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,12 +25,12 @@ pub(crate) struct Inputs {
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) reasons: watch::Receiver<Reasons>,
-    /// For this node's own `status`.
+    /// The real servers that are down, for this node's `status`.
     pub(crate) down: watch::Sender<Option<Down>>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
 }
 
-/// Runs until the daemon drops the other ends.
+/// Runs until the daemon closes the input channels.
 pub(crate) async fn run(mut inputs: Inputs) {
     let (mut before, mut configured) = (Health::default(), Arc::default());
     // The virtual servers that have a real server down.
@@ -84,7 +85,7 @@ pub(crate) fn summary(
     Down { named: Arc::new(named), unnamed }
 }
 
-/// One line, cut where it is too long.
+/// Returns the first line of `why`, truncated to `Down::REASON_MAX` bytes.
 fn short(mut why: String) -> String {
     if let Some(end) = why.find('\n') {
         why.truncate(end);
@@ -141,7 +142,7 @@ mod tests {
             serde_json::to_vec(&down).unwrap().len()
         };
         let (some, many) = (size(10), size(100));
-        // Ports have more digits there.
+        // The larger report may have one more digit in each port number.
         assert!(many <= some + Down::NAMED_MAX, "{many} bytes, and {some} for a tenth of them");
         assert!(many < 64 * 1024, "{many} bytes");
     }
@@ -166,8 +167,8 @@ mod tests {
         assert!(old.get("down").is_none(), "{old}");
     }
 
-    /// However often a real server comes and goes, the leader hears of it five times a second,
-    /// and of the last change afterwards.
+    /// A flapping real server causes at most five reports a second, and its final state is
+    /// reported.
     #[tokio::test]
     async fn a_real_server_that_flaps_is_reported_seldom() {
         let config = config(1, 1);

@@ -21,8 +21,8 @@ pub(super) struct Telling {
     homes: BTreeMap<Name, BTreeSet<GroupId>>,
     /// The epochs of the leases that are open here.
     open: BTreeMap<GroupId, Epoch>,
-    /// The epoch under which each virtual server was served at the last `look`. Events still need
-    /// it after the lease has ended or the server has left the configuration.
+    /// The epoch under which each virtual server was served at the last `report_all`. Events need
+    /// this epoch after the lease has ended or the virtual server has left the configuration.
     served_by: BTreeMap<Name, Epoch>,
 }
 
@@ -59,7 +59,7 @@ impl Telling {
         }
     }
 
-    /// The virtual servers of this excerpt, or the groups of their instances, have changed.
+    /// Handles a change of the virtual servers in the excerpt `config`, or of their lease groups.
     pub(super) fn handle_config(&mut self, config: &Config, groups: &BTreeMap<String, GroupId>) {
         let homes = config.homes();
         for server in &config.virtual_servers {
@@ -71,15 +71,16 @@ impl Telling {
         self.served.extend(served(config, groups, &self.open()));
     }
 
-    /// Sends the events that follow if the open leases or their epochs have changed. True if so.
+    /// If the open leases or their epochs have changed, sends the resulting events and returns
+    /// true.
     pub(super) fn handle_open(&mut self, look: Look<'_>, open: &OpenLeases) -> bool {
         let open: BTreeMap<_, _> =
             open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
-        // Mostly it is the deadlines that moved.
+        // Most updates only extend the deadlines.
         if self.open == open {
             return false;
         }
-        // A new epoch means that the old lease ended unseen: send the events of that end first.
+        // A new epoch means that the old lease ended unnoticed. Send the events for its end first.
         let same =
             |group: &GroupId, epoch: &Epoch| self.open.get(group).is_none_or(|one| one == epoch);
         let lasting: BTreeMap<_, _> = open
@@ -105,7 +106,7 @@ impl Telling {
         self.open.keys().copied().collect()
     }
 
-    /// Sends an event for every change of the virtual servers of `look.config`.
+    /// Sends an event for every change of the virtual servers in `snapshot.config`.
     pub(super) fn look(&mut self, look: Look<'_>) {
         self.reporter.handle_facts(&facts(look, &self.served));
         self.tell(look.reasons);
@@ -117,7 +118,7 @@ impl Telling {
         }
     }
 
-    /// Like `look`, for one real server and its virtual server's quorum.
+    /// Like `report_all`, but only for one real server and its virtual server's quorum.
     pub(super) fn look_at_one(
         &mut self,
         look: Look<'_>,
@@ -135,7 +136,8 @@ impl Telling {
         }
     }
 
-    /// The epoch under which the event's virtual server is served here, or just was; else 0.
+    /// The epoch under which this director serves, or last served, the event's virtual server.
+    /// Returns 0 if there is none.
     fn epoch(&self, event: &Event) -> Epoch {
         let epoch = match event.cause {
             Cause::GivenUp | Cause::Removed => self.served_by.get(&event.server).copied(),

@@ -1,4 +1,4 @@
-//! What is heard at the same time.
+//! Tests the order in which the health thread handles simultaneous inputs.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ fn config() -> Config {
 
 #[tokio::test]
 async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
-    // The order must not be by chance.
+    // Repeat, so that the test can't pass by a lucky order of events.
     for _ in 0..20 {
         let (state, states) = watch::channel(Arc::new(State::default()));
         let (open, opens) = watch::channel(OpenLeases::new());

@@ -1,4 +1,5 @@
-//! Reports the instances that this director can't serve, and proves by trial binds when it can.
+//! Reports the instances that this director can't serve, and runs bind probes to find out when it
+//! can serve them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,14 +17,16 @@ use super::lookout::{changed, unheard};
 use super::obstacles::{Machine, obstacles};
 use super::{KernelThread, is_among};
 
-/// The most own addresses that a report lists, since every renewal carries the report.
+/// The maximum number of this machine's own addresses in a report. Every renewal carries the
+/// report.
 const OWN_NAMED: usize = 32;
 
-/// By instance: whether its trial passed, or why not.
+/// By instance: the result of its bind probe.
 type Outcomes = BTreeMap<String, Result<(), String>>;
 
 impl KernelThread {
-    /// The bindings that the kernel lacks; all of them if any interface is not fenced.
+    /// The bindings that are missing from the kernel. Returns all bindings if any interface has no
+    /// fence.
     pub(super) async fn missing(&mut self, bindings: &[Binding]) -> anyhow::Result<Vec<Binding>> {
         let fence = self.kernel.fence.as_ref().map(Fence::unguarded).transpose();
         if !fence.is_ok_and(|unguarded| unguarded.is_none_or(|some| some.is_empty())) {
@@ -57,8 +60,8 @@ impl KernelThread {
         }
     }
 
-    /// Reports every instance that is not open here as unservable. For when unbinding fails and
-    /// there is no BPF fence, so that nothing else could silence an address.
+    /// Reports every instance whose lease is not open here as unservable. Used when unbinding fails
+    /// without a BPF fence, because unbinding is then the only way to stop an address's traffic.
     pub(super) fn decline(&mut self, desired: &Desired, why: &str) {
         let config = &desired.state.config;
         let groups = desired.state.groups.iter();
@@ -110,7 +113,8 @@ impl KernelThread {
         Ok(unheard)
     }
 
-    /// Tells the leader what can't be served here, and which addresses are this machine's own.
+    /// Reports to the leader which instances this director can't serve, and this machine's own
+    /// addresses.
     pub(super) fn tell_ability(&mut self) {
         let (state, is_known) = {
             let desired = self.desired.borrow();
@@ -118,7 +122,7 @@ impl KernelThread {
         };
         let (config, now) = (&state.config, Instant::now());
         let before = std::mem::replace(&mut self.judged, is_known.then(|| config.clone()));
-        // No trial binds without the BPF fence: the addresses would answer.
+        // Bind probes need the BPF fence. Without it, the probed addresses would reply to clients.
         if is_known && before.is_none() && self.kernel.fence.is_some() {
             self.unable.handle_start(config, now);
         }
@@ -133,7 +137,8 @@ impl KernelThread {
         };
         let mut unable = obstacles(config, &machine);
         self.unable.handle_config(config, now);
-        // `Desired` is not sent again when another director's lease changes.
+        // Read the latest state, because `Desired` is not updated when another director's lease
+        // changes.
         let newest = self.state.borrow().clone();
         let is_unheld = |name: &str| {
             let lease = newest.groups.get(name).and_then(|group| newest.leases.get(group));
@@ -176,7 +181,8 @@ impl KernelThread {
         });
     }
 
-    /// Runs the trials that are due: binds the VIPs behind their closed fence, then unbinds them.
+    /// Runs the bind probes that are due: binds the VIPs behind the closed fence, then unbinds
+    /// them.
     pub(super) async fn try_out(&mut self) -> anyhow::Result<()> {
         let (config, now) = (self.desired.borrow().state.config.clone(), Instant::now());
         let can_try = |name: &String| {
@@ -212,14 +218,16 @@ impl KernelThread {
         Ok(())
     }
 
-    /// Binds the VIPs of the instances `names`. Leaves out of the result those that can't be judged
-    /// now: their lease is open but an address is not bound, or the fence already follows a newer
-    /// desired state than this thread has seen.
+    /// Binds the VIPs of the instances in `names`, and returns the result for each instance.
+    ///
+    /// An instance gets no result if its lease is open but an address is not bound yet. No instance
+    /// gets a result if the fence already reflects a newer desired state than this thread has seen.
     async fn attempt(&mut self, names: &[String]) -> anyhow::Result<Outcomes> {
         let desired = self.desired.borrow().clone();
         let state = &desired.state;
         if self.kernel.fence.is_none() {
-            // A trial bind would answer clients, so a successful last pass must do as proof.
+            // Without the fence, a probed VIP would reply to clients. Use the result of the last
+            // reconcile pass instead of a probe.
             let why = "addresses can't be bound or unbound";
             let outcome = self.carried_out.as_ref().map(drop).ok_or_else(|| why.to_owned());
             return Ok(names.iter().map(|name| (name.clone(), outcome.clone())).collect());
@@ -229,22 +237,23 @@ impl KernelThread {
         for name in names {
             let instance = state.config.instances.get(name);
             let Some((instance, group)) = instance.zip(state.groups.get(name)) else { continue };
-            // Not fenced while nobody holds it: only a lease shows whether it can be served.
+            // The VIPs of a yielding instance are not fenced while it has no holder, so they can't
+            // be probed.
             if state.leases.get(group).is_some_and(|lease| is_left_to_others(instance, lease)) {
                 continue;
             }
             // A macvlan sends packets as it comes up, which would draw the traffic for the virtual
-            // MAC address away from the holder. So the trial binds on the parent interface.
+            // MAC address away from the holder. So the probe binds on the parent interface.
             let macvlan = Macvlan::of(instance, &self.name);
             let macvlan = macvlan.as_ref().filter(|_| desired.open.contains_key(group));
             let vips = instance.vips().filter(|vip| !retiring.contains(&vip.address));
-            // A routing daemon would announce the trial, and draw clients to the closed fence. So
-            // routed VIPs are tried only after a failure.
+            // A routing daemon would announce the probed address, and draw clients to the closed
+            // fence. So routed VIPs are probed only after a failure.
             let is_due = |one: &Binding| !(untried.contains(name) && self.is_routed(one));
             let all = bindings(instance, macvlan, &self.name, *group, vips);
             tried.extend(all.into_iter().filter(is_due));
         }
-        // Leave new addresses of open leases to `pass`, which waits for their services.
+        // Skip new addresses of open leases: `pass` binds them once their services are programmed.
         let left_out = |one: &Binding| {
             desired.open.contains_key(&one.group) && !self.bound.contains(&one.vip())
         };

@@ -1,5 +1,5 @@
-//! Checks after a takeover that need not be quick: sysctls that make VIPs misbehave, other nodes'
-//! fences on this machine, and other machines that answer for a VIP.
+//! Checks that run after a takeover and are not urgent. They detect sysctls that are unsuitable for
+//! VIPs, other nodes' fences on this machine, and other machines that use a VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,7 +26,8 @@ pub(crate) struct Aftercare {
     pin_dir: Option<PathBuf>,
     /// Interfaces whose sysctls were checked already.
     judged: BTreeSet<String>,
-    /// Results of scans for other fences. Holds one, so only one scan is pending at a time.
+    /// Carries the results of scans for other fences. Its capacity of 1 limits the pending scans to
+    /// one.
     found: mpsc::Sender<Fenced>,
     fenced: mpsc::Receiver<Fenced>,
 }
@@ -51,7 +52,7 @@ impl Aftercare {
         self.fenced.recv().await
     }
 
-    /// Warns, once per interface, of sysctls that make VIPs misbehave.
+    /// Warns, once per interface, about sysctls that are unsuitable for VIPs.
     fn judge_settings(&mut self, taken: &[Binding]) {
         for one in taken {
             if self.judged.insert(one.interface.clone()) {
@@ -66,7 +67,7 @@ impl Aftercare {
     /// VIPs' traffic, whoever holds the lease.
     pub(crate) fn look_for_other_fences(&self) {
         let Some(pin_dir) = self.pin_dir.clone() else { return };
-        // If a scan is pending already, its result will do.
+        // If a scan is pending already, don't start another.
         let Ok(found) = self.found.clone().try_reserve_owned() else { return };
         let vips = self.desired.borrow().owned.clone();
         let ours = move |vip: &Zoned| vips.contains(vip);
@@ -92,8 +93,8 @@ impl Aftercare {
         });
     }
 
-    /// Logs machines outside the cluster that answer for these VIPs too. No other director does by
-    /// now, but the fence can't stop an outsider.
+    /// Logs machines outside the cluster that reply to ARP or neighbour solicitations for these
+    /// VIPs. The other directors are fenced by now, but the fence can't stop other machines.
     fn look_for_rivals(&self, taken: &[Binding]) {
         let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
         for one in taken {

@@ -1,8 +1,9 @@
 //! VIPs that another program on this machine serves, for instances that yield to a foreign master.
 //! During a migration from keepalived, both run on the same machines.
 //!
-//! That program's adverts are not looped back, so it is detected by the addresses it binds. It does
-//! hear our adverts, and takes a VIP only if its priority is higher or it hears no master.
+//! The other program's adverts are not looped back, so we detect it by the addresses that it binds.
+//! It does receive our adverts, and takes a VIP only if its priority is higher or no master is
+//! advertising.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,9 +16,9 @@ use leasehold_node_core::member::{Desired, yields};
 use tokio::sync::watch;
 
 pub(super) struct Claims {
-    /// The claimed VIPs, for the vrrp thread.
+    /// The VIPs that the other program has bound, published to the vrrp thread.
     told: watch::Sender<BTreeSet<IpAddr>>,
-    /// The claimed VIPs that the fence does not block.
+    /// The VIPs that the other program has bound and that the fence does not block.
     free: BTreeSet<IpAddr>,
 }
 
@@ -60,7 +61,7 @@ impl Claims {
         });
     }
 
-    /// Whether the other program let go of an address.
+    /// Whether `event` is the removal of a VIP that the other program had bound.
     pub(super) fn ends_with(&self, event: &Event) -> bool {
         matches!(event, Event::AddressRemoved { address } if self.told.borrow().contains(address))
     }

@@ -1,4 +1,4 @@
-//! New addresses wait until it is known that no other cluster serves them.
+//! Delays binding a new VIP until it is known that no other cluster serves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use leasehold_node_core::member::Desired;
 use super::KernelThread;
 
 impl KernelThread {
-    /// Removes from `desired` the new addresses that are not cleared, and those to be given back.
+    /// Removes two kinds of bindings from `desired`: new VIPs that are not yet known to be free,
+    /// and bound VIPs that another cluster turned out to use.
     pub(super) fn withhold_uncleared(&mut self, desired: &mut Desired) {
         let clearance = self.clearance.borrow_and_update().clone();
         let Desired { bindings, macvlans, .. } = desired;
@@ -25,7 +26,8 @@ impl KernelThread {
         });
     }
 
-    /// The instances with a VIP that would be withheld: a healthy holder must keep them.
+    /// The instances with a VIP that is not yet known to be free. This director must not take them
+    /// from a healthy holder.
     pub(super) fn uncleared(&self, config: &Config) -> BTreeSet<String> {
         let clearance = self.clearance.borrow().clone();
         let is_uncleared = |instance: &Instance| {

@@ -1,4 +1,5 @@
-//! Reports that the fence had to be put back, and that it can't stay the first program.
+//! Reports when the fence had to be reattached, and when another BPF program keeps attaching ahead
+//! of it.
 
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
 use leasehold_raft::state::What;
@@ -6,11 +7,12 @@ use leasehold_raft::state::What;
 use super::KernelThread;
 
 impl KernelThread {
-    /// `was_attaching`: this goes on with the work of the pass before.
+    /// Logs and reports the repairs in `attached`. `was_attaching` is true if this pass continues
+    /// attaching where the previous pass ran out of time.
     pub(super) fn report_fence_repairs(&mut self, attached: &Attached, was_attaching: bool) {
         let now = boot_now();
         let mut repairs = Vec::new();
-        // A new interface gets the fence as a matter of course.
+        // Attaching the fence to a new interface is normal, and is not reported as a repair.
         for name in &attached.lacking {
             if self.links.get(name).is_some_and(|link| self.guarded.contains(&link.index)) {
                 repairs.push(format!("the fence was taken off {name}: it is attached again"));
@@ -23,7 +25,8 @@ impl KernelThread {
         }
 
         self.displacements.handle_time(now);
-        // A lasting contest is reported once, and a program that came to many interfaces too.
+        // Report only once if a program keeps displacing the fence, or displaced it on many
+        // interfaces.
         let is_known = self.displacements.problem().is_some();
         for Displaced { interface, side, program } in &attached.displaced {
             self.displacements.handle_displaced(format!("{side} of {interface}"), program, now);

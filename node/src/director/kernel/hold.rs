@@ -1,4 +1,4 @@
-//! New addresses wait for their services, or clients would be refused.
+//! Delays binding a new VIP until its services are programmed, so that clients are not refused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,13 +15,14 @@ fn services_within(ttl: Duration) -> Duration {
     ttl.max(Duration::from_secs(1)) * 2
 }
 
-/// A group's late services are reported only this often. If all are slow, as with a large nftables
-/// table, each report would pass the VIPs on to one that is late in turn, for ever.
+/// The minimum time between two reports that a group's services are late. If all directors are
+/// slow, as with a large nftables table, frequent reports would move the VIPs from one director to
+/// the next for ever.
 const REPORTS_APART: Duration = Duration::from_secs(600);
 
 /// New addresses that wait for their services.
 pub(super) struct Hold {
-    /// When they are bound even without their services.
+    /// When the addresses are bound even if their services are still missing.
     pub(super) until: Instant,
     /// The serial of the first desired state that had all of `vips`.
     serial: u64,
@@ -30,8 +31,8 @@ pub(super) struct Hold {
 
 impl KernelThread {
     /// Removes new addresses from `desired` until their services are in the kernel, or clients
-    /// would be refused. The wait is limited: a VIP that serves in part is better than none. The
-    /// instance is then reported as impaired, so that a sounder director gets it.
+    /// would be refused. The wait is limited, because partial service is better than none. After
+    /// the timeout the instance is reported as impaired, so that a healthier director gets it.
     pub(super) fn hold_back(&mut self, desired: &mut Desired) {
         if desired.state.config.virtual_servers.is_empty() {
             self.hold = None;

@@ -1,10 +1,12 @@
-//! `--fence address-lifetime`: for kernels that give us no BPF.
+//! `--fence address-lifetime`: fencing by address lifetimes, for kernels where BPF is unavailable.
 //!
 //! The kernel removes an address when its lifetime ends. It counts whole seconds and may be a
-//! second late, so a lifetime ends well before its lease. This is weaker than the BPF fence. A
-//! lifetime counts from when it is written, so a freeze between reading the clock and writing
-//! extends it by the length of the freeze. Lifetimes stand still during a suspend, so a machine
-//! wakes with its addresses bound. And packets already on their way are not held back.
+//! second late, so a lifetime must end well before its lease.
+//!
+//! This is weaker than the BPF fence, for three reasons. First, a lifetime counts from when it is
+//! written, so a freeze between reading the clock and writing extends it. Second, lifetimes are
+//! paused during a suspend, so a machine resumes with its addresses still bound. Third, packets
+//! that are already queued are not dropped.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use leasehold_raft::lease::Timing;
 /// How late the kernel may remove an address, plus a second because it counts whole seconds.
 const LATE: Duration = Duration::from_secs(2);
 
-/// What rounding down to whole seconds takes off a lifetime, at most.
+/// The most that a lifetime loses by being rounded down to whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
 
 fn least_ttl(timing: &Timing) -> Duration {
@@ -26,8 +28,8 @@ pub(crate) fn suits(timing: &Timing) -> bool {
     timing.ttl >= least_ttl(timing)
 }
 
-/// Refuses a ttl that is too short for lifetimes in whole seconds: addresses would expire so long
-/// before their lease that the loss of a leader would cost a healthy holder its VIPs.
+/// Rejects a ttl that is too short for address lifetimes. With such a ttl, a healthy holder's VIPs
+/// would expire during a leader election.
 pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
     if !suits(timing) {
         let least = least_ttl(timing);
@@ -49,7 +51,8 @@ pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The lifetime of an address of a lease, in whole seconds, if any is left.
+/// The address lifetime for a lease that ends at `deadline`, in whole seconds. `None` if too little
+/// time is left.
 pub(crate) fn lifetime(deadline: BootNanos, now: BootNanos) -> Option<Duration> {
     let seconds = deadline.since(now).saturating_sub(LATE).as_secs();
     (seconds > 0).then(|| Duration::from_secs(seconds))
@@ -76,8 +79,8 @@ mod tests {
         use leasehold_raft::lease::Profile;
         for profile in Profile::ALL {
             let timing = Timing::profile(profile);
-            // A renewal was confirmed at 0, and the next one is so late as a leader's loss
-            // makes it.
+            // A renewal has just been confirmed, and the next renewal is delayed by the loss of the
+            // leader.
             let deadline = timing.holder_deadline(BootNanos(100 * SECOND));
             let bound = lifetime(deadline, BootNanos(100 * SECOND));
             let survives = bound.is_some_and(|bound| bound >= timing.leader_loss());

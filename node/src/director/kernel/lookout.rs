@@ -9,7 +9,7 @@ use leasehold_model::Zoned;
 
 use super::is_among;
 
-/// The work that events have asked for: `look` to reconcile, `links` to reread interfaces too.
+/// The work that netlink events have requested: a reconcile pass, and rereading the interfaces.
 #[derive(Default)]
 pub(super) struct Lookout {
     pub(super) look: bool,
@@ -17,8 +17,11 @@ pub(super) struct Lookout {
 }
 
 impl Lookout {
-    /// `bound`: the VIPs that the last pass left bound; the next may still want them. `owned`:
-    /// whether an address is a VIP. Each refresh of a VIP's lifetime is an event to be ignored.
+    /// Records the work that `event` requires. Ignores the events caused by refreshing a VIP's
+    /// lifetime.
+    ///
+    /// `bound` holds the VIPs that the last pass left bound. `owned` returns whether an address is
+    /// a VIP.
     pub(super) fn hear(
         &mut self,
         event: Event,
@@ -26,7 +29,7 @@ impl Lookout {
         owned: impl Fn(&IpAddr) -> bool,
     ) {
         match event {
-            // A new address of the machine may have become secondary to a VIP of its subnet.
+            // A new non-VIP address may have become secondary to a VIP in the same subnet.
             Event::AddressAdded { address } => self.look |= !owned(&address),
             Event::AddressRemoved { address } => self.look |= is_among(bound, &address),
             Event::Filters => self.look = true,
@@ -39,7 +42,7 @@ impl Lookout {
 }
 
 /// Interfaces that appeared, vanished, went up or down, got another MTU, or were replaced under the
-/// same name. Our own macvlans are ignored: they say nothing about the machine.
+/// same name. Our own macvlans are ignored, because they come and go with leases.
 pub(super) fn changed(
     before: &BTreeMap<String, Link>,
     now: &BTreeMap<String, Link>,
@@ -51,7 +54,8 @@ pub(super) fn changed(
     before.keys().chain(now.keys()).filter(differs).cloned().collect()
 }
 
-/// Interfaces whose neighbours may have missed an announcement, or know another hardware address.
+/// Interfaces whose VIPs must be announced again, because the interface came up, was recreated, or
+/// got another MAC address.
 pub(super) fn unheard(
     before: &BTreeMap<String, Link>,
     now: &BTreeMap<String, Link>,
@@ -83,7 +87,7 @@ mod tests {
         [("eth0".to_owned(), link)].into()
     }
 
-    /// Or each lease of it would forget what went wrong before.
+    /// Otherwise each new lease would create the macvlan and thereby reset the probe backoff.
     #[test]
     fn an_interface_that_a_lease_brought_is_no_change_of_the_machine() {
         let before = links(2, 1, true);

@@ -1,7 +1,8 @@
 //! The kernel thread: reconciles addresses with the desired state, and announces them.
 //!
-//! It is level-triggered: every pass compares the desired with the actual state, so a missed event
-//! does no harm. It may be slow, since the fence, which it never opens, decides what answers.
+//! The thread is level-triggered: every pass compares the desired with the actual state, so a
+//! missed event does no harm. A slow pass is safe, because only the fence decides which VIPs carry
+//! traffic, and this thread never opens the fence.
 
 mod ability;
 mod aftercare;
@@ -54,7 +55,7 @@ use unable::Unable;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
-/// How often to scan for other nodes' fences; no event announces them.
+/// How often to scan for other nodes' fences. They cause no netlink event.
 const OTHERS_EVERY: Duration = Duration::from_secs(5);
 
 /// The thread's settings and channels.
@@ -67,7 +68,7 @@ pub(crate) struct Inputs {
     pub(crate) eligibility: watch::Sender<Eligibility>,
     pub(crate) orders: mpsc::Sender<Order>,
     pub(crate) fence: Option<Fence>,
-    /// Where that is pinned.
+    /// The directory where the fence is pinned.
     pub(crate) pin_dir: Option<PathBuf>,
     /// The leases' deadlines. Present only with `--fence address-lifetime`.
     pub(crate) open: Option<watch::Receiver<OpenLeases>>,
@@ -80,7 +81,7 @@ pub(crate) struct Inputs {
     pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
     /// The VIPs that another program on this machine has bound.
     pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
-    /// Until the log changes it.
+    /// The initial timing, used until the log sets another.
     pub(crate) timing: Timing,
     pub(crate) sources: Sources,
     pub(crate) reporter: Reporter,
@@ -103,7 +104,8 @@ struct KernelThread {
     kernel: Kernel,
     router: Router,
     timing: Timing,
-    /// The bound VIPs whose route should end with their lease: see [`routed`].
+    /// The routed VIPs that get a short lifetime, so that their route ends with the lease: see
+    /// [`routed`].
     brief: BTreeSet<Zoned>,
     state: watch::Receiver<Arc<State>>,
     desired: watch::Receiver<Desired>,
@@ -116,19 +118,19 @@ struct KernelThread {
     reannounce: mpsc::Receiver<String>,
     bound_groups: watch::Sender<BTreeSet<GroupId>>,
     claims: Claims,
-    /// What the last pass left bound.
+    /// The VIPs that the last pass left bound.
     bound: BTreeSet<Zoned>,
     just_unbound: JustUnbound,
     /// The leases that were open in the last pass.
     taken: BTreeMap<GroupId, Epoch>,
-    /// The desired state of the last pass, if that carried out all of it.
+    /// The desired state of the last pass, if that pass applied it completely.
     carried_out: Option<Desired>,
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
-    /// When this director last told the leader that a group's services were late.
+    /// When this director last reported to the leader that a group's services were late.
     reported_late: BTreeMap<GroupId, tokio::time::Instant>,
     announcements: Announcements,
-    /// Instances that could not be served, or have to be tried first.
+    /// Instances that could not be served, or that need a bind probe first.
     unable: Unable,
     /// The configuration last checked for obstacles. `None` until the first one is known.
     judged: Option<Arc<Config>>,
@@ -138,7 +140,7 @@ struct KernelThread {
     answers_arp_on: Option<String>,
     /// The indices of the interfaces that had the fence after the last pass.
     guarded: BTreeSet<u32>,
-    /// The last pass left interfaces for the next to attach the fence to.
+    /// The last pass ran out of time before it had attached the fence to all interfaces.
     is_attaching: bool,
     displacements: Displacements,
     /// VIPs that other nodes' fences drop, each with a message for the operator.
@@ -150,7 +152,7 @@ struct KernelThread {
 }
 
 impl KernelThread {
-    /// To be called on the thread itself, and within its runtime.
+    /// Must be called on the kernel thread, inside its tokio runtime.
     fn open(inputs: Inputs) -> Result<Self, DataplaneError> {
         let Inputs { desired, programmed, eligibility, orders, .. } = inputs;
         let Inputs { name, pin_dir, open, services_ready, reannounce, bound, claims, .. } = inputs;
@@ -203,7 +205,8 @@ impl KernelThread {
         let mut others = tokio::time::interval(OTHERS_EVERY);
         others.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut lookout = Lookout::default();
-        // Report untried instances first: with its interfaces up, this node could preempt them.
+        // Report unprobed instances before the interfaces, or this node could preempt their
+        // holders.
         self.tell_ability();
         self.report_interfaces().await?;
         let eligibility = self.eligibility.clone();
@@ -220,14 +223,14 @@ impl KernelThread {
                 // Before all other work: an address whose lifetime is not refreshed expires.
                 () = tokio::time::sleep_until(brief), if !self.brief.is_empty() => {
                     self.refresh(&self.brief).await;
-                    // From now, or slow refreshes would leave no time for anything else.
+                    // Count from the end of the refresh, or slow refreshes would starve other work.
                     brief = tokio::time::Instant::now() + self.brief_lifetime() / routed::REFRESHES;
                 }
                 _ = refresh.tick() => {
                     if self.follow_timing() {
                         brief = tokio::time::Instant::now();
                     }
-                    // Covers missed events, and the removal of a tcx link, which sends none.
+                    // Poll to catch missed events, and removed tcx links, which cause no event.
                     self.look(true).await?;
                     self.refresh_in_slices().await?;
                 }
@@ -264,7 +267,7 @@ impl KernelThread {
         }
     }
 
-    /// Reconciles, and updates this node's report. `links`: reads the interfaces again first.
+    /// Reconciles, and updates this node's report. If `links` is set, rereads the interfaces first.
     async fn look(&mut self, links: bool) -> anyhow::Result<()> {
         let unheard = if links { self.report_interfaces().await? } else { BTreeSet::new() };
         self.pass().await?;
@@ -291,7 +294,7 @@ impl KernelThread {
 
     async fn announce_due(&mut self) {
         let Desired { bindings, open, .. } = self.desired.borrow().clone();
-        // Without the BPF fence nothing drops a late announcement, so check the lease's time here.
+        // Without the BPF fence nothing drops a late announcement, so check the deadline here.
         let lasting = self.lifetimes(&bindings, &open);
         let held: BTreeMap<Zoned, &Binding> = bindings
             .iter()
@@ -303,8 +306,8 @@ impl KernelThread {
         self.announce(&due).await;
     }
 
-    /// Handles a new desired state. Skips the pass if only virtual servers changed, but never while
-    /// a VIP waits to leave the fence: only a pass proves that it is unbound.
+    /// Handles a new desired state. Skips the pass if only virtual servers changed, unless a VIP is
+    /// waiting to be removed from the fence: only a pass confirms that the VIP is unbound.
     async fn follow(&mut self) -> anyhow::Result<()> {
         let serial = {
             let wishes = self.desired.borrow_and_update();
@@ -361,7 +364,7 @@ impl KernelThread {
                     self.refresh(&self.bound).await;
                 }
                 self.programmed.send_replace(desired.serial);
-                // Only on success: after a failure, old addresses may still be bound.
+                // Remove groups only on success: after a failure, old addresses may still be bound.
                 self.bound_groups.send_if_modified(|told| {
                     let before = told.len();
                     told.retain(|group| whole.bindings.iter().any(|one| one.group == *group));
@@ -373,14 +376,14 @@ impl KernelThread {
                 let bound: BTreeSet<Zoned> = report.bound.into_iter().collect();
                 taken(&desired, &bound, &self.taken)
             }
-            // The fence already follows a newer desired state, which will trigger another pass.
+            // The fence already reflects a newer desired state, which will trigger another pass.
             Err(DataplaneError::Unfenced { address, .. }) => {
                 tracing::debug!(%address, "not behind the fence any more");
                 return Ok(());
             }
             Err(error) => {
                 self.handle_failure(&error, &whole, &mut desired.bindings).await?;
-                // Announce all that remain: some of them were bound just now.
+                // Announce all remaining bindings, since some of them may be new.
                 std::mem::take(&mut desired.bindings)
             }
         };
@@ -433,12 +436,12 @@ impl KernelThread {
     }
 
     fn order(&self, order: Order) {
-        // Where the queue is full, the surrender comes again with the next pass.
+        // If the queue is full, the next pass repeats the order.
         let _ = self.orders.try_send(order);
     }
 }
 
-/// Tells of repairs: VIPs that were bound `before` and had vanished, and VIPs that were reordered.
+/// Reports repairs: VIPs in `before` that had to be bound again, and VIPs that were reordered.
 fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
     let changed = |vip: &Zoned| report.unbound.contains(vip);
     let gone = report.bound.iter().filter(|one| before.contains(*one) && !changed(one));
@@ -456,7 +459,7 @@ fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
     }
 }
 
-/// Matches `address` in any zone, because address events don't name their link.
+/// Whether `vips` contains `address` in any zone. Address events don't name their link.
 fn is_among(vips: &BTreeSet<Zoned>, address: &IpAddr) -> bool {
     let at = |zone| Zoned { address: *address, zone };
     vips.range(at(0)..=at(u32::MAX)).next().is_some()

@@ -9,8 +9,8 @@ use leasehold_model::{Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, places};
 use leasehold_raft::state::State;
 
-/// The bindings to announce: those just `bound`, and those whose lease has a new epoch since
-/// `before`, because another director may have held them in between.
+/// The bindings to announce: the VIPs that were just `bound`, and the VIPs whose lease has a
+/// different epoch than in `before`. Another director may have held the latter in between.
 pub(super) fn taken(
     desired: &Desired,
     bound: &BTreeSet<Zoned>,
@@ -21,7 +21,7 @@ pub(super) fn taken(
     desired.bindings.iter().filter(new).cloned().collect()
 }
 
-/// The bindings as the configuration wants them announced.
+/// Pairs each binding with its configured announcement settings.
 pub(super) fn announced<'a>(
     state: &State,
     director: &str,
@@ -58,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    /// A lease that went and came back while a pass was under way leaves its addresses bound.
+    /// If a lease is lost and regained during one pass, its addresses stay bound throughout.
     #[test]
     fn what_is_bound_still_is_taken_again_with_another_lease() {
         let (group, address) = (GroupId(1), IpAddr::from([192, 0, 2, 1]));

@@ -1,12 +1,12 @@
-//! Reasons why this machine can't serve an instance that show without binding anything. Reporting
-//! them at once keeps the leader from granting a VIP that this director would only drop.
+//! Finds reasons why this machine can't serve an instance, without binding anything. Reporting them
+//! early keeps the leader from granting a lease that this director would have to surrender.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane::plan::Macvlan;
 use leasehold_model::{Config, Zoned};
 
-/// What is known of this machine.
+/// The facts about this machine that the checks need.
 pub(super) struct Machine<'a> {
     /// This director's name in the configuration.
     pub(super) name: &'a str,
@@ -14,7 +14,7 @@ pub(super) struct Machine<'a> {
     pub(super) interfaces: &'a BTreeSet<&'a str>,
     /// Whether the kernel refuses IPv6 addresses on an interface.
     pub(super) refuses_ipv6: &'a dyn Fn(&str) -> bool,
-    /// A link on which it answers ARP for addresses of other interfaces.
+    /// An interface on which this machine replies to ARP for addresses of other interfaces.
     pub(super) answers_arp_on: Option<&'a str>,
     /// VIPs that another node's fence drops, each with a message for the operator.
     pub(super) fenced: &'a BTreeMap<Zoned, String>,

@@ -15,15 +15,15 @@ use super::{KernelThread, routed};
 /// Kept short, because an interface that appears after the daemon's death has no fence.
 const BEYOND_TTL: Duration = Duration::from_secs(2);
 
-/// Addresses that are renewed without a pause.
+/// How many addresses are renewed in one batch, without interruption.
 const SLICE: usize = 64;
 
-/// Takeovers may interrupt a refresh for so long. Then it runs to its end, or a flood of changes
-/// would let addresses expire.
+/// Takeovers may interrupt a refresh only during this initial period. After that the refresh runs
+/// to completion, or a flood of changes would let addresses expire.
 const YIELDS_FOR: Duration = Duration::from_millis(300);
 
 impl KernelThread {
-    /// Takes the log's timing. True if that is new.
+    /// Adopts the timing from the replicated state. Returns true if it changed.
     pub(super) fn follow_timing(&mut self) -> bool {
         let timing = self.state.borrow().longest_timing(self.timing);
         std::mem::replace(&mut self.timing, timing) != timing
@@ -33,12 +33,13 @@ impl KernelThread {
         self.brief_lifetime() + BEYOND_TTL
     }
 
-    /// The lifetime of the VIPs in `brief`.
+    /// The short lifetime that routed VIPs get: see [`routed`].
     pub(super) fn brief_lifetime(&self) -> Duration {
         routed::lifetime(self.timing.ttl)
     }
 
-    /// Renews all lifetimes. A takeover waits for one slice, not for thousands of addresses.
+    /// Renews all lifetimes in batches, so that a takeover waits for one batch at most, not for
+    /// thousands of addresses.
     pub(super) async fn refresh_in_slices(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         let all: Vec<Zoned> = self.bound.iter().copied().collect();
@@ -54,8 +55,8 @@ impl KernelThread {
         Ok(())
     }
 
-    /// Renews the lifetimes of those `vips` that are still desired and bound. To renew any other
-    /// would bind it.
+    /// Renews the lifetimes of `vips`. Skips any VIP that is not both desired and bound, because
+    /// renewing an address also binds it.
     pub(super) async fn refresh(&self, vips: &BTreeSet<Zoned>) {
         let (bindings, lifetimes) = {
             let desired = self.desired.borrow();

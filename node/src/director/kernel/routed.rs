@@ -1,8 +1,8 @@
 //! VIPs that clients reach by a route, which a routing daemon announces while they are bound.
 //!
-//! If the daemon and the guard both freeze or die, the fence closes but the address stays, and its
-//! route draws clients away from the next holder. Only the end of the address's lifetime withdraws
-//! the route then, so these VIPs get the shortest lifetime that outlasts a lease.
+//! If Leasehold's daemon and guard both freeze or die, the fence closes but the address stays
+//! bound. Its route then draws clients away from the next holder until the address's lifetime ends.
+//! So these VIPs get the shortest lifetime that outlasts a lease.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use leasehold_model::Zoned;
 
 use super::KernelThread;
 
-/// How often a brief lifetime is renewed before it would end.
+/// How many times a short lifetime is renewed within its duration.
 pub(super) const REFRESHES: u32 = 5;
 
-/// With more VIPs than this, a pass on a busy machine could outlast a brief lifetime.
+/// With more VIPs than this, a pass on a busy machine could outlast a short lifetime.
 const MOST_BOUND: usize = 256;
 
 /// The ttl, rounded up to the whole seconds that the kernel counts in.
@@ -23,15 +23,16 @@ pub(super) fn lifetime(ttl: Duration) -> Duration {
     Duration::from_secs(ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0))
 }
 
-/// The VIPs that get the brief [`lifetime`].
+/// The VIPs that get the short [`lifetime`].
 pub(super) fn brief(bindings: &[Binding], is_routed: impl Fn(&Binding) -> bool) -> BTreeSet<Zoned> {
     let few = if bindings.len() <= MOST_BOUND { bindings } else { &[] };
     few.iter().filter(|one| is_routed(one)).map(Binding::vip).collect()
 }
 
 impl KernelThread {
-    /// Whether the VIP's interface has no neighbours, or the VIP is a /32 or /128 on a veth without
-    /// an address of the machine, which stands in for a dummy.
+    /// Whether clients reach the VIP by a route. True if its interface has no neighbours. Also true
+    /// for a /32 or /128 on a veth that has only VIPs, since such a veth serves as a dummy
+    /// interface.
     pub(super) fn is_routed(&self, vip: &Binding) -> bool {
         let is_host = vip.prefix == if vip.address.is_ipv4() { 32 } else { 128 };
         self.links.get(&vip.interface).is_some_and(|link| {

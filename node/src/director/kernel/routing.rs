@@ -1,7 +1,7 @@
-//! What the leases that are open need beside their addresses: routes and rules, and interfaces with
-//! a virtual MAC address.
+//! Reconciles the routes, rules and macvlans (virtual MAC addresses) of the open leases.
 //!
-//! A route that can't be added costs no VIP: the error is logged once, and each pass retries.
+//! If a route can't be added, the VIPs are still served. The error is logged once, and each pass
+//! retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub(super) struct Router {
     routes: Routes,
     macvlans: Macvlans,
     way_home: WayHome,
-    /// The last pass wanted no macvlans and left none.
+    /// The last pass needed no macvlans, and none exist.
     flat: bool,
     /// The last pass found no routes or rules of ours.
     bare: bool,
@@ -34,8 +34,8 @@ impl Router {
         Ok(Self { routes, macvlans, way_home, flat: false, bare: false, said: BTreeSet::new() })
     }
 
-    /// Reconciles the macvlans. Returns those that failed, by name, with the reason: no address may
-    /// be bound to such a name, which may be somebody else's interface.
+    /// Reconciles the macvlans. Returns the name and the reason for each macvlan that failed. No
+    /// address may be bound to an interface of that name, since it may belong to another program.
     pub(super) async fn raise(&mut self, wanted: &[Macvlan]) -> BTreeMap<String, String> {
         if self.flat && wanted.is_empty() {
             return BTreeMap::new();
@@ -51,7 +51,7 @@ impl Router {
         }
     }
 
-    /// Removes routes and rules that no open lease wants. Call it before addresses are unbound.
+    /// Removes routes and rules that no open lease needs. Call it before addresses are unbound.
     pub(super) async fn withdraw(&mut self, wanted: &BTreeMap<GroupId, Routing>) {
         let mut wanted = merged(wanted.values());
         wanted.routes.extend_from_slice(self.way_home.routes());

@@ -1,4 +1,5 @@
-//! Keeps shared VIPs off the wire: on a link, only one director may answer for a VIP.
+//! Keeps shared VIPs invisible to neighbours: on a link, only one director may reply to ARP or
+//! neighbour solicitations for a VIP.
 
 use std::net::IpAddr;
 
@@ -11,8 +12,9 @@ use leasehold_raft::state::State;
 use super::KernelThread;
 
 impl KernelThread {
-    /// Removes from `desired`, and gives up, shared VIPs that neighbours would see. The leader
-    /// grants none such once it knows, but the link or the configuration may have just changed.
+    /// Removes shared VIPs that neighbours would see from `desired`, and surrenders their leases.
+    /// The leader normally does not grant such a lease, but the link or the configuration may have
+    /// just changed.
     pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
         self.look_at_arp(&desired.state);
         let is_refused = |one: &mut Binding| self.is_shared_on_wire(&desired.state, one);
@@ -25,21 +27,21 @@ impl KernelThread {
         self.is_seen(vip.address, &vip.interface) && state.owner(vip.group).is_some()
     }
 
-    /// Whether `instance` is shared, and would be refused here.
+    /// Whether `instance` is shared and has a VIP that neighbours would see on this director.
     pub(super) fn is_kept_off_wire(&self, instance: &Instance) -> bool {
         let mut vips = instance.vips();
         instance.shared
             && vips.any(|vip| self.is_seen(vip.address, instance.interface_of(vip, &self.name)))
     }
 
-    /// Whether neighbours would get an answer for `address` if it were bound to `interface`.
+    /// Whether neighbours could resolve `address` if it were bound to `interface`.
     fn is_seen(&self, address: IpAddr, interface: &str) -> bool {
         self.links.get(interface).is_none_or(|link| link.has_neighbours)
             || (address.is_ipv4() && self.answers_arp_on.is_some())
     }
 
-    /// By default Linux answers ARP on every link for every local address. Turns that off if an
-    /// IPv4 VIP is shared, and notes a link where it stays on.
+    /// By default Linux replies to ARP on every link for every local address. If an IPv4 VIP is
+    /// shared, this sets `arp_ignore`, and records any link on which the setting has no effect.
     pub(super) fn look_at_arp(&mut self, state: &State) {
         let shared = state.shares.keys().filter_map(|name| state.config.instances.get(name));
         if !shared.flat_map(Instance::vips).any(|vip| vip.address.is_ipv4()) {

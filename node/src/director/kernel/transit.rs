@@ -1,6 +1,6 @@
-//! Which VIPs' traffic may pass through this director, on its way to the holder.
+//! Decides for which VIPs this director forwards traffic to the holder.
 //!
-//! Containers, guests and routed networks behind a director are clients of a VIP like any other.
+//! Containers, virtual machines and routed networks behind a director may be clients of a VIP too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::KernelThread;
 
-/// The VIPs that were just given up, each with the end of its [`ANNOUNCED_WITHIN`].
+/// The VIPs that were just unbound, each with the time when [`ANNOUNCED_WITHIN`] ends for it.
 #[derive(Default)]
 pub(super) struct JustUnbound(BTreeMap<Zoned, Instant>);
 
@@ -31,7 +31,7 @@ impl JustUnbound {
 }
 
 impl KernelThread {
-    /// To be called after a successful reconcile.
+    /// Updates the set of VIPs whose traffic is forwarded. Call it after a successful reconcile.
     pub(super) fn reconcile_transit(&mut self, desired: &Desired) {
         let wanted: BTreeSet<Zoned> = desired.bindings.iter().map(Binding::vip).collect();
         let is_forwarded = !balances_unbound_vips(&desired.state.config);
@@ -42,7 +42,8 @@ impl KernelThread {
         self.set_transit(elsewhere, &desired.state.config);
     }
 
-    /// As the daemon stops, and its services with it: every VIP that is not bound may pass through.
+    /// Allows forwarding for every VIP that is not bound. Called when the daemon stops, at which
+    /// point its services are removed too.
     pub(super) async fn leave_in_transit(&mut self) -> Result<(), DataplaneError> {
         self.kernel.read().await?;
         let desired = self.desired.borrow().clone();
@@ -66,9 +67,10 @@ impl KernelThread {
         }
     }
 
-    /// Whether nftables may have translated connections to this machine itself. Those entries outlive
-    /// the lease, and their packets never reach the fence's egress. So clients that still take this
-    /// director for the holder must be stopped at its ingress.
+    /// Whether nftables may have translated (DNAT) connections to a real server on this machine.
+    ///
+    /// Such conntrack entries outlive the lease, and their packets never reach the fence's egress
+    /// hook. So packets from clients that still send to this director must be dropped at ingress.
     fn may_translate_to_itself(&self, config: &Config) -> bool {
         let uses_nftables = match config.global.dataplane {
             Dataplane::Ipvs => false,
@@ -85,8 +87,10 @@ impl KernelThread {
     }
 }
 
-/// With connection sync a standby has the services too. A service of a firewall mark needs no bound
-/// address, and with direct routing the fence can't tell its packets from forwarded ones.
+/// Whether this director could balance traffic for a VIP that it has not bound.
+///
+/// With connection sync, a standby has the services too. A firewall-mark service needs no bound
+/// address, and with direct routing the fence can't distinguish its packets from forwarded packets.
 fn balances_unbound_vips(config: &Config) -> bool {
     let mut entrances = config.virtual_servers.iter().flat_map(|server| config.entrances(server));
     config.global.lvs_sync_daemon.is_some()

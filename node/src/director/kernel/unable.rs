@@ -1,9 +1,9 @@
-//! The instances that this director failed to serve or has not bound yet, and the backoff of their
-//! trials.
+//! Schedules bind probes, with backoff, for the instances that this director failed to serve or has
+//! not bound yet.
 //!
-//! A trial binds the VIPs behind the closed fence, so they answer no client. After a start, a
-//! director must pass one before it takes an instance from a healthy holder. After a failed lease
-//! or trial, only a successful trial makes it eligible again; time alone does not.
+//! A bind probe binds the VIPs behind the closed fence, so they reply to no client. After a start,
+//! a director must pass a probe before it takes an instance from a healthy holder. After a failed
+//! lease or probe, only a successful probe makes the director eligible again; waiting does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,17 +11,18 @@ use std::time::Duration;
 use leasehold_model::{Backoff, Config, Instance};
 use tokio::time::Instant;
 
-/// The backoff before the first trial; each failed trial doubles it.
+/// The delay before the first bind probe. Each failed probe doubles it.
 const TRIAL: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// The backoff after a lease failed although its trial had passed, so that trials prove little.
-/// Doubles each time that happens.
+/// The backoff after a false pass: the bind probe succeeded, but serving the lease then failed.
+/// Doubles with each false pass.
 const DECEIVED: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 #[derive(Debug, Default)]
 pub(super) struct Unable {
     complaints: BTreeMap<String, Complaint>,
-    /// Instances known at the daemon's start and not bound since, with when their trial is due.
+    /// The instances that have not been bound since the daemon started, and when their probe is
+    /// due.
     untried: BTreeMap<String, Instant>,
 }
 
@@ -30,17 +31,18 @@ struct Complaint {
     why: String,
     /// The instance's configuration when it failed.
     instance: Option<Instance>,
-    /// Trials that failed.
+    /// The number of failed bind probes.
     failed: u32,
-    /// Leases that failed after a trial had passed.
+    /// The number of leases that failed after a successful probe.
     deceived: u32,
-    /// The last trial passed. The complaint is not reported, but kept in case the next lease fails.
+    /// The last probe passed. The failure is then not reported, but is kept in case the next lease
+    /// fails.
     proved: bool,
     due: Instant,
 }
 
 impl Unable {
-    /// A lease could not be served.
+    /// Records that the lease of instance `name` could not be served.
     pub(super) fn handle_lease(&mut self, name: &str, config: &Config, why: &str, now: Instant) {
         self.untried.remove(name);
         let one = self.complaints.entry(name.to_owned());
@@ -53,17 +55,17 @@ impl Unable {
         }
     }
 
-    /// The daemon has started, and knows of these instances.
+    /// Schedules a bind probe for every instance. Called when the daemon starts.
     pub(super) fn handle_start(&mut self, config: &Config, now: Instant) {
         self.untried = config.instances.keys().map(|name| (name.clone(), now)).collect();
     }
 
-    /// The instance is bound here under a lease, so it needs no trial.
+    /// Records that the instance is bound here under a lease, so it needs no probe.
     pub(super) fn handle_served(&mut self, name: &str) {
         self.untried.remove(name);
     }
 
-    /// Records the outcome of a trial.
+    /// Records the outcome of a bind probe.
     pub(super) fn handle_try(
         &mut self,
         name: &str,
@@ -88,8 +90,9 @@ impl Unable {
         }
     }
 
-    /// The trial could not run: an interface is missing or unfit, a newer desired state is on its way,
-    /// or the instance has an open lease and is about to be bound or given up.
+    /// Reschedules a probe that could not run. Possible reasons: an interface is missing or
+    /// unsuitable, a newer desired state is pending, or the instance has an open lease and is about
+    /// to be bound or surrendered.
     pub(super) fn postpone(&mut self, name: &str, now: Instant) {
         let complaint = self.complaints.get_mut(name).map(|one| &mut one.due);
         for due in complaint.into_iter().chain(self.untried.get_mut(name)) {
@@ -97,7 +100,7 @@ impl Unable {
         }
     }
 
-    /// Interfaces have changed: resets the backoff of the instances that this `concerns`.
+    /// Handles a change of interfaces: resets the backoff of the instances that match `concerns`.
     pub(super) fn handle_change(&mut self, concerns: impl Fn(&Instance) -> bool, now: Instant) {
         let concerned = |one: &Complaint| one.instance.as_ref().is_some_and(&concerns);
         self.complaints.retain(|_, one| !(one.proved && concerned(one)));
@@ -107,7 +110,8 @@ impl Unable {
         self.untried.values_mut().for_each(|due| *due = now);
     }
 
-    /// Forgets instances that left the configuration, and makes changed ones due at once.
+    /// Forgets instances that left the configuration, and schedules an immediate probe for changed
+    /// instances.
     pub(super) fn handle_config(&mut self, config: &Config, now: Instant) {
         self.complaints.retain(|name, _| config.instances.contains_key(name));
         self.untried.retain(|name, _| config.instances.contains_key(name));
@@ -120,21 +124,22 @@ impl Unable {
         }
     }
 
-    /// Backing off protects a healthy holder. An instance that has none is tried every second.
+    /// Probes instances without a holder every second. The backoff only serves to protect a healthy
+    /// holder.
     pub(super) fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: Instant) {
         for (_, one) in self.complaints.iter_mut().filter(|(name, _)| is_unheld(name)) {
             one.due = one.due.min(now + TRIAL.first);
-            // These quick rounds must not add up to an hour of backoff afterwards.
+            // Failures of these frequent retries must not add up to a long backoff later.
             one.deceived = 0;
         }
     }
 
-    /// Why the instance can't be served, as far as that is known.
+    /// Why the instance can't be served, if a bind probe has confirmed the failure.
     pub(super) fn why(&self, name: &str) -> Option<&String> {
         self.complaints.get(name).filter(|one| !one.proved && one.failed > 0).map(|one| &one.why)
     }
 
-    /// The instances whose trial is due.
+    /// The instances whose bind probe is due.
     pub(super) fn due(&self, now: Instant) -> Vec<String> {
         let due = self.timeouts().filter(|(_, due)| *due <= now);
         due.map(|(name, _)| name.clone()).collect()

@@ -1,5 +1,4 @@
-//! Restores this director's route to a VIP's network if it was removed, for as long as the VIP is
-//! bound here.
+//! While a VIP is bound here, restores the route to its network if another program removes it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +10,8 @@ use leasehold_dataplane::route_lookup::way;
 use leasehold_model::Zoned;
 use tokio::time::Instant;
 
-/// A route may be removed at any time. Just under the second between the kernel thread's passes.
+/// How often to check, since a route may be removed at any time. Slightly less than the one second
+/// between the kernel thread's periodic passes.
 const LOOK_EVERY: Duration = Duration::from_millis(900);
 
 pub(super) struct WayHome {
@@ -58,7 +58,8 @@ impl WayHome {
         let here: Vec<Binding> = here.cloned().collect();
         let mut missing = Vec::new();
         for home in homes(&here, &self.addresses.read().await?) {
-            // An error may be a deliberate blackhole route: leave that alone.
+            // A failed route lookup may be caused by a deliberate blackhole route, so change
+            // nothing.
             let way = way(self.addresses.handle(), home.neighbour).await;
             if !way.is_ok_and(|way| home.is_lost(way)) {
                 continue;

@@ -1,4 +1,4 @@
-//! How late the thread that renews leases wakes up.
+//! Measures how late the thread that renews leases wakes up.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ const MINUTE_NS: u64 = 60_000_000_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lateness {
     max_ns: u64,
-    /// The minute since boot of the last wake-up, and the maxima of it and the minute before.
+    /// The minute (since boot) of the last wake-up, and the maximum lateness in that minute and in
+    /// the previous minute.
     recent: (u64, [Duration; 2]),
     pub(crate) sum: Duration,
     pub(crate) counts: [u64; CLASSES_US.len() + 1],
@@ -35,7 +36,7 @@ impl Lateness {
         self.counts[class] += 1;
     }
 
-    /// The maximum of the last one to two minutes.
+    /// The maximum lateness in the last one to two minutes.
     pub(crate) fn recent(&self) -> Duration {
         self.recent.1[0].max(self.recent.1[1])
     }

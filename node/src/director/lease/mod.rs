@@ -1,8 +1,8 @@
 //! The thread that owns this node's leases and every write to the fence.
 //!
-//! It renews, opens and closes, and does nothing else: no disk, log file, script, name lookup or
-//! fork happens here, and nothing that does can hold it up. Addresses are bound by another thread
-//! (`kernel`); whether they are bound or not, the fence decides what answers.
+//! This thread only renews, opens and closes leases. It never touches the disk, writes a log file,
+//! runs a script, resolves a name or forks, and never waits for a thread that does. The `kernel`
+//! thread binds the addresses, but only the fence decides whether they carry traffic.
 
 mod lateness;
 mod suspend;
@@ -32,7 +32,7 @@ const UNBIND_WITHIN: Duration = Duration::from_secs(2);
 /// The real [`Host`] of the lease loop: the fence, the guard, and channels to other threads.
 pub(crate) struct Machine {
     pub(crate) settings: Settings,
-    /// Absent on a witness, and where the addresses' lifetime is the fence.
+    /// `None` on a witness, and with `--fence address-lifetime`.
     pub(crate) gate: Option<Gate>,
     pub(crate) guard: GuardPipe,
     /// The adverts of priority 0 that the guard sends if the daemon dies.
@@ -102,7 +102,8 @@ impl Host for Machine {
 }
 
 impl Machine {
-    /// Unbinding may take longer than a ttl, and the guard must not take that for a hang.
+    /// Sends heartbeats to the guard during a stop. Unbinding may take longer than a ttl, and the
+    /// guard must not mistake that for a hang.
     async fn keep_beating(&mut self) -> Infallible {
         loop {
             self.guard.beat(boot_now(), Duration::ZERO);
@@ -117,8 +118,8 @@ impl Machine {
     }
 }
 
-/// A fence that can't be written can't be trusted. Ending the process leaves it to close by its
-/// deadline, and the guard to release what this node holds.
+/// Aborts the process, because a fence that can't be written can't be trusted. The fence then
+/// closes at its deadlines, and the guard releases this node's leases.
 fn fatal(error: &FenceError) -> ! {
     tracing::error!(%error, "the fence can't be written: ending, so that the guard takes over");
     crate::support::log::flush();

@@ -1,14 +1,15 @@
-//! Notices that the machine was suspended: only then does `CLOCK_BOOTTIME` gain on `CLOCK_MONOTONIC`.
+//! Detects a system suspend: only during a suspend does `CLOCK_BOOTTIME` advance more than
+//! `CLOCK_MONOTONIC`.
 //!
-//! The two can't be read at the same instant, and a thread that is preempted in between would take
-//! the pause for a suspend. So the boot clock is read between two readings of the monotonic one,
-//! which gives a lower and an upper bound of their difference.
+//! The two clocks can't be read at the same instant, and preemption between the readings would look
+//! like a suspend. So the boot clock is read between two readings of the monotonic clock. That
+//! gives a lower and an upper bound for their difference.
 
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 
-/// No suspend is shorter.
+/// Smaller differences between the clocks don't count as a suspend.
 const SHORTEST: Duration = Duration::from_millis(10);
 
 pub(crate) struct Suspends {

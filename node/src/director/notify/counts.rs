@@ -1,4 +1,4 @@
-//! What the metrics show of notifications: those that failed, and each instance's transitions.
+//! Counters for metrics: failed notifications, and each instance's transitions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,16 +14,16 @@ pub(crate) enum Sink {
     Fifo,
     Mail,
     Webhook,
-    /// Too many waited, and the oldest was dropped.
+    /// A queue was full, and its oldest notification was dropped.
     Queue,
 }
 
-/// By instance.
+/// The transition counters, by instance name.
 pub(crate) type Tallies = BTreeMap<String, Tally>;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
-    /// The last that was told.
+    /// The last state that was notified.
     pub(crate) state: Option<State>,
     pub(crate) became_master: u64,
     pub(crate) released_master: u64,
@@ -43,7 +43,7 @@ impl Sink {
         }
     }
 
-    /// Since the daemon started.
+    /// The number of failures since the daemon started.
     pub(crate) fn failures(self) -> u64 {
         FAILURES[self as usize].load(Ordering::Relaxed)
     }

@@ -1,8 +1,8 @@
-//! A named pipe that news is written to, one line each, in order.
+//! Writes notifications to a named pipe, one line each, in order.
 //!
 //! A pipe that nobody reads fills up. The newest lines that don't fit are kept in a backlog;
-//! dropped lines are counted and logged. A reader that the daemon starts is sent all current states
-//! each time it is restarted.
+//! dropped lines are counted and logged. If the daemon runs the reader script, it sends all current
+//! states each time it restarts the script.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -31,10 +31,10 @@ use crate::support::wake;
 /// How long a new reader waits for a previous one that could not be killed at once.
 const GONE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Lines that are kept while the pipe takes none, on top of the 64 KiB of the pipe itself.
+/// The number of lines that are kept while the pipe is full, in addition to the pipe's own 64 KiB.
 pub(super) const BACKLOG: usize = 4096;
 
-/// Between two tries to make and open the pipe.
+/// The delay between two attempts to create and open the pipe.
 const REOPEN_AFTER: Duration = Duration::from_secs(5);
 
 /// The backoff before a reader is restarted. It doubles each time, and is reset once a reader has
@@ -45,17 +45,17 @@ const RESTART: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// no pipe.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
-/// The reader has no time limit; a job must have one.
+/// The timeout of the reader script: effectively none, but a `Job` needs a value.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Which of the configuration's pipes it is.
+/// Identifies a pipe by the setting that configures it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Which {
     /// `notify_fifo`, which gets everything.
     All,
     /// `vrrp_notify_fifo` or `lvs_notify_fifo`.
     Of(Field),
-    /// Both of these, which have one path.
+    /// `vrrp_notify_fifo` and `lvs_notify_fifo`, when both name the same path.
     Both,
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// None where the configuration names no pipe.
+    /// Returns `None` if this pipe is not configured.
     pub(super) fn new(which: Which, alerts: &Alerts) -> Option<Self> {
         let (vrrp, lvs) = (&alerts.vrrp_notify_fifo, &alerts.lvs_notify_fifo);
         let one = vrrp.is_some() && vrrp == lvs;
@@ -119,8 +119,8 @@ impl Settings {
         &self.path
     }
 
-    /// Whether the existing pipe can be kept under `other`: only the owner of a future pipe
-    /// differs, so no state has to be sent again.
+    /// Whether the open pipe can be kept under the new settings, without sending all states again.
+    /// True if there is no reader script, and only the scripts' user or group differs.
     pub(super) fn goes_on_as(&self, other: &Self) -> bool {
         let owned = Self { user: other.user.clone(), group: other.group.clone(), ..self.clone() };
         owned == *other && self.script.is_none()
@@ -165,7 +165,8 @@ impl States {
         }
     }
 
-    /// Forgets the keys that left the configuration.
+    /// Forgets the states of instances, groups and servers that were removed from the
+    /// configuration.
     pub(super) fn retain(&mut self, keys: &Arc<Keys>) {
         for key in &keys.gone {
             self.lines.remove(key);
@@ -192,9 +193,9 @@ impl States {
 /// Messages to a pipe's task.
 pub(super) enum ToPipe {
     News(Arc<News>),
-    /// The configuration changed: these are its keys.
+    /// The configuration changed. Carries the instances, groups and servers that it contains.
     Keys(Arc<Keys>),
-    /// Only the scripts' user or group changed. For a pipe whose reader the daemon does not start.
+    /// Only the scripts' user or group changed. Sent only to a pipe without a reader script.
     Settings(Settings),
     /// The pipe is being replaced: its reader is killed and its backlog discarded.
     Leave,
@@ -208,10 +209,10 @@ pub(super) struct Fifo {
     pipe: Option<Sender>,
     open_at: Instant,
     opening: JoinSet<io::Result<OwnedFd>>,
-    /// Resolves when the previous pipe at this path is gone. Until then, its reader would consume
-    /// the lines meant for the new one.
+    /// Resolves when the previous `Fifo` at this path has shut down. Until then, its reader script
+    /// would consume the lines meant for the new reader.
     before: Option<oneshot::Receiver<Infallible>>,
-    /// Dropped with this pipe, which signals its successor.
+    /// Dropped with this `Fifo`, which lets the next `Fifo` at the same path start.
     _gone: oneshot::Sender<Infallible>,
     /// Dropping this kills the reader.
     leave: Option<oneshot::Sender<Infallible>>,
@@ -222,7 +223,7 @@ pub(super) struct Fifo {
 }
 
 impl Fifo {
-    /// A new pipe waits until `before` is gone, and then starts with all current states.
+    /// The new pipe waits until `before` resolves, and then starts by writing all current states.
     pub(super) fn new(
         settings: Settings,
         states: States,
@@ -247,7 +248,7 @@ impl Fifo {
         }
     }
 
-    /// Runs until the other end is dropped, and then until everything is written and read.
+    /// Runs until the channel is closed, the backlog is written, and the reader script has exited.
     pub(super) async fn run(mut self, mut told: mpsc::Receiver<ToPipe>) {
         let mut ended = false;
         loop {
@@ -282,7 +283,7 @@ impl Fifo {
         if !self.backlog.is_empty() {
             tracing::warn!("{}: {} lines were not told", self.settings.path, self.backlog.len());
         }
-        // With the last writer gone, the reader reads on to the end, and ends.
+        // Close the pipe, so that the reader script reaches the end of the file and exits.
         self.pipe = None;
         while self.reader.join_next().await.is_some() {}
     }
@@ -291,7 +292,7 @@ impl Fifo {
         self.pipe.is_none() && self.opening.is_empty() && self.before.is_none()
     }
 
-    /// Ends the reader, and waits until it reads no more.
+    /// Kills the reader script, and waits until it and any previous reader have exited.
     async fn leave(mut self) {
         self.leave = None;
         if let Some(before) = self.before.take() {
@@ -302,14 +303,14 @@ impl Fifo {
 
     fn keep(&mut self, line: String) {
         self.backlog.push_back(line);
-        // What the pipe can take is not dropped, however much comes at once.
+        // Write before checking the limit, so that a burst drops no lines that fit into the pipe.
         self.write();
-        // The current states may exceed the backlog's limit, and are sent in full.
+        // Raise the limit if there are many states, so that they can all be sent.
         if self.backlog.len() > BACKLOG.max(2 * self.states.len()) {
             self.backlog.pop_front();
             self.dropped += 1;
             Sink::Queue.failed();
-            // A pipe without a reader would otherwise fill the log too.
+            // Log at growing intervals, or a pipe without a reader would flood the log.
             if self.dropped.is_power_of_two() {
                 tracing::warn!(
                     dropped = self.dropped,
@@ -320,8 +321,8 @@ impl Fifo {
         }
     }
 
-    /// Writes what the pipe takes. A line is shorter than `PIPE_BUF`, so it goes whole or not at
-    /// all (pipe(7)).
+    /// Writes lines until the pipe is full. A line is shorter than `PIPE_BUF`, so it is written
+    /// completely or not at all (pipe(7)).
     fn write(&mut self) {
         let Some(pipe) = &self.pipe else { return };
         while let Some(line) = self.backlog.front() {
@@ -339,7 +340,7 @@ impl Fifo {
         }
     }
 
-    /// Opens the pipe on a thread that nothing waits for, since a file system may hang.
+    /// Opens the pipe on a background thread, since the file system may hang.
     fn open(&mut self) {
         let path = self.settings.path.clone();
         let owner = RunAs { user: self.settings.user.clone(), group: self.settings.group.clone() };
@@ -369,10 +370,11 @@ impl Fifo {
             let (leave, left) = oneshot::channel();
             self.leave = Some(leave);
             self.reader.spawn(async move {
-                // Nothing is ever sent: it resolves when the other end is dropped.
+                // Nothing is ever sent on this channel: it resolves when the sender is dropped.
                 let over = async { drop(left.await) };
                 let turn = script::run_until(job, &STARTING, over).await;
-                // A reader whose start was still under way would take its successor's lines.
+                // Wait for a reader that was still starting, or it could consume the next reader's
+                // lines.
                 if let Some(left) = turn.left {
                     let _ = tokio::time::timeout(GONE_WITHIN, left).await;
                 }
@@ -393,12 +395,12 @@ impl Fifo {
         );
         self.read_from = Some(Instant::now() + pause);
         self.restarts += 1;
-        // A new reader knows nothing, so the current states replace the backlog.
+        // A restarted reader has lost its state, so replace the backlog with all current states.
         self.backlog = self.states.lines();
     }
 }
 
-/// Resolves when the pipe before is gone, and forgets it.
+/// Resolves when the previous `Fifo` has shut down, and clears `before`.
 async fn gone(before: &mut Option<oneshot::Receiver<Infallible>>) {
     match before {
         Some(left) => drop(left.await),
@@ -409,7 +411,7 @@ async fn gone(before: &mut Option<oneshot::Receiver<Infallible>>) {
 
 async fn writable(pipe: Option<&Sender>, backlog: &VecDeque<String>) {
     match pipe {
-        // An error shows when it is written to.
+        // Ignore errors here: the next write reports them.
         Some(pipe) if !backlog.is_empty() => drop(pipe.writable().await),
         Some(_) | None => std::future::pending().await,
     }

@@ -1,4 +1,4 @@
-//! Mail, with keepalived's subjects, by way of a relay that is spoken to in plain SMTP.
+//! Sends mail through a relay over plain SMTP, with the same subjects as keepalived.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,20 +15,21 @@ use super::Sink;
 use super::news::{Field, Key, Keys, Lasting, Letter, News, is_known};
 use super::queue::Queue;
 
-/// As with keepalived, where `smtp_connect_timeout` says nothing.
+/// The default for `smtp_connect_timeout`, as in keepalived.
 const CONNECT_WITHIN: Duration = Duration::from_secs(30);
 
-/// `smtp_connect_timeout` is for each step of a delivery, with keepalived; here, for all of them
-/// together: the name, the connection, the greeting, EHLO, MAIL, RCPT, DATA, the mail.
+/// The steps of a delivery: name lookup, connection, server banner, EHLO, MAIL, RCPT, DATA and the
+/// message. keepalived applies `smtp_connect_timeout` to each step. Here the whole delivery is
+/// limited to that timeout times the number of steps.
 const STEPS: u32 = 8;
 
-/// From the change until a mail about it is given up: its news is old then.
+/// Retries stop this long after the event, because the mail is outdated by then.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(180);
 
-/// From one try to the next: twice as long each time.
+/// The delay between delivery attempts, which doubles each time.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// A mail and its way.
+/// A mail, and the settings for delivering it.
 pub(super) struct Mail {
     subject: String,
     message: Message,
@@ -57,20 +58,22 @@ enum MailError {
     Silent(Duration),
 }
 
-/// The state that was mailed last: none is mailed twice in a row.
+/// The last state that was mailed for each key, so that no state is mailed twice in a row.
 #[derive(Default)]
 pub(super) struct Mailed {
     last: BTreeMap<Key, &'static str>,
-    /// Nothing is remembered of others. None: all that there is.
+    /// The keys whose state is remembered. `None` means all.
     keys: Option<Arc<Keys>>,
 }
 
 impl Mailed {
-    /// The mail about it, if somebody wants one.
+    /// Builds the mail for this notification. `None` if no mail is configured or it would be a
+    /// repeat.
     pub(super) fn compose(&mut self, news: &News, global: &Global) -> Option<Mail> {
         let alerts = &global.alerts;
         let Some(letter) = news.mail.as_ref() else {
-            // Of a real server or quorum, the way back is mailed, if that is wanted then.
+            // A real server or quorum changed without a mail. Forget its last mailed state, so that
+            // the next change is not suppressed as a repeat.
             if news.key.field() == Field::Lvs {
                 self.last.remove(&news.key);
             }
@@ -82,7 +85,8 @@ impl Mailed {
         }
         let last = match news.lasting {
             Lasting::Last => self.last.remove(&news.key),
-            // What left the configuration before its news came is told of, and forgotten.
+            // The key has left the configuration meanwhile: send the mail, but don't remember the
+            // state.
             Lasting::State | Lasting::Moment if !is_known(self.keys.as_deref(), &news.key) => {
                 self.last.remove(&news.key)
             }
@@ -113,7 +117,8 @@ impl Mailed {
         })
     }
 
-    /// Forgets what there can be no more news of.
+    /// Forgets the states of instances, groups and servers that were removed from the
+    /// configuration.
     pub(super) fn retain(&mut self, keys: &Arc<Keys>) {
         for key in &keys.gone {
             self.last.remove(key);
@@ -146,8 +151,10 @@ fn write(
     Ok(message.body(letter.body.clone())?)
 }
 
-/// Delivers one after the other, until there are no more. Each stop of the daemon waits for this:
-/// from then on each mail is tried once, and a relay that does not answer gets none of the rest.
+/// Delivers the queued mails in order, until the queue is closed and empty.
+///
+/// A stopping daemon waits for this function. So once the queue is closed, each mail is tried only
+/// once, and the remaining mails are dropped if the relay does not respond.
 pub(super) async fn run(mails: Arc<Queue<Mail>>) {
     while let Some(mail) = mails.pop().await {
         for pause in RETRY.delays() {

@@ -46,20 +46,21 @@ pub(crate) struct Inputs {
     pub(crate) eligibility: watch::Receiver<Eligibility>,
     /// Instances for which an advert of lower priority came from outside the cluster.
     pub(crate) lower_adverts: mpsc::Receiver<String>,
-    /// What becomes of real servers and quorums.
+    /// State changes of real servers and quorums, from the health thread.
     pub(crate) server_changes: ServerChanges,
     pub(crate) reporter: Reporter,
-    /// For metrics.
+    /// The transition counters, for metrics.
     pub(crate) tallies: watch::Sender<Tallies>,
 }
 
-/// How long to wait for this director's first report of its interfaces; until then all are down.
+/// How long to wait for this director's first report of its interfaces. Without a report, all
+/// interfaces count as down.
 const REPORT_WITHIN: Duration = Duration::from_secs(5);
 
 /// At a stop, how long pending notifications may take (keepalived's `child_wait_time`).
 const END_WITHIN: Duration = Duration::from_secs(5);
 
-/// A silence ends by the wall clock, which may be set meanwhile.
+/// How often to recheck a silence. It ends by the wall clock, which may be adjusted meanwhile.
 const SILENCE_LOOK: Duration = Duration::from_secs(10);
 
 /// Starts the thread. At a stop, it ends once all notifications are delivered or time runs out.
@@ -68,16 +69,16 @@ pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()
     let builder = std::thread::Builder::new().name("notify".to_owned());
     let handle = builder.spawn(move || {
         runtime.block_on(run(inputs));
-        // A name server that does not answer must not hold up the daemon's end.
+        // Don't wait for blocking tasks: a hung DNS lookup must not delay the daemon's exit.
         runtime.shutdown_background();
     });
     handle.context("starting the notify thread")
 }
 
-/// Runs until everyone was told that the daemon stops, or nobody can tell any more.
+/// Runs until the daemon's stop has been notified, or an input channel is closed.
 pub(crate) async fn run(mut inputs: Inputs) {
     let said = inputs.eligibility.wait_for(|one| *one != Eligibility::default());
-    // Silence is news too: then they are all down.
+    // After a timeout, carry on and treat all interfaces as down.
     let _ = tokio::time::timeout(REPORT_WITHIN, said).await;
     let mut teller = Teller::new(inputs);
     teller.watch().await;
@@ -92,8 +93,8 @@ struct Teller {
     notifier: Notifier,
     /// The previous configuration, used to notify of deleted instances and groups.
     config: Arc<Config>,
-    /// The epochs of leases that are open or still have addresses bound. A loss is notified once
-    /// neither holds.
+    /// The epochs of leases that are open or still have addresses bound. The loss of a lease is
+    /// notified only when it is closed and its addresses are unbound.
     epochs: BTreeMap<GroupId, Epoch>,
     /// The health thread has sent its last event.
     checked: bool,
@@ -120,7 +121,8 @@ impl Teller {
             tokio::select! {
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
-                    // Leases count when they open or close here, not when the log moves them.
+                    // Only a new configuration matters here. Leases are notified when they open or
+                    // close on this director, not when the log moves them.
                     let state = self.inputs.state.borrow_and_update();
                     if Arc::ptr_eq(&state.config, &self.config) { continue }
                 }
@@ -129,13 +131,13 @@ impl Teller {
                 }
                 changed = self.inputs.open.changed() => {
                     if changed.is_err() {
-                        // The lease thread has ended. It closed the fence before, and waited for
-                        // the addresses to be gone, though not for ever.
+                        // The lease thread has ended. It has already closed the fence, and has
+                        // waited a limited time for the addresses to be unbound.
                         self.epochs.clear();
                         self.tell().await;
                         return;
                     }
-                    // Mostly it is the deadlines that moved.
+                    // Most updates only extend the deadlines.
                     if !self.take_leases() { continue }
                 }
                 Ok(()) = self.inputs.bound.changed() => {
@@ -156,7 +158,8 @@ impl Teller {
         }
     }
 
-    /// Holds mail back during a silence, and sends it afterwards. Returns when to look again.
+    /// Holds mail back during a silence, and sends it afterwards. Returns the time until the next
+    /// check.
     fn follow_silence(&mut self) -> Option<Duration> {
         let now = unix_ms();
         let until = self.inputs.state.borrow().silence_at(now).map(|one| one.until_unix_ms);
@@ -164,7 +167,7 @@ impl Teller {
         until.map(|until| Duration::from_millis(until - now).min(SILENCE_LOOK))
     }
 
-    /// Whether there is nothing more to tell.
+    /// Whether the daemon is stopping and all its notifications have been queued.
     fn is_over(&self) -> bool {
         let stopped = self.notifier.is_stopped() && self.inputs.eligibility.borrow().stopping;
         stopped && self.checked
@@ -221,13 +224,15 @@ impl Teller {
         }
     }
 
-    /// Sends all notifications of a real server's or quorum's change. `None`: no more will come.
+    /// Sends all notifications for a change of a real server or quorum. `None` means that the
+    /// health thread has ended.
     async fn tell_server(&mut self, change: Option<ServerChange>) {
         let Some(change) = change else {
             self.checked = true;
             return;
         };
-        // The event's recipients may have been added by the same configuration.
+        // Apply a pending configuration first: it may have added both the server and the
+        // recipients.
         if self.inputs.state.is_outdated() {
             self.look().await;
         }

@@ -1,7 +1,7 @@
 //! One event, in the forms that scripts, pipes, mail and webhooks need.
 //!
-//! Every event, such as an instance's transition or a real server's failure, is converted to this
-//! first, so the delivery code need not know the kinds of event.
+//! Every event, such as an instance's transition or a real server's failure, is first converted to
+//! a [`Notification`], so the delivery code need not know the kinds of event.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,8 +9,9 @@ use std::sync::Arc;
 use leasehold_dataplane::checker::{Name, Subject};
 use leasehold_model::{Config, Script};
 
-/// An event's subject. Its events are delivered in order, and the same state is not mailed twice in
-/// a row. When all states are sent again, they are sorted by this key.
+/// The instance, group or server that an event is about. Events with the same key are delivered in
+/// order, and the same state is not mailed twice in a row. When all states are sent again, they are
+/// sorted by key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Instance(String),
@@ -18,8 +19,8 @@ pub(super) enum Key {
     Server(Name, Subject),
 }
 
-/// Each field has its own queues and limits, so a thousand failing real servers delay no
-/// notification about an instance.
+/// Whether an event is about VRRP or load balancing. Each category has its own queues and limits,
+/// so a thousand failing real servers delay no notification about an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Field {
     Vrrp,
@@ -28,35 +29,35 @@ pub(super) enum Field {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lasting {
-    /// A state that holds until the subject's next event.
+    /// The event sets a state, which lasts until the next event with the same key.
     State,
-    /// It happened, and changed no state.
+    /// The event changes no state, as with a change of priority.
     Moment,
-    /// The subject has left the configuration.
+    /// The final event for this key, which was removed from the configuration.
     Last,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct News {
     pub(super) key: Key,
-    /// The new state in one word, as scripts are told.
+    /// The new state as one word, as passed to scripts.
     pub(super) state: &'static str,
     pub(super) lasting: Lasting,
     /// The line for pipes, without its newline.
     pub(super) line: String,
-    /// To be run one after the other.
+    /// The scripts to run, in order.
     pub(super) scripts: Vec<Call>,
-    /// For scripts.
+    /// The environment variables for the scripts.
     pub(super) env: Vec<(String, String)>,
-    /// For webhooks.
+    /// The request body for webhooks.
     pub(super) json: String,
-    /// Absent where the configuration wants none.
+    /// `None` if no mail is configured for this event.
     pub(super) mail: Option<Letter>,
-    /// The director that tells it.
+    /// The name of the director that sends the notification.
     pub(super) node: String,
 }
 
-/// A script of the configuration, which calls it `word`, and what is added to its arguments.
+/// A script to run, with the name of the setting that configures it and any extra arguments.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) word: &'static str,
@@ -66,13 +67,14 @@ pub(super) struct Call {
 
 #[derive(Clone, Debug)]
 pub(super) struct Letter {
-    /// What follows the router's name.
+    /// The subject line, without the `[router_id]` prefix.
     pub(super) subject: String,
     pub(super) body: String,
 }
 
 impl News {
-    /// As webhooks get it during a silence, so that one that pages people can keep quiet.
+    /// A copy with `"silenced":true` in its JSON, so that a webhook can skip paging during a
+    /// silence.
     pub(super) fn silenced(&self) -> Self {
         let fields = self.json.strip_suffix('}').expect("a post is a JSON object");
         Self { json: format!("{fields},\"silenced\":true}}"), ..self.clone() }
@@ -88,11 +90,11 @@ impl Key {
     }
 }
 
-/// What there can be news of under a configuration.
+/// The instances, groups and servers of a configuration, for which notifications can occur.
 #[derive(Debug)]
 pub(super) struct Keys {
     config: Arc<Config>,
-    /// What the previous configuration had, and this one lacks.
+    /// The keys that the previous configuration had and this configuration lacks.
     pub(super) gone: Vec<Key>,
 }
 
@@ -116,7 +118,7 @@ fn keys(config: &Config) -> BTreeSet<Key> {
     instances.chain(groups).chain(servers).collect()
 }
 
-/// Whether there can be more news of it, as far as the configuration is known.
+/// Whether the configuration contains `key`. True if no configuration is known yet.
 pub(super) fn is_known(keys: Option<&Keys>, key: &Key) -> bool {
     let Some(Keys { config, .. }) = keys else { return true };
     match key {
@@ -130,7 +132,7 @@ pub(super) fn is_known(keys: Option<&Keys>, key: &Key) -> bool {
     }
 }
 
-/// What a script's environment has of ours.
+/// Builds a script's environment variables, by prefixing each name with `LEASEHOLD_`.
 pub(super) fn environment<const N: usize>(set: [(&str, String); N]) -> Vec<(String, String)> {
     set.into_iter().map(|(key, value)| (format!("LEASEHOLD_{key}"), value)).collect()
 }

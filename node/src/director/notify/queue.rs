@@ -26,7 +26,7 @@ struct Line<T> {
 }
 
 impl<T> Queue<T> {
-    /// `what` it holds is for the log.
+    /// `what` names the kind of entry, for log messages.
     pub(super) fn new(what: &'static str, capacity: usize) -> Arc<Self> {
         let line = Mutex::new(Line { waiting: VecDeque::new(), closed: false, dropped: 0 });
         Arc::new(Self { what, capacity, line, changed: Notify::new() })
@@ -42,10 +42,10 @@ impl<T> Queue<T> {
             Sink::Queue.failed();
         }
         let dropped = line.dropped;
-        // The other side waits for no log.
+        // Unlock first, so that the consumer never waits for logging.
         drop(line);
         self.changed.notify_one();
-        // A flood must not fill the log too.
+        // Log at growing intervals, so that a flood of entries does not flood the log too.
         if full && dropped.is_power_of_two() {
             let (what, capacity) = (self.what, self.capacity);
             tracing::warn!(dropped, "more than {capacity} wait, the oldest {what} is dropped");
@@ -58,7 +58,7 @@ impl<T> Queue<T> {
         self.changed.notify_one();
     }
 
-    /// The oldest; nothing once it is closed and empty.
+    /// Waits for the oldest entry and removes it. `None` once the queue is closed and empty.
     pub(crate) async fn pop(&self) -> Option<T> {
         loop {
             {
@@ -92,13 +92,13 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Waits for so long, and no longer than until the line is closed.
+    /// Sleeps for `pause`, or until the queue is closed.
     pub(super) async fn rest(&self, pause: Duration) {
         let _ = tokio::time::timeout(pause, self.closed()).await;
     }
 
-    /// For the task that takes: a wake-up that was meant for `pop` may end here, and `pop` looks
-    /// before it waits.
+    /// Resolves when the queue is closed. Only the consumer may call this. It may swallow a wake-up
+    /// meant for `pop`, which is harmless because `pop` checks the queue before it waits.
     async fn closed(&self) {
         while !self.is_closed() {
             self.changed.notified().await;
@@ -106,7 +106,7 @@ impl<T> Queue<T> {
     }
 
     fn line(&self) -> MutexGuard<'_, Line<T>> {
-        // Nobody panics amid a change that could be half done.
+        // Ignore poisoning: no code can panic in the middle of an update.
         self.line.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,8 +1,8 @@
-//! The operator's scripts: those of one subject, an instance or a real server, one after the
-//! other, those of different ones at the same time.
+//! Runs the operator's notify scripts. Scripts for the same subject (such as an instance or a real
+//! server) run in order. Scripts for different subjects run concurrently.
 //!
-//! A script sees every state, also one that has passed when its turn comes: a state is told in
-//! order or, where too many wait, dropped with a word in the log.
+//! A script runs for every state change, even if the state has changed again by then. If too many
+//! scripts are queued, the oldest is dropped and a warning is logged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,28 +18,28 @@ use super::news::{Call, Key, News};
 use crate::director::script::{self, Ended, Job};
 use crate::support::wake;
 
-/// Scripts that run at the same time.
+/// The maximum number of scripts that run at the same time.
 pub(super) const PARALLEL: usize = 64;
 
-/// Scripts of one subject that may wait for the one that runs.
+/// The maximum number of queued scripts for one instance, group or server.
 pub(super) const WAITING: usize = 64;
 
-/// Scripts of all subjects that may wait: some kilobytes each.
+/// The maximum number of queued scripts in total. Each takes a few kilobytes.
 pub(super) const WAITING_IN_ALL: usize = 16_384;
 
 /// One run of one script.
 struct Planned {
-    /// The configuration's word for it.
+    /// The name of the setting that configures the script, such as `notify_master`.
     word: &'static str,
-    /// What it tells of.
+    /// The event as a FIFO line, for log messages.
     line: String,
     job: Job,
 }
 
 pub(super) struct Scripts {
-    /// After this a script is killed, and the next one begins.
+    /// The time limit, after which a script is killed and the next script starts.
     within: Duration,
-    /// From one start to the next: many at once would take the processors from everything else.
+    /// The minimum time between two starts, so that a burst of scripts can't starve the CPUs.
     apart: Duration,
     /// Limits concurrent starts. A hung start delays only scripts that share this semaphore.
     starting: &'static Semaphore,
@@ -73,7 +73,7 @@ impl Scripts {
         }
     }
 
-    /// Plans what is to be run.
+    /// Queues the notification's scripts, and starts as many as the limits allow.
     pub(super) fn handle_news(&mut self, news: &News, alerts: &Alerts) {
         for Call { word, script, arguments } in &news.scripts {
             match Job::new(script, alerts, news.env.clone(), self.within) {
@@ -111,7 +111,8 @@ impl Scripts {
         }
     }
 
-    /// A quorum is the sum of its real servers, which may be so many that the stop cuts them off.
+    /// Marks `key` as ready to run. Quorum scripts go first: there may be so many scripts of real
+    /// servers that a stopping daemon can't run them all.
     fn line_up(&mut self, key: Key) {
         match &key {
             Key::Server(_, Subject::VirtualServer) => self.ready.push_front(key),
@@ -134,7 +135,7 @@ impl Scripts {
             }
         }
         Sink::Queue.failed();
-        // A flood must not fill the log too.
+        // Log at growing intervals, so that a flood of scripts does not flood the log too.
         if self.dropped.is_power_of_two() {
             tracing::warn!(
                 dropped = self.dropped,
@@ -145,7 +146,7 @@ impl Scripts {
         }
     }
 
-    /// The oldest of one subject.
+    /// Removes and returns the oldest queued script for `key`.
     fn take(&mut self, key: &Key) -> Option<Planned> {
         let (number, planned) = self.lines.get_mut(key)?.pop_front()?;
         self.waiting.remove(&number);
@@ -167,7 +168,7 @@ impl Scripts {
         }
     }
 
-    /// Waits until a script ends or a start is due, and starts those that may run. Never returns
+    /// Waits until a script ends or a start is due, then starts the next scripts. Stays pending
     /// while there are no scripts.
     pub(super) async fn turn(&mut self) {
         let may_start = self.running.len() < PARALLEL && !self.ready.is_empty();
@@ -190,7 +191,7 @@ impl Scripts {
         self.start();
     }
 
-    /// Waits for all of them.
+    /// Waits until all running and queued scripts have ended.
     pub(super) async fn finish(&mut self) {
         while !self.running.is_empty() || !self.ready.is_empty() {
             self.turn().await;

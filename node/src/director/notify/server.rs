@@ -1,4 +1,4 @@
-//! News of a real server, or of a virtual server's quorum, as the thread that checks hands it over.
+//! State changes of real servers and quorums, which the health thread sends to the notify thread.
 
 use std::sync::Arc;
 
@@ -13,21 +13,22 @@ use super::news::{Call, Key, Lasting, Letter, News, environment};
 use super::queue::Queue;
 use crate::member::events::Reporter;
 
-/// Changes that may wait to be told, some 300 bytes each: two of every real server and every
-/// virtual server that there may be, so that a site that goes down as a whole, and comes back, is
-/// told.
+/// The capacity of the queue of changes, which take about 300 bytes each. It allows two changes for
+/// the maximum number of real and virtual servers, so nothing is lost if a whole site goes down and
+/// comes back.
 pub(super) const WAITING: usize = 2 * (MAX_DESTINATIONS + MAX_SERVICES);
 
-/// The longest reason in the journal, in bytes.
+/// The maximum length of a reason in the event journal, in bytes.
 const REASON_MAX: usize = 200;
 
-/// Whatever is known of it where it was seen.
+/// A state change of a real server or quorum, with its cause, epoch and time.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerChange {
     pub(crate) event: Event,
-    /// For people.
+    /// The cause as human-readable text.
     pub(crate) cause: String,
-    /// Of the lease that the virtual server is served by here; 0 where it is not.
+    /// The epoch of the lease under which this director serves the virtual server, or 0 if it does
+    /// not.
     pub(crate) epoch: Epoch,
     unix_ms: u64,
 }
@@ -55,7 +56,7 @@ impl Drop for ServerChangeSender {
     }
 }
 
-/// What a webhook gets.
+/// The JSON body that is posted to webhooks.
 #[derive(Serialize)]
 struct Post<'a> {
     cluster: &'a str,
@@ -75,8 +76,9 @@ impl ServerChange {
         Self { event, cause, epoch, unix_ms: unix_ms() }
     }
 
-    /// Leaves it for the journal, if this director serves the virtual server: every director
-    /// checks, and the journal needs it once. Operators' commands are events of their own.
+    /// Records the change in the event journal. Every director runs the checks, so to avoid
+    /// duplicates only the director that serves the virtual server records it. Changes made by an
+    /// operator are skipped: the command has its own event.
     pub(super) fn report(&self, reporter: &Reporter) {
         let Event { server: (service, protocol), subject, up, cause, .. } = &self.event;
         let is_news = match cause {

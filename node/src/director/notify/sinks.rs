@@ -17,18 +17,19 @@ use super::queue::Queue;
 use super::scripts::{PARALLEL, Scripts};
 use super::webhook;
 
-/// After this a script is killed, and the next one of the same subject begins.
+/// A script is killed after this time, so that the next script in its queue can start.
 const SCRIPT_WITHIN: Duration = Duration::from_secs(30);
 
-/// From the start of one script to that of the next. Real servers go by the thousand.
+/// The minimum time between two starts of real-server or quorum scripts. Thousands of real servers
+/// may change state at once.
 const LVS_APART: Duration = Duration::from_millis(5);
 
-/// Limits concurrent script starts for each field separately, so that instances' scripts still
-/// start when all those of real servers hang on a file server.
+/// Limits concurrent script starts, separately for VRRP and LVS. Scripts of instances can then
+/// start even if all scripts of real servers hang on a file server.
 static VRRP_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 static LVS_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 
-/// The most queued mails or posts per field; the oldest is dropped.
+/// The capacity of each queue of mails or webhook posts. When it is full, the oldest is dropped.
 const WAITING: usize = 256;
 
 pub(super) struct Sinks {
@@ -36,26 +37,26 @@ pub(super) struct Sinks {
     lvs: Apart,
     states: States,
     pipes: BTreeMap<Which, Pipe>,
-    /// Pipes that were told to leave, by their paths.
+    /// Replaced pipes that are still shutting down, by path.
     leaving: BTreeMap<String, oneshot::Receiver<Infallible>>,
     tasks: JoinSet<()>,
 }
 
-/// The queues and state of one field.
+/// The queues and state for one category of events: VRRP or LVS.
 struct Apart {
     scripts: Scripts,
     mails: Arc<Queue<Mail>>,
     mailed: Mailed,
-    /// During a silence: the latest news of each subject, to be mailed afterwards.
+    /// During a silence: the latest notification for each key, to be mailed afterwards.
     held: Option<BTreeMap<Key, Arc<News>>>,
     webhooks: BTreeMap<String, Arc<Queue<Arc<News>>>>,
 }
 
-/// A pipe as it is now.
+/// A handle to the task that writes to a pipe.
 struct Pipe {
     settings: fifo::Settings,
     tell: mpsc::Sender<ToPipe>,
-    /// Resolves when all of it is gone.
+    /// Resolves when the task and its reader script have ended.
     gone: oneshot::Receiver<Infallible>,
 }
 
@@ -72,7 +73,7 @@ impl Sinks {
         }
     }
 
-    /// Waits for something that was begun to end. Never returns while nothing is under way.
+    /// Waits until a script or task ends, or a script is due to start. Stays pending while idle.
     pub(super) async fn turn(&mut self) {
         tokio::select! {
             () = self.vrrp.scripts.turn() => {}
@@ -91,14 +92,14 @@ impl Sinks {
         self.states.handle_news(&news);
         for (which, pipe) in &self.pipes {
             if which.takes(&news.key) {
-                // It always takes them in, whatever the pipe does: it keeps a backlog.
+                // This does not block for long: if the pipe is full, its task keeps a backlog.
                 let _ = pipe.tell.send(ToPipe::News(news.clone())).await;
             }
         }
     }
 
-    /// During a silence mail waits. Scripts, pipes and webhooks go on, since they may move
-    /// addresses or fence a machine.
+    /// Starts or ends a silence, which holds back only mail. Scripts, pipes and webhooks continue,
+    /// since they may move addresses or fence a machine.
     pub(super) fn set_silenced(&mut self, is_silenced: bool, global: &Global) {
         for apart in [&mut self.vrrp, &mut self.lvs] {
             if is_silenced {
@@ -109,7 +110,8 @@ impl Sinks {
         }
     }
 
-    /// Reconciles the notification targets with the configuration, and forgets removed subjects.
+    /// Reconciles the sinks with the configuration, and forgets removed instances, groups and
+    /// servers.
     pub(super) async fn follow(&mut self, config: &Arc<Config>, before: &Config) {
         let (alerts, keys) = (&config.global.alerts, Arc::new(Keys::new(config, before)));
         self.states.retain(&keys);
@@ -122,8 +124,8 @@ impl Sinks {
     }
 
     async fn follow_pipes(&mut self, alerts: &Alerts) {
-        // A path must not have two readers, and another setting may name it from now on: so a new
-        // pipe waits until the old one is gone.
+        // A path must never have two readers, even if it moves to another setting. So a new pipe
+        // waits until the old pipe at its path has shut down.
         self.leaving.retain(|_, gone| gone.try_recv() == Err(TryRecvError::Empty));
         for (which, mut pipe) in std::mem::take(&mut self.pipes) {
             let settings = fifo::Settings::new(which, alerts);
@@ -228,7 +230,7 @@ impl Apart {
     }
 }
 
-/// Keeps what will still be news when the silence is over.
+/// Keeps a notification for mailing after the silence, if it will still be relevant then.
 fn hold(held: &mut BTreeMap<Key, Arc<News>>, news: &Arc<News>) {
     if news.lasting == Lasting::Moment {
         return;

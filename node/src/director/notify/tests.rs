@@ -1,4 +1,4 @@
-//! Telling, with real scripts, pipes, relays and web servers.
+//! Tests of notifications, with real scripts, pipes, mail relays and web servers.
 
 mod bench;
 mod fifo;

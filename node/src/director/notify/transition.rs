@@ -1,4 +1,4 @@
-//! News of an instance or a sync group: a transition, with all that anyone is told along with it.
+//! Builds the notification for a state transition of an instance or a sync group.
 
 use std::net::IpAddr;
 
@@ -17,13 +17,13 @@ pub(super) struct Change {
     pub(super) node: String,
     pub(super) vips: Vec<IpAddr>,
     pub(super) unix_ms: u64,
-    /// Who is told, as the instance or the group says.
+    /// The notification settings of the instance or sync group.
     pub(super) notify: Notify,
-    /// It is in the configuration no more.
+    /// The instance or sync group was removed from the configuration.
     pub(super) gone: bool,
 }
 
-/// What a webhook gets.
+/// The JSON body that is posted to webhooks.
 #[derive(Serialize)]
 struct Post<'a> {
     cluster: &'a str,
@@ -39,7 +39,7 @@ struct Post<'a> {
 }
 
 impl Change {
-    /// `before` is the configuration that came before that of `state`.
+    /// `before` is the previous configuration, which is used if the instance or group was removed.
     pub(super) fn new(
         transition: Transition,
         state: &Cluster,
@@ -78,7 +78,7 @@ impl Change {
         }
     }
 
-    /// First the one for the state, then the one for all of them.
+    /// The scripts to run: first the script for the new state, then the generic `notify` script.
     fn scripts(&self) -> Vec<Call> {
         let (notify, transition) = (&self.notify, &self.transition);
         let own = match transition.state {
@@ -90,7 +90,7 @@ impl Change {
             State::MasterRxLowerPri => {
                 Some(("notify_master_rx_lower_pri", &notify.notify_master_rx_lower_pri))
             }
-            // As with keepalived, only the pipe hears of these.
+            // As in keepalived, priority changes are written to pipes but run no script.
             State::MasterPriority | State::BackupPriority => None,
         };
         let own = own.and_then(|(word, script)| {
@@ -139,7 +139,7 @@ impl Change {
         serde_json::to_string(&post).expect("words and numbers have a form in JSON")
     }
 
-    /// With keepalived's subject.
+    /// The mail for this transition, if any. Its subject is the same as keepalived's.
     fn mail(&self, alerts: &Alerts) -> Option<Letter> {
         let Transition { kind, name, state, priority, epoch, cause } = &self.transition;
         let entering = entering(*state, alerts)?;
@@ -169,7 +169,7 @@ impl Change {
     }
 }
 
-/// The others are news of something else.
+/// Whether `state` is a lasting state, rather than a one-off event such as a priority change.
 fn is_state(state: State) -> bool {
     match state {
         State::Master | State::Backup | State::Fault | State::Stop | State::Deleted => true,
@@ -177,7 +177,7 @@ fn is_state(state: State) -> bool {
     }
 }
 
-/// keepalived's words; none for what is not mailed.
+/// keepalived's wording for the mail subject. `None` if this state is not mailed.
 fn entering(state: State, alerts: &Alerts) -> Option<&'static str> {
     match state {
         State::Master => Some("Entering MASTER state"),
@@ -189,7 +189,7 @@ fn entering(state: State, alerts: &Alerts) -> Option<&'static str> {
     }
 }
 
-/// Who is told of the instance or the group, and what its VIPs are.
+/// The notification settings and the VIPs of the transition's instance or sync group.
 fn described(
     config: &Config,
     transition: &Transition,

@@ -1,4 +1,4 @@
-//! Posts to one URL, in order.
+//! Posts notifications to one webhook URL, in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use super::Sink;
 use super::news::News;
 use super::queue::Queue;
 
-/// For one try, from the name's lookup to the answer's head.
+/// The time limit for one attempt, from the DNS lookup to the response headers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 const TRIES: u32 = 3;
 
-/// Between two tries.
+/// The delay between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ struct Target {
     path: String,
 }
 
-/// Posts all that is put into `queue`, until it is closed.
+/// Posts every notification in `queue`, until the queue is closed and empty.
 pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
     let target = match target(&url) {
         Ok(target) => target,
@@ -63,7 +63,8 @@ pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
     }
 }
 
-/// Each stop of the daemon waits for this: from then on everything is tried once.
+/// Posts one notification, with retries. A stopping daemon waits for this, so there are no retries
+/// once the queue is closed.
 async fn deliver(target: &Target, news: &News, queue: &Queue<Arc<News>>) -> Result<(), PostError> {
     let mut tried = 0;
     loop {
@@ -91,7 +92,7 @@ async fn post(target: &Target, body: String) -> Result<(), PostError> {
         .header(hyper::header::CONTENT_TYPE, "application/json")
         .header(hyper::header::CONNECTION, "close")
         .body(Full::new(Bytes::from(body)))?;
-    // Whatever becomes of it, its connection ends with it.
+    // Dropping the `JoinSet` closes the connection, however this function returns.
     let mut carrier = JoinSet::new();
     carrier.spawn(connection);
     let answer = client.send_request(request).await?;

@@ -1,4 +1,4 @@
-//! Runs an operator's program so that nothing it does can hurt the daemon.
+//! Runs an operator's program, isolated so that it can't harm the daemon.
 //!
 //! The program gets its own process group, an unprivileged user by default, no terminal and a time
 //! limit, and never blocks on its output. Looking up its user and its path may hang, so that
@@ -48,16 +48,17 @@ pub(crate) struct Job {
     pub(crate) run_as: RunAs,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) timeout: Duration,
-    /// No lease depends on the result, so the program and its children run at ordinary priority.
+    /// No lease depends on the result, so the program and its children run at normal CPU priority.
     pub(crate) is_patient: bool,
 }
 
-/// Names, looked up at each start: users come and go while the daemon runs.
+/// The user and group of a program. The names are resolved at each start, because accounts may
+/// change while the daemon runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RunAs {
-    /// Absent: the first of `keepalived_script` and `nobody` that exists.
+    /// `None` means `keepalived_script` if that user exists, and otherwise `nobody`.
     pub(crate) user: Option<String>,
-    /// Absent: the user's own.
+    /// `None` means the user's primary group.
     pub(crate) group: Option<String>,
 }
 
@@ -67,9 +68,9 @@ pub(crate) enum Ended {
     Signalled(i32),
     /// The program timed out, and its whole process group was killed.
     TimedOut,
-    /// The machine failed to start it this time, as when memory is short: why, and what to do.
+    /// The start failed for a temporary reason, such as low memory. Holds the message.
     NotStarted(String),
-    /// It can't be started until an operator mends its file or its user: why, and what to do.
+    /// The program can't start until an operator fixes its file or its user. Holds the message.
     Unusable(String),
 }
 
@@ -85,7 +86,7 @@ impl fmt::Display for Ended {
     }
 }
 
-/// One run of a program.
+/// The result of one run of a program.
 pub(crate) struct Turn {
     pub(crate) ended: Ended,
     /// After a failed run: the user and the last two lines of output, worded to follow `ended`.
@@ -139,7 +140,7 @@ impl From<StartError> for Ended {
 }
 
 impl Job {
-    /// The script as the configuration has it.
+    /// Builds the job for a configured script. `alerts` supplies the default user and group.
     pub(crate) fn new(
         script: &Script,
         alerts: &Alerts,
@@ -165,8 +166,8 @@ pub(crate) type Leftover = Pin<Box<dyn Future<Output = ()> + Send>>;
 ///
 /// If it exits in time, its children are left alone: a program may start a daemon.
 ///
-/// A start hangs if a file server does. `starting` limits the threads that can hang that way:
-/// further starts wait for a permit, and fail by their time limit.
+/// A start can hang on an unresponsive file server. `starting` limits how many threads can hang
+/// that way: further starts wait for a permit until they time out.
 pub(crate) async fn run(job: Job, starting: &'static Semaphore) -> Ended {
     let over = sleep_until(Instant::now() + job.timeout);
     run_until(job, starting, over).await.ended
@@ -179,7 +180,7 @@ pub(crate) async fn run_check(job: Job, starting: &'static Semaphore) -> Turn {
     turn(job, starting, over, true).await
 }
 
-/// Like [`run`], but the program times out when `over` resolves, whatever `job.timeout` says.
+/// Like [`run`], but the program times out when `over` resolves. `job.timeout` is ignored.
 pub(crate) async fn run_until(
     job: Job,
     starting: &'static Semaphore,
@@ -258,7 +259,7 @@ fn ended(status: ExitStatus) -> Ended {
     }
 }
 
-/// A program that runs. Dropped, it is killed, and the runtime reaps it.
+/// A running program. Dropping this kills the program, and the runtime then reaps it.
 struct Program {
     child: Child,
     /// The process group. `None` once the child is reaped, since its id may then be reused.
@@ -269,7 +270,7 @@ struct Program {
 }
 
 impl Program {
-    /// See [`Turn`].
+    /// The user and the last lines of output, for [`RunResult`].
     fn details(&mut self) -> String {
         let said = self.outputs.iter_mut().find_map(Output::line);
         let said = said.map(|line| format!(": {line}")).unwrap_or_default();
@@ -297,7 +298,7 @@ impl Program {
 
     fn signal(&self, signal: Signal) {
         if let Some(group) = self.group {
-            // It may be gone already.
+            // The process group may be gone already.
             let _ = killpg(group, signal);
         }
     }
@@ -346,7 +347,7 @@ fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
         command.stdout(stdout.for_program().map_err(failed)?);
         outputs.push(stdout);
     }
-    // Where root sets a user, the standard library also drops the supplementary groups.
+    // When root sets a uid, the standard library also drops the supplementary groups.
     command.process_group(0).uid(uid.as_raw()).gid(gid.as_raw());
     let child = command.spawn().map_err(failed)?;
     let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
@@ -356,7 +357,7 @@ fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
     Ok(Program { child, group, user: user.name, outputs })
 }
 
-/// Whom a program runs as.
+/// Resolves the user and group ids that a program runs with.
 pub(crate) fn ids(run_as: &RunAs) -> Result<(Uid, Gid), StartError> {
     account(run_as).map(|(user, group)| (user.uid, group))
 }
@@ -386,7 +387,8 @@ fn account(run_as: &RunAs) -> Result<(User, Gid), StartError> {
     Ok((user, group.ok_or_else(|| StartError::NoGroup(name.clone()))?.gid))
 }
 
-/// A name with a slash is a path, below `/` where it is relative.
+/// Finds the program. A name with a slash is a path, relative to `/`; other names are searched in
+/// `PATH`.
 fn find(name: &str) -> Result<PathBuf, StartError> {
     if name.contains('/') {
         return Ok(Path::new("/").join(name));

@@ -1,8 +1,8 @@
 //! Captures a program's standard error or output: keeps the end and discards the rest.
 //!
-//! A program may leave children that go on writing to the pipe. They must neither block nor die of
-//! SIGPIPE, even when this daemon is gone. So the program's end is open for reading too, and
-//! becomes non-blocking once the program has ended.
+//! A program may leave children that keep writing to the pipe. They must neither block nor die of
+//! SIGPIPE, even after this daemon has exited. So the program's side of the pipe is open for
+//! reading too, and is made non-blocking once the program has exited.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -18,10 +18,10 @@ use tokio::net::unix::pipe::Receiver;
 /// How many characters of a line are reported.
 const TOLD_MAX: usize = 200;
 
-/// What is kept, in bytes: the last line may be long, and empty ones may follow.
+/// How many bytes of output are kept. This allows for a long last line, followed by empty lines.
 const KEPT_MAX: usize = 4096;
 
-/// What a pipe holds by default (pipe(7)).
+/// The default capacity of a pipe (pipe(7)).
 const PIPE_BYTES: usize = 64 * 1024;
 
 pub(super) struct Output {
@@ -59,9 +59,10 @@ impl Output {
         self.tail.drain(..self.tail.len().saturating_sub(KEPT_MAX));
     }
 
-    /// The last two non-empty lines so far, as one: `killall` names the cause before its verdict.
+    /// The last two non-empty lines of output, joined. Two, because programs such as `killall`
+    /// print the cause one line before their final message.
     pub(super) fn line(&mut self) -> Option<String> {
-        // The runtime may not know yet that there is something to read.
+        // Read directly, because tokio may not have noticed yet that the pipe is readable.
         let mut bytes = vec![0; PIPE_BYTES];
         if let Ok(length) = nix::unistd::read(&self.reader, &mut bytes) {
             self.keep(&bytes[..length]);

@@ -83,18 +83,18 @@ fn step(path: &Path) -> Result<fs::FileType, Unsafe> {
     if found.uid() != 0 {
         return Err(Unsafe::Owner { path, owner: found.uid() });
     }
-    // A link's own mode says nothing: it is changed by whoever may write to its directory.
-    // In a sticky directory such as /tmp, only root can replace what belongs to root.
+    // A symbolic link's mode is irrelevant: only its directory's mode decides who can replace it.
+    // In a sticky directory such as /tmp, only root can replace root's files.
     if !found.is_symlink() && !is_sticky(&found) {
         if found.mode() & 0o002 != 0 {
             return Err(Unsafe::Writable { path, who: "everyone" });
         }
-        // Even if the group is root: these bits may be the mask of an access control list.
+        // Reject this even if the group is root: the group bits may be the mask of an ACL.
         if found.mode() & 0o020 != 0 {
             return Err(Unsafe::Writable { path, who: "its group" });
         }
     }
-    // Anybody may have linked one of root's files into a sticky directory, under any name.
+    // Any user may have hard-linked one of root's files into a sticky directory, under any name.
     if !found.is_dir()
         && found.nlink() != 1
         && is_sticky(&metadata(path.parent().unwrap_or(&path))?)

@@ -1,4 +1,4 @@
-//! Real programs, of the kinds that hurt.
+//! Tests with real programs, including misbehaving programs.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -15,7 +15,7 @@ async fn run(job: Job) -> Ended {
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// The tests run as root, or as anyone.
+/// The user for scripts: `nobody` if the tests run as root, and otherwise the current user.
 fn user() -> String {
     let own = User::from_uid(geteuid()).unwrap().unwrap().name;
     if geteuid().is_root() { "nobody".to_owned() } else { own }
@@ -44,7 +44,7 @@ fn open_folder() -> tempfile::TempDir {
 
 async fn await_gone(pid: &str) {
     let gone = async {
-        // Killed and not reaped yet by init is gone too.
+        // A zombie that init has not reaped yet counts as gone.
         let alive = || {
             let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
             !status.is_empty() && !status.contains("State:\tZ")
@@ -83,7 +83,7 @@ async fn its_exit_is_told() {
 async fn a_program_that_hangs_dies_with_what_it_started() {
     let folder = open_folder();
     let (child, own) = (folder.path().join("child"), folder.path().join("own"));
-    // Neither heeds the request to end.
+    // Both the program and its child ignore SIGTERM.
     let text = format!(
         "trap '' TERM; sh -c \"trap '' TERM; echo \\$\\$ > {}; while :; do sleep 1; done\" & \
          echo $$ > {}; while :; do sleep 1; done",
@@ -198,7 +198,7 @@ async fn root_runs_only_what_root_alone_can_change() {
     let ended = run(root(&[&path, "-c", "exit 0"])).await;
     let Ended::Unusable(why) = ended else { panic!("{ended:?}") };
     assert!(why.contains("writable by everyone") && why.contains("chmod go-w"), "{why}");
-    // Anyone else may: there is nothing to gain by it.
+    // An unprivileged user may run the same path, since that gives an attacker no privileges.
     assert_eq!(run(job(&[&path, "-c", "exit 0"], LONG)).await, Ended::Exited(0));
 }
 
@@ -274,7 +274,7 @@ fn a_script_without_a_user_runs_as_the_clusters() {
     let some = |text: &str| Some(text.to_owned());
     assert_eq!(run_as(None, None, &alerts), (some("checker"), some("checkers")));
     assert_eq!(run_as(None, Some("g"), &alerts), (some("checker"), some("g")));
-    // The cluster's group is not that of a user of the script's own.
+    // A script with its own user does not inherit `script_group`.
     assert_eq!(run_as(Some("u"), None, &alerts), (some("u"), None));
     assert_eq!(run_as(None, None, &Alerts::default()), (None, None));
     let (uid, _) = ids(&RunAs::default()).unwrap();
@@ -293,7 +293,7 @@ async fn one_that_fails_is_told_with_its_user_and_what_it_said() {
     assert_eq!(details("echo well >&2").await, "");
 }
 
-/// What a program left running writes on when the daemon that read it is gone.
+/// A script's background child keeps writing after the daemon that read its output has exited.
 #[test]
 fn what_it_left_running_neither_waits_for_a_reader_nor_dies_for_want_of_one() {
     let folder = open_folder();

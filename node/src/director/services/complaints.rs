@@ -1,8 +1,9 @@
 //! The groups whose services this kernel refused, and the backoff for retrying them.
 //!
-//! Only a holder finds out for sure what its kernel accepts. It keeps reporting a failure after the
-//! group has moved away, or the group would come straight back. A successful trial ends the
-//! complaint: the services are programmed while no client uses them, and removed again.
+//! Only a holder finds out for sure which services its kernel accepts. The director keeps reporting
+//! a failure after the group has moved away, or the group would come straight back. A successful
+//! retry clears the failure. A retry programs the services while no client uses them, and removes
+//! them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,8 +12,8 @@ use leasehold_dataplane::service::{self, Health, Key, Service};
 use leasehold_model::{Backoff, GroupId, Overrides};
 use leasehold_raft::state::State;
 
-/// The first backoff before the services of a group that moved away are retried; each failed trial
-/// doubles it.
+/// The delay before the services of a group that moved away are retried. Each failed retry doubles
+/// it.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 /// A group's services as configured, regardless of the health of its real servers.
@@ -30,13 +31,14 @@ struct Complaint {
 }
 
 impl Complaints {
-    /// The groups that are due for a trial and are not `served` here anyway.
+    /// The groups that are due for a retry, except the groups in `served`, which are programmed
+    /// anyway.
     pub(crate) fn due(&self, served: &BTreeSet<GroupId>, now: Instant) -> BTreeSet<GroupId> {
         let due = self.0.iter().filter(|(group, one)| one.due <= now && !served.contains(group));
         due.map(|(group, _)| *group).collect()
     }
 
-    /// Records the failures of programming the groups in `served`, for clients or as a trial.
+    /// Records the result of programming the groups in `served`, whether for clients or as a retry.
     pub(crate) fn handle_look(
         &mut self,
         state: &State,

@@ -12,13 +12,13 @@ use leasehold_model::{
 use leasehold_node_core::placement::networks;
 use leasehold_raft::state::State;
 
-/// Sysctls and firewall rules are polled: no event announces their changes.
+/// How often sysctls and firewall rules are polled. Their changes cause no event.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
     looked: Option<Instant>,
-    /// What keeps this machine from forwarding.
+    /// By address family: why this machine does not forward packets.
     obstacles: BTreeMap<Family, String>,
     groups: BTreeMap<GroupId, String>,
 }
@@ -64,8 +64,9 @@ impl Forwarding {
     }
 }
 
-/// Forward chains that drop by policy, as Docker and ufw make them. What their rules
-/// accept is not known here, so such a chain counts against a director only if another has none.
+/// Returns a fault for each NAT network whose forward chain has the policy drop, as set by Docker
+/// and ufw. The chain's rules may still accept the traffic, so this fault counts against a director
+/// only if another director does not have it.
 pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault> {
     let nat = || config.virtual_servers.iter().filter(|one| translates(one));
     let chains = if nat().next().is_some() { dropping_chains() } else { Vec::new() };

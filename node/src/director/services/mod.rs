@@ -1,7 +1,8 @@
 //! The services thread: reconciles the kernel's virtual services with leases and health checks.
 //!
-//! It may be slow or stuck, on a hanging `nft` or a table of ten thousand entries. The kernel
-//! thread waits for it before binding a new address, but only for a limited time.
+//! This thread may be slow or stuck, for example on a hung `nft` or a table of ten thousand
+//! entries. The kernel thread waits for it before binding a new address, but only for a limited
+//! time.
 
 mod complaints;
 pub(crate) mod forwarding;
@@ -22,14 +23,14 @@ use virtual_servers::Facts;
 
 pub(crate) use virtual_servers::{Loads, VirtualServers};
 
-/// The least pause before a change of health triggers a reconcile. Results arrive one by one, and
-/// would otherwise keep this thread busy all the time.
+/// The minimum delay before a change of health triggers another reconcile. Check results arrive one
+/// by one, and would otherwise keep this thread busy all the time.
 const LOOK_APART: Duration = Duration::from_millis(50);
 const LOOK_SHARE: u32 = 4;
 
 pub(crate) struct Inputs {
     pub(crate) desired: watch::Receiver<Desired>,
-    /// The last serial of `desired` that the kernel thread has carried out.
+    /// The last serial of `desired` that the kernel thread has applied.
     pub(crate) programmed: watch::Receiver<u64>,
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
@@ -38,7 +39,7 @@ pub(crate) struct Inputs {
     pub(crate) servers: VirtualServers,
 }
 
-/// Runs until the daemon drops the other ends.
+/// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
     let mut thread = Services {
         followed: Facts::default(),
@@ -54,9 +55,9 @@ pub(crate) async fn run(inputs: Inputs) {
 struct Services {
     inputs: Inputs,
     rehearsals: Rehearsals,
-    /// What the services were last programmed from.
+    /// The desired state and health from which the services were last programmed.
     followed: Facts,
-    /// The services that `followed` no longer has were removed too.
+    /// Whether stale services have been deleted since the last full reconcile.
     retired: bool,
     /// The earliest time at which a change of health alone triggers a reconcile.
     health_at: Instant,
@@ -120,7 +121,7 @@ impl Services {
 
     /// Reports to the leader the instances whose services can't all be served here.
     fn report_impaired(&self, Desired { state, open, .. }: &Desired) {
-        // For groups that are open here, the real result counts instead of the rehearsal.
+        // For groups that are open here, use the real result instead of the service probe's.
         let rehearsed = self.rehearsals.groups().filter(|(group, _)| !open.contains_key(group));
         let groups: BTreeMap<GroupId, &str> =
             rehearsed.chain(self.inputs.servers.impaired()).collect();
@@ -130,7 +131,7 @@ impl Services {
         self.inputs.eligibility.send_if_modified(|one| {
             let differs = one.impaired != now;
             one.impaired = now;
-            // A new revision alone can go with the next regular renewal.
+            // A change of only the revision is not urgent: the next regular renewal carries it.
             one.services_checked = Some(self.rehearsals.revision());
             differs
         });

@@ -1,7 +1,8 @@
 //! Finds out whether this director can program the services of groups that it does not hold.
 //!
-//! A director that was rebooted without `ip_vs`, a scheduler or `nft` would otherwise take VIPs from
-//! one that serves them. One service of each kind is [rehearsed](rehearse), once.
+//! Without this check, a director that was rebooted without `ip_vs`, a scheduler or `nft` would
+//! take VIPs from a working director. One service of each kind is programmed once, in a temporary
+//! network namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use leasehold_raft::state::State;
 /// In a burst of changes, the search for new kinds uses about `1 / SEARCH_SHARE` of the time.
 const SEARCH_SHARE: u32 = 20;
 
-/// How often a failed kind is retried: somebody may have installed what it needs.
+/// How often a failed service probe is retried, in case the missing module or program was
+/// installed.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 /// Services of one kind need the same kernel modules and programs.
@@ -34,7 +36,7 @@ pub(super) struct Rehearsals {
     revision: Revision,
     searched: Option<Instant>,
     took: Duration,
-    /// Each kind that was rehearsed, and why it failed if it did.
+    /// Each kind of service that was probed, with the error if the probe failed.
     results: BTreeMap<Kind, Option<String>>,
     groups: BTreeMap<GroupId, String>,
 }

@@ -1,4 +1,5 @@
-//! Programs this node's virtual services into the kernel, and tracks those that it refuses.
+//! Programs this node's virtual services into the kernel, and tracks which of them the kernel
+//! rejects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,10 +21,10 @@ use super::forwarding::Forwarding;
 /// The services that the kernel had when it was last read, with their counters.
 pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
 
-/// What the services are computed from.
+/// The inputs from which the services are computed.
 pub(super) type Facts = (Desired, Health);
 
-/// How often to reconcile anyway: outside changes, as by `ipvsadm`, cause no event.
+/// The interval of the periodic reconcile. Outside changes, as by `ipvsadm`, cause no event.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The periodic reconcile uses at most `1 / LOOK_SHARE` of this thread's time.
@@ -79,8 +80,8 @@ impl VirtualServers {
         self.look_at
     }
 
-    /// Programs what has changed since `before`, if that is only real servers, without a pass over
-    /// the other services. False if [`put`](Self::put) has to follow.
+    /// The fast path: if only real servers have changed since `before`, programs just these
+    /// changes. Returns false if a full reconcile by [`put`](Self::put) is needed.
     pub(crate) fn amend(
         &mut self,
         (desired, health): &Facts,
@@ -122,7 +123,7 @@ impl VirtualServers {
         let state = &desired.state;
         let config = &state.config;
         let mut served = served_here(self.node, desired);
-        // Retry refused services as a trial; the next `retire` removes them again.
+        // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
         let tried = self.complaints.due(&served, begun);
         served.extend(&tried);
         self.table = service::desired(config, &state.groups, &served, health, &state.overrides);
@@ -158,7 +159,7 @@ impl VirtualServers {
     fn carry_out(&mut self, desired: &Desired, shared: &[Key]) -> BTreeMap<GroupId, String> {
         let config = &desired.state.config;
         let open = desired.open.keys().copied().collect();
-        // Only a member has the services that synced connections need: see `served_here`.
+        // Sync only while this node is a member: otherwise it has no services (see `served_here`).
         let is_member = desired.state.members.contains_key(&self.node);
         let sync = service::sync(config, &desired.state.groups, &open).filter(|_| is_member);
         let wishes = DesiredServices {
@@ -245,7 +246,7 @@ impl VirtualServers {
         self.forwarding.follow(&desired.state);
     }
 
-    /// Removes what no open group serves any more. To be called once its addresses are unbound.
+    /// Removes the services that no open group needs. Call it after their addresses are unbound.
     pub(crate) fn retire(&mut self) {
         let Some((_, balancer)) = &mut self.balancer else { return };
         let left = match balancer.retire(&self.table, self.journal.keys()) {
@@ -293,8 +294,8 @@ impl VirtualServers {
     }
 }
 
-/// Programs the services with the configured balancer (IPVS or nftables); opening one removes our
-/// services from the other. A balancer that fails is closed.
+/// Programs the services with the configured balancer, IPVS or nftables. Opening either balancer
+/// removes our services from the other. A balancer that fails is closed.
 fn put(
     balancer: &mut Option<(Dataplane, Balancer)>,
     choice: Dataplane,
@@ -310,9 +311,12 @@ fn put(
     Ok(done)
 }
 
-/// The groups whose services belong in this kernel: the open ones, or all with `lvs_sync_daemon`.
-/// The kernel ties a synced connection to its real server only when a message arrives, and tunnels
-/// nothing for a connection without one. The fence keeps clients away from groups that are not open.
+/// The groups whose services belong in this kernel: the open groups, or all groups with
+/// `lvs_sync_daemon`.
+///
+/// A standby needs the services because the kernel links a synced connection to its real server
+/// only when a sync message arrives, and can't tunnel a connection that has no real server. The
+/// fence keeps clients away from groups that are not open.
 fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
     let state = &desired.state;
     if !state.members.contains_key(&node) {

@@ -21,13 +21,13 @@ const INDEX: u32 = 1;
 const VALUE: u32 = 1;
 /// `PROC_CN_MCAST_LISTEN`.
 const LISTEN: u32 = 1;
-/// `NLMSG_DONE`: what a message of the connector is typed as.
+/// `NLMSG_DONE`: the netlink message type that the connector uses.
 const DONE: u16 = 3;
 
 const HEADERS: usize = 16 + 20;
 const KIND: usize = HEADERS + 16;
 
-/// Room for any one message.
+/// A buffer size that fits any single message.
 const MESSAGE_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

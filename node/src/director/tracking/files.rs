@@ -21,17 +21,17 @@ use tokio::sync::mpsc;
 
 use super::Observed;
 
-/// In milliseconds.
+/// How often the watches are added again, in milliseconds.
 const REWATCH: u16 = 1000;
 
 /// How many bytes of a file keepalived reads.
 const BYTES_MAX: u64 = 127;
 
-/// By file: its number, and a warning if its content is odd.
+/// By file: its number, and a warning if its content is not a clean number.
 pub(super) type Readings = BTreeMap<String, (i64, Option<String>)>;
 
-/// Reads `files` and sends their numbers, at once and on every change. The files named in `first`
-/// get their `init_file` value beforehand, if they have one.
+/// Reads `files` and sends their numbers, at once and on every change. Before that, writes the
+/// `init_file` value, if any, to each file named in `first`.
 ///
 /// Each round runs on a blocking thread. If a file server hangs, nothing else waits, and the files
 /// keep their last numbers.
@@ -74,7 +74,7 @@ struct Watches {
     /// `None` if inotify is not available: files are then read once a second.
     inotify: Option<Inotify>,
     set: BTreeSet<WatchDescriptor>,
-    /// What the files are called in their directories.
+    /// The base names of the tracked files, for matching inotify events.
     names: BTreeSet<OsString>,
 }
 
@@ -91,8 +91,8 @@ impl Watches {
         Self { inotify: inotify.ok(), set: BTreeSet::new(), names: BTreeSet::new() }
     }
 
-    /// Watches the directories that the files are in now. True if an event may have been missed:
-    /// the directories have changed, or one can't be watched.
+    /// Watches the files' current directories. Returns true if an event may have been missed,
+    /// because the directories have changed or a watch could not be added.
     fn set<'a>(&mut self, files: impl Iterator<Item = &'a TrackFile>) -> bool {
         let Some(inotify) = &self.inotify else { return true };
         let mask = AddWatchFlags::IN_CLOSE_WRITE
@@ -142,7 +142,7 @@ impl Watches {
     }
 }
 
-/// keepalived's `init_file`, once for each file.
+/// Writes a file's initial value, like keepalived's `init_file`. Called once per file.
 fn initialise((name, file): (&String, &TrackFile)) {
     let Some(value) = file.init else { return };
     let mut options = OpenOptions::new();

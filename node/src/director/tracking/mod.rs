@@ -1,8 +1,8 @@
-//! The tracking thread: watches the scripts, files and processes that decide a director's fitness.
+//! The tracking thread: monitors the tracked scripts, files and processes.
 //!
-//! It reports the resulting faults and priority changes for each instance. Nothing here can hold up
-//! a lease: each renewal takes the latest report, so if this thread hangs, the report just stays as
-//! it was.
+//! It reports the resulting faults and priority changes for each instance. Nothing here can delay a
+//! lease: each renewal takes the latest report, so if this thread hangs, the report just stays
+//! unchanged.
 
 mod events;
 mod files;
@@ -35,7 +35,7 @@ use scripts::Scripts;
 /// The capacity of the observation queue. When it is full, sources wait.
 const OBSERVED: usize = 256;
 
-/// What a source has seen. `task` identifies the sender, so that a replaced task is ignored.
+/// A result from a tracking task. `task` identifies the sender, so that a replaced task is ignored.
 #[derive(Debug)]
 enum Observed {
     Script(scripts::Report),
@@ -54,11 +54,11 @@ pub(crate) struct Inputs {
     pub(crate) name: String,
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
-    /// To the lease thread.
+    /// Orders to the lease thread.
     pub(crate) orders: mpsc::Sender<Order>,
-    /// To the health thread, for `FILE_CHECK`.
+    /// Publishes the tracked files' numbers to the health thread, for `FILE_CHECK`.
     pub(crate) numbers: watch::Sender<Numbers>,
-    /// For metrics.
+    /// Publishes the scripts' results, for metrics.
     pub(crate) scripts: watch::Sender<ScriptResults>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) async fn run(inputs: Inputs) {
         {
             let now = reported.borrow_and_update();
             if now.stopping {
-                // Returning kills the running scripts; a stopping node's fitness does not matter.
+                // Returning kills the running scripts. A stopping node does not need their results.
                 return;
             }
             only_leases_moved &= !now.has_changed();
@@ -87,7 +87,7 @@ pub(crate) async fn run(inputs: Inputs) {
             scripts.send_replace(tracker.script_results());
         }
         if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
-            // A copy: Raft can't publish a state while this one is borrowed.
+            // Clone the state: Raft can't publish a new state while the current state is borrowed.
             let state = state.borrow().clone();
             tracker.give_up(&state.held_by(node), &mut given_up, &orders);
         }
@@ -137,7 +137,8 @@ struct Source<Of> {
 }
 
 impl<Of: Default> Source<Of> {
-    /// Aborts the task. Returns its successor's number, by which late messages are ignored.
+    /// Aborts the task. Returns the number for the next task, so that late messages from the
+    /// aborted task can be ignored.
     fn end(&mut self) -> u64 {
         if let Some(running) = self.running.take() {
             running.abort();
@@ -328,7 +329,7 @@ impl Tracker {
         known.map(|(name, one)| (name.clone(), *one == Condition::Well)).collect()
     }
 
-    /// Judges each instance, and reports its fault, priority change and remark if they changed.
+    /// Evaluates each instance, and reports its fault, priority change and remark if they changed.
     fn report(&mut self, eligibility: &watch::Sender<Eligibility>) {
         let verdicts = judge(&self.config, &self.name, &self.facts, &self.verdicts);
         for (name, verdict) in &verdicts {
@@ -357,7 +358,8 @@ impl Tracker {
         let complete = is_complete.then_some(self.revision);
         eligibility.send_if_modified(|one| {
             let tracked = complete.or(one.tracked).or(Some(Revision::default()));
-            // A wake-up costs a renewal. A new revision alone can go with the next regular one.
+            // Notifying the watchers triggers a renewal. A change of only the revision can wait for
+            // the next regular renewal.
             let is_urgent = one.priority_delta != deltas
                 || one.faults != faults
                 || one.remarks != remarks

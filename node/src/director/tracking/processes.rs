@@ -1,7 +1,7 @@
-//! How many processes of each tracked kind run, from /proc.
+//! Counts the running processes that match each tracked process name, from /proc.
 //!
 //! Counts always come from a full scan of /proc. A relevant process event (`events`) triggers a
-//! scan. There is also one every second, in case events are missed or not available.
+//! scan. A scan also runs every second, in case events are missed or not available.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -86,7 +86,7 @@ fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<u32>) {
 }
 
 fn matches_any(pid: u32, names: &Names) -> bool {
-    // Reading a command line may block: if one is needed, leave that to a scan.
+    // Reading a command line may block. If any name needs the command line, request a scan instead.
     if names.values().any(ProcessName::is_full) {
         return true;
     }
@@ -108,7 +108,8 @@ fn look(pid: u32, full: bool) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((comm.to_vec(), command))
 }
 
-/// Name and state: `PID (NAME) STATE ...`, where the name may hold blanks and parentheses.
+/// Parses the name and state from `PID (NAME) STATE ...`. The name may contain spaces and
+/// parentheses.
 fn parse(stat: &[u8]) -> Option<(&[u8], u8)> {
     let open = stat.iter().position(|byte| *byte == b'(')?;
     let close = stat.iter().rposition(|byte| *byte == b')')?;

@@ -28,7 +28,8 @@ struct Running {
     job: Result<Job, WordsError>,
     interval: Duration,
     streak: Streak,
-    /// It counts as failed only because of `init_fail`: no run has failed, and too few succeeded.
+    /// The script counts as failed only because of `init_fail`: no run has failed, but fewer than
+    /// `rise` runs have succeeded.
     is_rising: bool,
     /// The failure that last made the script count as failed.
     why: String,
@@ -52,7 +53,7 @@ pub(super) struct Report {
     name: String,
     task: u64,
     ended: Ended,
-    /// See [`Turn`].
+    /// The user and the last lines of output: see [`RunResult`].
     details: String,
 }
 
@@ -126,7 +127,7 @@ impl Scripts {
         one.is_rising &= good && one.streak.well() == Some(false);
     }
 
-    /// Whether a script with `init_fail` has yet to show that it works or fails.
+    /// Whether any script with `init_fail` has neither failed nor reached `rise` successes yet.
     pub(super) fn is_any_rising(&self) -> bool {
         self.running.values().any(|one| one.is_rising && one.unusable.is_none())
     }
@@ -151,7 +152,8 @@ fn words(job: &Result<Job, WordsError>) -> Option<&[String]> {
     job.as_ref().ok().map(|job| job.words.as_slice())
 }
 
-/// Limits concurrent starts. Not shared, so that starts that hang here delay no notifications.
+/// Limits concurrent starts of tracked scripts. Notify scripts have their own semaphores, so starts
+/// that hang here don't delay them.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
 async fn repeat(
@@ -175,7 +177,8 @@ async fn repeat(
         if tell.send(report(ended, details)).await.is_err() {
             return;
         }
-        // Start no new run beside an unkillable one. Meanwhile each interval counts as a failure.
+        // Start no new run while an unkillable run exists. Meanwhile each interval counts as a
+        // failure.
         let Some(mut left) = left else { continue };
         loop {
             tokio::select! {

@@ -1,4 +1,4 @@
-//! The whole thread, with real programs, files and processes.
+//! Tests of the whole tracking thread, with real programs, files and processes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -18,7 +18,7 @@ use crate::support::paced::paced;
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// A director's tracking, and what the tests hold of the daemon around it.
+/// A running tracking thread, and the daemon's ends of its channels.
 struct World {
     folder: tempfile::TempDir,
     config: Config,
@@ -89,7 +89,7 @@ impl World {
         self.hold(None);
     }
 
-    /// The same, with VI_1 held by the director in this epoch.
+    /// Publishes the configuration. With an `epoch`, this director also holds VI_1.
     fn hold(&self, epoch: Option<u64>) {
         let mut state = State { config: Arc::new(self.config.clone()), ..State::default() };
         if let Some(epoch) = epoch {
@@ -100,7 +100,7 @@ impl World {
         self.state.send_replace(Arc::new(state));
     }
 
-    /// Waits until this is what is reported of VI_1.
+    /// Waits until the report for VI_1 has this priority change and fault.
     async fn expect(&self, delta: i16, fault: Option<&str>) {
         let mut seen = self.eligibility.subscribe();
         let fits = |one: &Eligibility| {
@@ -160,12 +160,12 @@ async fn a_fault_gives_up_what_is_held_once_and_not_before_anything_is_known() {
     let order = timeout(LONG, world.orders.recv()).await.expect("it is kept");
     let ours = matches!(order, Some(Order::Surrender(GroupId(1), Cause::Unserviceable)));
     assert!(ours, "{order:?}");
-    // Reported before it was given up.
+    // The fault was reported before the lease was surrendered.
     assert!(world.eligibility.borrow().faults["VI_1"].contains("script chk exited with 1"));
     fs::write(&path, "4").unwrap();
     world.expect(4, Some("script chk exited with 1")).await;
     assert!(world.orders.try_recv().is_err(), "one order is enough");
-    // It came back all the same.
+    // The leader grants the lease again, despite the fault.
     world.hold(Some(8));
     assert!(timeout(LONG, world.orders.recv()).await.is_ok(), "it is kept");
 }
@@ -254,7 +254,7 @@ async fn a_change_keeps_what_is_known_and_faults_no_fit_instance() {
     world.follow_script("first", "exit 0", 2);
     world.apply();
     world.expect(2, None).await;
-    // Another interval, another script that takes its time, and one that is weighted.
+    // Change the interval, and add a slow script and a weighted script.
     world.config.scripts.get_mut("chk").unwrap().interval_ms = 20;
     world.follow_script("slow", "exec sleep 60", 0);
     world.follow_script("good", "exit 0", 7);
@@ -263,7 +263,7 @@ async fn a_change_keeps_what_is_known_and_faults_no_fit_instance() {
     let runs = await_lines(&log, 1).await.len();
     await_lines(&log, runs + 3).await;
     assert!(world.eligibility.borrow().faults.is_empty());
-    // Another program is another script.
+    // Changing the command discards the script's earlier results.
     world.config.scripts.get_mut("chk").unwrap().script.command = "/bin/false".to_owned();
     world.apply();
     world.expect(9, Some("script chk exited with 1")).await;
@@ -300,7 +300,7 @@ async fn a_file_counts_whichever_way_it_is_written() {
     fs::write(&beside, "0x10").unwrap();
     fs::rename(&beside, &path).unwrap();
     world.expect(32, None).await;
-    // No number that could be one: the last one holds. The other file shows that it was read.
+    // An out-of-range number keeps the last value. The second file shows that both were read.
     fs::write(&path, "99999999999").unwrap();
     fs::write(world.path("fault"), "1").unwrap();
     world.expect(32, Some("file fault has 1, not 0")).await;
@@ -345,7 +345,7 @@ async fn a_file_is_initialised_once_and_overwritten_only_on_demand() {
     assert_eq!(fs::read_to_string(&fresh).unwrap(), "3\n");
     assert_eq!(fs::read_to_string(&kept).unwrap(), "20");
     assert_eq!(fs::read_to_string(&replaced).unwrap(), "3\n");
-    // A new configuration is no new start.
+    // A configuration change does not initialise the file again.
     fs::write(&replaced, "50").unwrap();
     world.expect(73, None).await;
     world.follow_file("another", 1);
@@ -355,7 +355,7 @@ async fn a_file_is_initialised_once_and_overwritten_only_on_demand() {
     assert_eq!(fs::read_to_string(&replaced).unwrap(), "50");
 }
 
-/// A program of a name that nobody else has.
+/// A copy of `sleep` with a unique name.
 struct Program(PathBuf);
 
 impl Program {
@@ -365,8 +365,8 @@ impl Program {
         Self(path)
     }
 
-    /// Where another test forks while the copy was open for writing, the kernel says that the
-    /// text file is busy, for as long as that takes.
+    /// Starts the program. Retries on ETXTBSY, which occurs if another test forked while the copy
+    /// was open for writing.
     async fn start(&self, seconds: &str) -> Killed {
         let mut again = tokio::time::interval(Duration::from_millis(10));
         loop {
@@ -434,7 +434,7 @@ async fn a_process_that_is_back_in_time_was_never_missed() {
     world.expect(0, None).await;
     drop(first);
     let again = program.start("600").await;
-    // Something to see, after what must not be seen.
+    // Make a visible change, to be sure that the thread has run since the restart.
     fs::write(world.follow_file("load", 1), "1").unwrap();
     world.apply();
     world.expect(1, None).await;
@@ -443,8 +443,7 @@ async fn a_process_that_is_back_in_time_was_never_missed() {
     world.expect(1, Some("process lb has too few")).await;
 }
 
-/// No instance follows the file, only a check of a real server: it is read all the same, and
-/// means nothing to the instances.
+/// A file that only a real server's check uses is read too, and does not affect any instance.
 #[tokio::test]
 async fn the_number_that_a_check_goes_by_is_told() {
     let mut world = World::new();

@@ -1,7 +1,8 @@
 //! The vrrp thread: sends adverts for the instances held here, and listens for other routers.
 //!
-//! It follows the leases and decides nothing about them, except where the operator said that a
-//! foreign master is to be yielded to: then it asks the lease thread to let go.
+//! The thread follows the leases and makes no decisions about them, with one exception. If an
+//! instance is configured to yield to a foreign master, it asks the lease thread to surrender the
+//! lease.
 
 mod routers;
 mod view;
@@ -48,21 +49,21 @@ pub(crate) struct Inputs {
     pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
     /// To the kernel thread: instances to announce again, after an advert of lower priority.
     pub(crate) reannounce: mpsc::Sender<String>,
-    /// The same instances, to the notify thread.
+    /// To the notify thread: instances that received an advert of lower priority.
     pub(crate) lower_adverts: mpsc::Sender<String>,
     pub(crate) vrrp: watch::Sender<VrrpView>,
     /// The adverts of priority 0 that the guard sends if the daemon dies.
     pub(crate) farewells: watch::Sender<Arc<Vec<Farewell>>>,
 }
 
-/// Runs until the daemon drops the other ends.
+/// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
     let (receiver, transmitter) = loop {
         match (Receiver::open(), Transmitter::open()) {
             (Ok(receiver), Ok(transmitter)) => break (receiver, transmitter),
             (Err(error), _) | (_, Err(error)) => pause(&error).await,
         }
-        // The lease thread has ended, and the stop waits for this one.
+        // The lease thread has ended, so the daemon is stopping and waits for this thread.
         if inputs.open.has_changed().is_err() {
             return;
         }
@@ -100,13 +101,13 @@ struct VrrpThread {
     /// The multicast groups that were joined, each with its interface.
     joined: BTreeSet<(String, IpAddr)>,
     followed: Option<Followed>,
-    /// The open leases that the routers know of.
+    /// The open leases that were last passed to the routers.
     epochs: Vec<(GroupId, Epoch)>,
     unknown: BTreeMap<Reason, u64>,
-    /// Foreign masters by instance; `untold` is set while a change has not been reported.
+    /// Foreign masters by instance. `is_unreported` is set while a change has not been reported.
     foreigners: BTreeMap<String, Foreigner>,
     untold: bool,
-    /// When they were last reported to the leader.
+    /// When the foreign masters were last reported to the leader.
     reported_at: Option<BootNanos>,
 }
 
@@ -143,7 +144,7 @@ impl VrrpThread {
                         self.handle_leases();
                         return;
                     }
-                    // Most renewals move only deadlines.
+                    // Most renewals only extend the deadlines.
                     if epochs(&self.inputs.open.borrow()) != self.epochs {
                         self.handle_leases();
                     }
@@ -196,7 +197,7 @@ impl VrrpThread {
         }
     }
 
-    /// The configuration, the leases or this node's interfaces changed.
+    /// Handles a change of the configuration, the leases or this node's interfaces.
     fn follow(&mut self) {
         let state = self.inputs.state.borrow_and_update().clone();
         let report = self.reported.borrow_and_update().clone();
@@ -214,7 +215,8 @@ impl VrrpThread {
         self.handle_leases();
     }
 
-    /// Whether an instance has no source address. Polled: no event says when it gets one.
+    /// Whether any instance has no source address. This is polled, because no event signals a new
+    /// address.
     fn lacks_source(&self) -> bool {
         self.routers.all().iter().any(|one| one.spoken.lacks_source())
     }
@@ -280,7 +282,7 @@ impl VrrpThread {
         }
     }
 
-    /// Leases came or went.
+    /// Passes the current state of its lease to each router.
     fn handle_leases(&mut self) {
         let open = self.inputs.open.borrow_and_update().clone();
         self.epochs = epochs(&open);
@@ -330,7 +332,7 @@ impl VrrpThread {
         }
     }
 
-    /// Carries out what the routers want.
+    /// Executes the routers' pending commands.
     fn carry_out(&mut self) {
         let stirred = self.routers.take_stirred();
         // Report foreign masters before yielding, so that the leader knows why the lease ended.
@@ -390,7 +392,7 @@ impl VrrpThread {
             );
         }
         one.told = lasting.map(|it| it.source);
-        // An instance that would yield also reports that it hears no foreign master.
+        // An instance that is configured to yield is reported even if it has no foreign master.
         let said = (master.is_some() || one.router.would_yield()).then(|| Foreigner {
             master: master.map(|it| (it.source, it.priority)),
             listens: one.router.listens(now),
@@ -450,7 +452,8 @@ impl VrrpThread {
     }
 }
 
-/// Ignores sequence numbers: they rise with every advert, and the guard works out its own.
+/// Compares two lists, ignoring sequence numbers. These rise with every advert, and the guard
+/// computes its own.
 fn same(one: &[Farewell], other: &[Farewell]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|(one, other)| one.is_like(other))
 }

@@ -19,7 +19,7 @@ pub(super) struct Instance {
     pub(super) sequence: Sequence,
     pub(super) sent: u64,
     pub(super) unsent: Option<String>,
-    /// The epoch that was open here last.
+    /// The epoch of the last lease that was open on this director.
     pub(super) opened: Option<Epoch>,
     /// The foreign master that was logged last, so that it is logged only once.
     pub(super) told: Option<IpAddr>,
@@ -39,7 +39,7 @@ pub(super) struct Routers {
 }
 
 impl Routers {
-    /// Every router starts in `stirred`.
+    /// Every router starts in `dirty`.
     pub(super) fn new(all: Vec<Instance>) -> Self {
         let mut numbers = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
         for (index, one) in all.iter().enumerate() {
@@ -86,7 +86,7 @@ impl Routers {
         }
     }
 
-    /// Addresses that another program of this machine serves.
+    /// Notifies each router whether another program on this machine serves one of its addresses.
     pub(super) fn handle_claims(&mut self, claims: &BTreeSet<IpAddr>, now: BootNanos) {
         for index in 0..self.all.len() {
             let one = &mut self.all[index];
@@ -97,7 +97,7 @@ impl Routers {
         }
     }
 
-    /// False if no instance on this interface has the packet's VRID.
+    /// Passes a packet to its router. Returns false if no instance on this interface has its VRID.
     pub(super) fn handle_packet(
         &mut self,
         interface: &str,
@@ -128,8 +128,8 @@ impl Routers {
         std::mem::take(&mut self.stirred)
     }
 
-    /// For carrying out a router's commands. Events must go through the methods above, which keep
-    /// the index of timeouts up to date.
+    /// Returns an instance, for executing its router's commands. Events must go through the
+    /// `handle_` methods instead, which keep the index of timeouts up to date.
     pub(super) fn at(&mut self, index: usize) -> &mut Instance {
         &mut self.all[index]
     }
@@ -180,7 +180,8 @@ impl Instance {
         let advert = self.spoken.advert(priority, sequence);
         let Spoken { interface, leaves_by, to, manner, .. } = &self.spoken;
         let sent = match transmitter.send(leaves_by, source, to, &advert, *manner) {
-            // The macvlan went with the lease. Use its parent: receivers ignore the MAC address.
+            // The macvlan was removed with the lease. Use its parent: receivers ignore the MAC
+            // address.
             Err(VrrpError::NoInterface { .. }) if priority == 0 => {
                 transmitter.send(interface, source, to, &advert, *manner)
             }

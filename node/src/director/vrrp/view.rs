@@ -1,4 +1,4 @@
-//! What `status` shows of the adverts that were sent and heard.
+//! What `status` shows about the adverts that were sent and received.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,15 +1,17 @@
-//! Whether a watchdog can't be disarmed. Sysfs is asked, because opening the device arms it.
+//! Finds out whether a watchdog has `nowayout` set, which means that it can't be disarmed. Reads
+//! sysfs, because opening the device would arm it.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-/// `/dev/watchdog`. The kernel's watchdog core gives it to `watchdog0`, unless a driver outside the
-/// core, such as `ipmi_watchdog`, has taken it first.
+/// The device number of `/dev/watchdog`. The kernel's watchdog core assigns it to `watchdog0`,
+/// unless a driver outside the core, such as `ipmi_watchdog`, has taken it first.
 const MISC_DEVICE: (u64, u64) = (10, 130);
 
-/// Fails if the character device of this number is no watchdog, or if its driver does not tell.
+/// Whether `nowayout` is set for the character device with this number. Fails if the device is not
+/// a watchdog, or if its driver does not expose the flag.
 pub(super) fn is_set(sysfs: &Path, (major, minor): (u64, u64)) -> anyhow::Result<bool> {
     let folder = sysfs.join(format!("dev/char/{major}:{minor}"));
     if (major, minor) != MISC_DEVICE {
@@ -34,7 +36,7 @@ fn is_set_in_core(folder: &Path) -> anyhow::Result<bool> {
         .context("without CONFIG_WATCHDOG_SYSFS, it is unknown if it can be disarmed")
 }
 
-/// The core writes a digit, and a module's parameter is a letter.
+/// Reads a boolean: the watchdog core shows 0 or 1, and a module parameter shows N or Y.
 fn read_flag(path: &Path) -> std::io::Result<bool> {
     Ok(!matches!(fs::read_to_string(path)?.trim(), "0" | "N"))
 }

@@ -1,4 +1,4 @@
-//! Real programs, and every way that they end.
+//! Tests of `MISC_CHECK` with real programs, covering each way in which a program can end.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +11,7 @@ use super::*;
 
 const LONG: u32 = 20_000;
 
-/// The tests run as root, or as anyone.
+/// Scripts run as `nobody` if the tests run as root, and otherwise as the current user.
 fn alerts() -> Alerts {
     let own = User::from_uid(geteuid()).unwrap().unwrap().name;
     let user = if geteuid().is_root() { "nobody".to_owned() } else { own };
@@ -57,7 +57,7 @@ fn every_status_with_and_without_dynamic() {
         let killed = judge(Ended::Signalled(15), dynamic);
         assert_eq!(killed, failed("was ended by signal 15"));
         assert_eq!(judge(Ended::TimedOut, dynamic), failed("ran out of time, and was killed"));
-        // As when the machine has no more processes to give.
+        // A start can fail like this when the machine has reached its process limit.
         let lacking = judge(Ended::NotStarted("no processes".to_owned()), dynamic);
         assert_eq!(lacking, Outcome::Unknown("did not start: no processes".to_owned()));
     }
@@ -73,7 +73,7 @@ async fn a_program_s_end_is_the_verdict() {
     assert_eq!(ask(&shell("kill -9 $$")).await, failed_as_user("was ended by signal 9"));
     let dynamic = MiscCheck { dynamic: true, ..shell("exit 12") };
     assert_eq!(ask(&dynamic).await, Outcome::Passed(Effect::Set(10)));
-    // A pipe's worth and more: nobody reads, and nothing waits for a reader.
+    // Output that exceeds a pipe's capacity must not block the program.
     let loud = shell("head -c 1000000 /dev/zero; head -c 1000000 /dev/zero >&2");
     assert_eq!(ask(&loud).await, Outcome::Passed(Effect::None));
 }
@@ -107,7 +107,7 @@ async fn one_that_takes_too_long_dies_with_what_it_started() {
     assert!(begun.elapsed() >= Duration::from_millis(500));
     let freed = shell(&format!("flock -w 10 {} true", child.display()));
     assert_eq!(ask(&freed).await, Outcome::Passed(Effect::None));
-    // Without a time of its own it has the time from one turn to the next.
+    // Without its own timeout, a check uses its interval as the timeout.
     let begun = Instant::now();
     let ended = Program::new(&shell("exec sleep 600"), 300, &alerts()).ask().await;
     assert_eq!(ended, failed_as_user("ran out of time, and was killed"));
@@ -127,7 +127,7 @@ async fn what_can_not_be_started_says_nothing_of_the_real_server() {
     stranger.script.user = Some("no-such-user".to_owned());
     assert!(unknown(ask(&stranger).await).contains("no user no-such-user"));
     if geteuid().is_root() {
-        // What anybody may change, root does not run.
+        // Root does not run a world-writable program.
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("program");
         fs::write(&path, "#!/bin/sh\nexit 0\n").unwrap();
@@ -160,7 +160,7 @@ async fn no_more_run_at_once_than_may_and_each_has_its_turn() {
     for path in [folder.path(), &marks] {
         fs::set_permissions(path, fs::Permissions::from_mode(0o777)).unwrap();
     }
-    // Each counts those that run beside it.
+    // Each program records how many programs are running at that moment.
     let (path, out) = (marks.display(), counts.display());
     let text = format!("touch {path}/$$; ls {path} | wc -l >>{out}; rm {path}/$$");
     let running: &'static Semaphore = Box::leak(Box::new(Semaphore::new(2)));
@@ -195,11 +195,11 @@ async fn one_that_hangs_gives_its_turn_when_its_time_is_over_and_waiting_costs_n
     assert_eq!(second, Outcome::Passed(Effect::None), "it had waited for longer than its time");
     assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
     assert_eq!(running.available_permits(), 1);
-    // It does not wait for ever, and nobody is down for it.
+    // The wait for a permit is limited, and a timeout does not mark the real server as down.
     let (mut hangs, mut late) = (program("exec tail -f /dev/null", 2_000), program("exit 0", 100));
     let (_, waited) = tokio::join!(hangs.ask(), late.ask());
     assert!(matches!(waited, Outcome::Unknown(_)), "{waited:?}");
-    // Nor does one keep it that is given up.
+    // A cancelled probe releases its permit.
     let mut hangs = program("exec tail -f /dev/null", LONG);
     assert!(timeout(Duration::from_millis(200), hangs.ask()).await.is_err());
     assert_eq!(running.available_permits(), 1);

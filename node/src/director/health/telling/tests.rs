@@ -1,4 +1,4 @@
-//! What is told along with a change: the lease that it is served by, and why.
+//! Tests the epoch and the cause that are sent with each change.
 
 use std::net::SocketAddr;
 
@@ -22,7 +22,7 @@ fn real() -> SocketAddr {
     "10.0.0.1:80".parse().unwrap()
 }
 
-/// A virtual server at the address of the first of two instances.
+/// Two instances, and a virtual server on the VIP of the first.
 fn config(omega: bool) -> Config {
     let mut config = Config::default();
     for (name, vrid, vip) in [("VI_1", 1, "192.168.1.100"), ("VI_2", 2, "192.168.1.101")] {
@@ -68,7 +68,7 @@ impl World {
         self.telling.handle_config(&self.config, &self.groups);
     }
 
-    /// These groups are open, each with its epoch.
+    /// Sets the open leases, given as pairs of group and epoch.
     fn hold(&mut self, open: &[(u32, u64)], until: u64) -> bool {
         let lease = |epoch| OpenLease { epoch: Epoch(epoch), until: BootNanos(until) };
         let open = open.iter().map(|(group, epoch)| (GroupId(*group), lease(*epoch))).collect();
@@ -86,7 +86,7 @@ impl World {
         assert!(self.health.handle_finding(server, real, finding, &overrides, BootNanos(1)));
     }
 
-    /// What is told now: each line, its epoch and its cause.
+    /// Returns the pending changes, each as its FIFO line, epoch and cause.
     async fn told(&mut self) -> Vec<(String, u64, String)> {
         let overrides = Overrides::default();
         let Self { config, groups, health, reasons, .. } = self;
@@ -99,7 +99,7 @@ impl World {
     }
 }
 
-/// What is there already.
+/// Pops a change without waiting. `None` if no change is queued.
 async fn now(changes: &ServerChanges) -> Option<Option<ServerChange>> {
     tokio::select! {
         biased;
@@ -120,7 +120,7 @@ async fn the_epoch_is_that_of_the_lease_that_serves_it_here() {
     let mut world = World::new(false);
     let quorum = "the weight of the real servers that are up changed";
     assert_eq!(world.told().await, [line_of(VS, "UP", 0, "this director began")]);
-    // Another instance's lease is not its own.
+    // The lease of another instance does not serve this virtual server.
     assert!(world.hold(&[(2, 9)], 1));
     world.find(Verdict::Down);
     let failed = "a check of it fails";
@@ -163,7 +163,7 @@ async fn what_a_configuration_gives_up_has_the_epoch_that_it_was_served_by() {
     let mut world = World::new(true);
     world.hold(&[(1, 11)], 1);
     world.told().await;
-    // Its address goes to an instance that is not held here.
+    // Move the VIP to an instance that this director does not hold.
     let mut moved = world.config.clone();
     let vips = moved.instances["VI_1"].virtual_ipaddress.clone();
     moved.instances.get_mut("VI_1").unwrap().virtual_ipaddress.clear();
@@ -174,13 +174,14 @@ async fn what_a_configuration_gives_up_has_the_epoch_that_it_was_served_by() {
     assert_eq!(world.told().await, down(11));
     world.hold(&[(1, 11), (2, 14)], 1);
     assert_eq!(world.told().await.len(), 2);
-    // And to none: of the lease that it was served by, and of no other.
+    // Remove the VIP from all instances. The events have the epoch of the last lease that served
+    // it.
     let mut gone = world.config.clone();
     gone.instances.get_mut("VI_2").unwrap().virtual_ipaddress.clear();
     world.configure(gone);
     assert_eq!(world.told().await, down(14));
 
-    // What was not served here when it got `omega` was served by none.
+    // If `omega` is enabled after the lease has ended, the events have epoch 0.
     let mut world = World::new(false);
     world.hold(&[(1, 11)], 1);
     world.told().await;

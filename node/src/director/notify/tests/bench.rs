@@ -1,4 +1,4 @@
-//! What the tests share: a configuration, events, and the far ends.
+//! Shared test helpers: users, scripts, events, and pipes to read from.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -16,10 +16,10 @@ use tokio::time::timeout;
 use crate::director::notify::news::News;
 use crate::director::notify::transition::Change;
 
-/// Longer than anything takes that happens at all.
+/// A generous timeout for anything that is expected to happen.
 pub(super) const LONG: Duration = Duration::from_secs(20);
 
-/// The tests run as root, or as anyone.
+/// The user for scripts: `nobody` if the tests run as root, and otherwise the current user.
 pub(super) fn user() -> User {
     let name = if geteuid().is_root() { "nobody" } else { "" };
     let found = User::from_name(name).unwrap();
@@ -83,7 +83,7 @@ impl Sink {
     }
 }
 
-/// Reads a pipe as an operator's reader does, and outlives its writers.
+/// Opens a pipe for reading lines. It is opened for writing too, so it never reaches end of file.
 pub(super) fn lines_of(path: &Path) -> Lines<BufReader<Receiver>> {
     let pipe = OpenOptions::new().read_write(true).open_receiver(path).unwrap();
     BufReader::new(pipe).lines()

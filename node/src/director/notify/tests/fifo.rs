@@ -1,4 +1,4 @@
-//! The pipe, read as operators read it.
+//! Tests of the notification pipes, from the reader's side.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -38,7 +38,7 @@ fn change(name: &str, state: State) -> Arc<News> {
     news(name, state, 7, &Notify::default())
 }
 
-/// Waits for the pipe to be made.
+/// Waits until the pipe has been created.
 async fn made(path: &Path) {
     let mut look = tokio::time::interval(Duration::from_millis(5));
     let is_there = || fs::metadata(path).is_ok_and(|one| one.uid() == user().uid.as_raw());
@@ -50,7 +50,7 @@ async fn made(path: &Path) {
     timeout(LONG, waiting).await.expect("no pipe was made");
 }
 
-/// Tells a pipe that a configuration of the instances `now` has replaced one of `before`.
+/// The message for a pipe when the configured instances change from `before` to `now`.
 fn instances(now: &[&str], before: &[&str]) -> ToPipe {
     let config = |names: &[&str]| {
         let all = names.iter().map(|name| ((*name).to_owned(), Instance::new(1, "eth0")));
@@ -122,9 +122,9 @@ async fn a_full_pipe_keeps_a_backlog_and_a_new_one_is_told_how_everything_stands
     states.handle_news(&change("VI_2", State::BackupPriority));
     let (events, task) = start(settings(&path, None), states);
     made(&path).await;
-    // Those that come now are of none of these, and none that a new reader is told of.
+    // Configure only these two instances, so that the events below are not remembered as states.
     events.send(instances(&["VI_1", "VI_2"], &[])).await.unwrap();
-    // Each line has 36 bytes: the pipe's sixteen pages take 1800 of them.
+    // Each line has 36 bytes, so about 1800 lines fit into the pipe's sixteen pages.
     let total = 1800 + 2 * BACKLOG;
     for number in 0..total {
         events
@@ -155,7 +155,7 @@ async fn its_reader_gets_the_path_and_is_told_everything_again_when_it_starts_an
     let mut sink = Sink::new(folder.path());
     let path = folder.path().join("fifo");
     let reader = folder.path().join("reader");
-    // It reads two lines, and fails.
+    // The reader script reads two lines, then fails.
     let text = format!(
         "#!/bin/sh\nexec 3< \"$2\"\nfor i in 1 2; do read -r line <&3; echo \"$1 $line\" > {}; done\nexit 1\n",
         sink.path()
@@ -168,10 +168,10 @@ async fn its_reader_gets_the_path_and_is_told_everything_again_when_it_starts_an
     events.send(ToPipe::News(change("VI_1", State::Master))).await.unwrap();
     assert_eq!(sink.next().await, "first word INSTANCE \"VI_1\" BACKUP 100");
     assert_eq!(sink.next().await, "first word INSTANCE \"VI_1\" MASTER 100");
-    // What it had read is forgotten with it, so the state is told again.
+    // The restarted reader receives the current state again.
     assert_eq!(sink.next().await, "first word INSTANCE \"VI_1\" MASTER 100");
     drop(events);
-    // The last writer is gone: it reads to the end, and ends.
+    // The pipe has no writer left, so the reader reaches end of file and exits.
     assert_eq!(sink.next().await, "first word ");
     timeout(LONG, task).await.expect("it ends with its reader").unwrap();
 }
@@ -182,7 +182,7 @@ async fn a_reader_that_starts_anew_hears_nothing_of_what_left_the_configuration(
     let mut sink = Sink::new(folder.path());
     let path = folder.path().join("fifo");
     let reader = folder.path().join("reader");
-    // It reads one line, and ends.
+    // The reader script reads one line, then exits.
     let text = format!("#!/bin/sh\nread -r line < \"$1\"; echo \"$line\" > {}\n", sink.path());
     fs::write(&reader, text).unwrap();
     let command = format!("/bin/sh {}", reader.display());
@@ -192,7 +192,7 @@ async fn a_reader_that_starts_anew_hears_nothing_of_what_left_the_configuration(
     events.send(instances(&["VI_2"], &["VI_1"])).await.unwrap();
     assert_eq!(sink.next().await, "INSTANCE \"VI_1\" FAULT 100");
     events.send(ToPipe::News(change("VI_2", State::Backup))).await.unwrap();
-    // The second start is told what waited, the third how everything stands.
+    // The reader's second run gets the backlog, and its third run gets the current states.
     for _ in 0..2 {
         assert_eq!(sink.next().await, "INSTANCE \"VI_2\" BACKUP 100");
     }
@@ -208,12 +208,12 @@ async fn follow(ways: &mut Sinks, alerts: Alerts) -> Global {
     config.global
 }
 
-/// The old one would take lines that the new one never sees.
+/// Otherwise the old reader would consume lines meant for the new reader.
 #[tokio::test]
 async fn a_new_reader_is_told_nothing_before_the_old_one_is_gone() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
-    // It reads on until it is killed, whatever it is asked.
+    // The reader script ignores SIGTERM, and keeps reading until it is killed.
     let text = format!(
         "#!/bin/sh\ntrap '' TERM\nexec 3< \"$2\"\nwhile read -r line <&3; do echo \"$1 $line\" > {}; done\n",
         sink.path()
@@ -242,7 +242,7 @@ async fn a_new_reader_is_told_nothing_before_the_old_one_is_gone() {
     assert_eq!(sink.next().await, "new INSTANCE \"VI_1\" MASTER 100");
 }
 
-/// Who reads it by themselves know how everything stands.
+/// A reader that the daemon did not start keeps running, so it still knows all states.
 #[tokio::test]
 async fn another_user_of_scripts_is_no_reason_to_tell_everything_again() {
     let folder = open_folder();
@@ -266,7 +266,8 @@ async fn another_user_of_scripts_is_no_reason_to_tell_everything_again() {
     assert_eq!(next(&mut lines).await, "INSTANCE \"VI_1\" MASTER 100");
 }
 
-/// As keepalived has it: `notify_fifo` is another pipe, and the other two are one.
+/// As in keepalived, `vrrp_notify_fifo` and `lvs_notify_fifo` may share a path, while `notify_fifo`
+/// is a separate pipe.
 #[tokio::test]
 async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
     let folder = open_folder();
@@ -303,7 +304,7 @@ async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
         assert_eq!(next(lines).await, "INSTANCE \"VI_1\" FAULT 100");
     }
 
-    // From now on it is that of instances alone.
+    // From here on, the pipe `both` receives only the events of instances.
     let global = follow(&mut ways, "both", "lvs").await;
     made(&folder.path().join("lvs")).await;
     let mut lvs = lines_of(&folder.path().join("lvs"));

@@ -1,4 +1,4 @@
-//! Mail, taken by a relay that speaks just enough SMTP.
+//! Tests of mail, against a minimal SMTP relay.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::director::notify::mail::{Mail, Mailed, run};
 use crate::director::notify::queue::Queue;
 use crate::director::notify::transition::Change;
 
-/// Answers MAIL with these, one connection after the other; gives on what each client said.
+/// Starts a relay that replies to each connection's MAIL command with the next of `answers`. The
+/// returned channel yields the lines that each client sent.
 async fn relay(answers: Vec<&'static str>) -> (SmtpServer, mpsc::Receiver<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -80,7 +81,7 @@ fn compose(mailed: &mut Mailed, change: &Change, global: &Global) -> Option<Mail
     mailed.compose(&change.news(&global.alerts), global)
 }
 
-/// Nobody listens there.
+/// An address on which nothing listens.
 fn nowhere() -> SmtpServer {
     SmtpServer::new("127.0.0.1", 9)
 }
@@ -204,14 +205,14 @@ async fn a_relay_that_never_greets_costs_the_time_that_is_set() {
     let task = tokio::spawn(run(queue.clone()));
     queue.push(compose(&mut Mailed::default(), &change(State::Master), &global).unwrap());
     let (first, _) = timeout(LONG, listener.accept()).await.expect("it connects").unwrap();
-    // It is asked again only after the first connection was given up.
+    // A second connection shows that the first attempt has timed out.
     let again = timeout(Duration::from_secs(5), listener.accept()).await;
     assert!(again.is_ok(), "one silent relay must not hold up all mail");
     drop(first);
     task.abort();
 }
 
-/// Each stop of a daemon waits for its mail.
+/// A stopping daemon waits for pending mail, so that wait must be short.
 #[tokio::test]
 async fn a_relay_that_does_not_answer_holds_no_stop_up() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -225,7 +226,7 @@ async fn a_relay_that_does_not_answer_holds_no_stop_up() {
             queue.push(compose(&mut mailed, &change(state), &global).unwrap());
         }
         queue.close();
-        // All three together, and less than a stop allows for everything.
+        // The limit covers all three mails, and is shorter than the time limit of a stop.
         timeout(Duration::from_secs(3), task).await.expect("it gives up").unwrap();
     }
 }

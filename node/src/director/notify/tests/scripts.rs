@@ -1,4 +1,4 @@
-//! Scripts that do as they should, and those that hurt.
+//! Tests of notify scripts, both well-behaved and misbehaving.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use tokio::sync::Semaphore;
 use super::bench::{LONG, Sink, change, news, open_folder, shell, user};
 use crate::director::notify::scripts::{Scripts, WAITING, WAITING_IN_ALL};
 
-/// So many may be started at once.
+/// A semaphore that allows `count` concurrent starts.
 fn starts(count: usize) -> &'static Semaphore {
     Box::leak(Box::new(Semaphore::new(count)))
 }
 
-/// Runs what was planned until the sink has a line.
+/// Runs the queued scripts until `sink` receives a line.
 async fn next(scripts: &mut Scripts, sink: &mut Sink) -> String {
     loop {
         tokio::select! {
@@ -56,7 +56,7 @@ async fn the_one_for_the_state_runs_first_and_has_no_more_words_than_configured(
         let all = format!("any 4 INSTANCE VI_1 {word} 100");
         assert_eq!(next(&mut scripts, &mut sink).await, all);
     }
-    // These are no states: `notify` hears nothing of them, and what comes next is the next state.
+    // These events are not states, so the generic `notify` script does not run for them.
     for state in [State::MasterPriority, State::BackupPriority, State::MasterRxLowerPri] {
         scripts.handle_news(&news("VI_1", state, 7, &notify), &Alerts::default());
     }
@@ -101,8 +101,8 @@ async fn the_environment_has_the_epoch_and_the_rest() {
     }
 }
 
-/// Every kind of bad script of one instance; those of another are not delayed, and the next one
-/// of the same instance runs when the bad one has ended or was killed.
+/// A misbehaving script does not delay the scripts of other instances. The next script of the same
+/// instance runs once the bad script has exited or was killed.
 #[tokio::test]
 async fn a_bad_script_delays_its_own_instance_only_and_that_for_a_while() {
     for bad in [
@@ -176,7 +176,7 @@ async fn those_that_are_to_begin_apart_all_begin_one_after_the_other() {
         told.push(next(&mut scripts, &mut sink).await);
     }
     assert!(began.elapsed() >= 2 * apart, "{:?}", began.elapsed());
-    // The end of all of them waits for those that have not begun, too.
+    // `finish` also waits for scripts that have not started yet.
     scripts.finish().await;
     for _ in 0..2 {
         told.push(sink.next().await);
@@ -186,7 +186,7 @@ async fn those_that_are_to_begin_apart_all_begin_one_after_the_other() {
     assert!(began.elapsed() >= 4 * apart, "{:?}", began.elapsed());
 }
 
-/// As when so many starts hang that there is room for none.
+/// A semaphore without permits simulates that all permits are held by hung starts.
 #[tokio::test]
 async fn starts_that_hang_hold_up_only_those_of_the_same_field() {
     let folder = open_folder();
@@ -203,14 +203,14 @@ async fn starts_that_hang_hold_up_only_those_of_the_same_field() {
 
 #[tokio::test]
 async fn what_waits_is_bounded_over_all_subjects_too() {
-    // The first begins, and has no room to start; the others wait for their time to begin.
+    // The first script waits for a permit for ever, and the others stay queued behind it.
     let mut scripts = Scripts::new(LONG, LONG, starts(0));
     for number in 0..=WAITING_IN_ALL + 5 {
         let one = news(&number.to_string(), State::Master, 7, &every("true"));
         scripts.handle_news(&one, &Alerts::default());
     }
     assert_eq!(scripts.dropped(), 5);
-    // One that was dropped is planned as any other when it is told again.
+    // An instance whose script was dropped can queue a new script, which drops the oldest again.
     scripts.handle_news(&news("1", State::Backup, 7, &every("true")), &Alerts::default());
     assert_eq!(scripts.dropped(), 6);
 }

@@ -1,4 +1,4 @@
-//! News of real servers and quorums, and that a flood of it holds up no other.
+//! Tests of notifications about real servers and quorums, including a flood of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn real(number: u16) -> Subject {
     Subject::RealServer(([10, 0, high, low], 80).into())
 }
 
-/// Of one real server of many.
+/// A state change of the real server with this number.
 pub(super) fn change(number: u16, up: bool) -> ServerChange {
     let cause = Cause::Standing(if up { Standing::Up } else { Standing::Failed });
     ServerChange::new(event(real(number), up, cause), "refused".to_owned(), Epoch(42))
@@ -59,7 +59,7 @@ fn env(news: &News) -> Vec<String> {
     all
 }
 
-/// One instance, and a virtual server with the real servers of these numbers.
+/// A configuration with one instance, and one virtual server with the numbered real servers.
 fn configured(numbers: &[u8]) -> Config {
     let real = |number: &u8| RealServer::new(([10, 0, 0, *number], 80).into());
     let real_servers = numbers.iter().map(real).collect();
@@ -142,7 +142,7 @@ fn mail_is_of_real_servers_where_nobody_says_anything_and_else_of_those_that_are
     let mut global = Global::default();
     global.alerts.smtp_server = Some(SmtpServer::new("127.0.0.1", 9));
     global.alerts.notification_email = vec!["ops@example.com".to_owned()];
-    // Of instances alone.
+    // This setting applies only to instances.
     global.alerts.smtp_alert = true;
     let subject = |subject, own, global: &Global| {
         let mut event = event(subject, false, Cause::Quorum);
@@ -182,7 +182,8 @@ fn a_way_back_that_nobody_wanted_mailed_and_a_stranger_swallow_no_mail() {
     assert!(!is_mailed(&mut mailed, false, true), "it was the last one mailed");
     assert!(!is_mailed(&mut mailed, true, false));
     assert!(is_mailed(&mut mailed, false, true), "it came back in between");
-    // One that was down when it left the configuration is down again where it comes back so.
+    // A real server that is not in the configuration has no remembered state, so DOWN is mailed
+    // again.
     mailed.retain(&Arc::new(Keys::new(&Arc::default(), &configured(&[1]))));
     assert!(is_mailed(&mut mailed, false, true));
     assert!(is_mailed(&mut mailed, false, true));
@@ -208,13 +209,13 @@ fn what_left_the_configuration_is_forgotten_and_pipes_have_what_is_theirs() {
 
     states.retain(&Arc::new(Keys::new(&configured(&[2]).into(), &configured(&[1, 2]))));
     assert_eq!(lines(&states, Which::All), [instance.clone(), rs(2), vs]);
-    // Nor is what was seen of it before, and is told after it has left.
+    // An event that arrives after its real server was removed is not remembered either.
     states.handle_news(&down(1));
     assert_eq!(
         lines(&states, Which::All),
         [instance.clone(), rs(2), "VS [192.168.1.100]:tcp:80 UP\n".to_owned()]
     );
-    // Its last word comes after the configuration.
+    // The final event of a removed virtual server arrives after the new configuration.
     states.handle_news(&quorum(Cause::Removed));
     assert_eq!(lines(&states, Which::All), [instance, rs(2)]);
 }
@@ -262,7 +263,7 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
             }
         }
     };
-    // Half of what one that hangs may take.
+    // Half the time limit of a hung script.
     let line = timeout(Duration::from_secs(15), line).await.expect("it waits for others");
     assert_eq!(line, "MASTER");
 }

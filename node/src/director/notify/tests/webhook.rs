@@ -1,4 +1,4 @@
-//! Posts, taken by a web server that speaks just enough.
+//! Tests of webhooks, against a minimal HTTP server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use super::bench::{LONG, news};
 use crate::director::notify::queue::Queue;
 use crate::director::notify::webhook;
 
-/// Answers with these, one after the other; gives on each head and body. An answer of 0 is none.
+/// Starts a server that replies to each request with the next status in `answers`; 0 means no
+/// reply. The returned channel yields the head and body of each request.
 async fn server(answers: Vec<u16>) -> (String, mpsc::Receiver<(String, Value)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
@@ -44,7 +45,7 @@ async fn server(answers: Vec<u16>) -> (String, mpsc::Receiver<(String, Value)>) 
             let answer = format!("HTTP/1.1 {answer} X\r\nContent-Length: 0\r\n\r\n");
             stream.write_all(answer.as_bytes()).await.unwrap();
         }
-        // Then nobody listens, and what is silent stays so.
+        // Stop listening, but keep the unanswered connections open.
         drop(listener);
         std::future::pending::<()>().await;
     });
@@ -121,7 +122,7 @@ async fn what_is_no_http_url_is_refused() {
     for url in ["https://127.0.0.1/", "nonsense", "/path", "ftp://127.0.0.1/x"] {
         let queue = Queue::new("webhook", 8);
         queue.push(news("VI_1", State::Master, 42, &Notify::default()));
-        // It ends at once, though the queue is open.
+        // The task exits at once, although the queue is still open.
         timeout(LONG, webhook::run(url.to_owned(), queue)).await.expect("refused");
     }
 }

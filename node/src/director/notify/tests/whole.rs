@@ -1,4 +1,4 @@
-//! All of it together, fed as the daemon feeds it.
+//! Tests of the whole notify thread, through the same channels that the daemon uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,7 +20,7 @@ use super::server::change;
 use crate::director::notify::{Inputs, ServerChangeSender, run, server_changes};
 use crate::support::paced::paced;
 
-/// A daemon's other threads, as far as they can be seen from here.
+/// Simulates the daemon's other threads, by holding their ends of the channels.
 struct Daemon {
     state: watch::Sender<Arc<State>>,
     open: watch::Sender<OpenLeases>,
@@ -66,7 +66,7 @@ impl Daemon {
     }
 
     async fn ended(self) {
-        // The thread that checks ends before.
+        // In the daemon, the health thread ends before the notify thread.
         drop(self.line);
         timeout(LONG, self.task).await.expect("the thread must end").unwrap();
     }
@@ -109,7 +109,7 @@ async fn what_happens_is_told_from_the_start_to_the_stop() {
     let path = pipe(folder.path());
     let mut lines = lines_of(&path);
     let daemon = Daemon::start(config(&path, Notify::default()));
-    // Until the interfaces are known, there is nothing to say of them.
+    // Nothing is notified until the interfaces have been reported.
     daemon.report(&["eth0"]);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
     daemon.hold(7);
@@ -202,12 +202,12 @@ async fn a_change_of_the_configuration_is_followed() {
     let daemon = Daemon::start(config(&path, gone.clone()));
     daemon.report(&["eth0"]);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
-    // A new pipe is told how everything stands.
+    // A new pipe receives all current states.
     nix::unistd::mkfifo(&other, nix::sys::stat::Mode::from_bits_truncate(0o600)).unwrap();
     let mut others = lines_of(&other);
     daemon.state.send_replace(Arc::new(state(config(&other, gone))));
     assert_eq!(next(&mut others).await, "INSTANCE \"web\" BACKUP 100");
-    // What is gone is told by what it was, though the configuration knows it no more.
+    // A deleted instance is notified with the scripts from its previous configuration.
     let mut without = config(&other, Notify::default());
     without.instances.clear();
     daemon.state.send_replace(Arc::new(state(without)));
@@ -224,7 +224,7 @@ async fn what_was_seen_of_real_servers_is_told_to_the_end_and_to_those_who_came_
     let mut lines = lines_of(&path);
     let daemon = Daemon::start(Config::default());
     daemon.report(&["eth0"]);
-    // The configuration that has the pipe is the one that has the real server.
+    // The same configuration change adds the pipe and causes the real server's event.
     daemon.state.send_replace(Arc::new(state(config(&path, Notify::default()))));
     let mut gone = change(1, false);
     gone.event.cause = checker::Cause::Removed;
