@@ -17,10 +17,10 @@ pub(super) struct Bfd {
     /// The state to assume if no routing daemon answers, or none has a session to the neighbour.
     #[arg(long, value_name = "STATE", default_value = "down")]
     missing: State,
-    /// BIRD's control socket, if it is not the usual one.
+    /// BIRD's control socket, if it is not at the default path.
     #[arg(long, value_name = "FILE")]
     bird_socket: Option<PathBuf>,
-    /// The directory of FRR's vty sockets, if it is not the usual one.
+    /// The directory of FRR's vty sockets, if it is not the default directory.
     #[arg(long, value_name = "DIR")]
     frr_sockets: Option<PathBuf>,
 }
@@ -43,8 +43,10 @@ pub(super) fn bfd(args: &Bfd) -> anyhow::Result<()> {
     match (state, args.missing) {
         (Some(State::Up), _) => out::data(&format!("the BFD session to {neighbour} is up")),
         (Some(State::Down), _) => bail!("the BFD session to {neighbour} is down"),
-        (None, State::Up) => out::data(&format!("{missing}: it counts as up")),
-        (None, State::Down) => bail!("{missing}: configure one there, and ask as root"),
+        (None, State::Up) => out::data(&format!("{missing}; assuming that it is up")),
+        (None, State::Down) => {
+            bail!("{missing}; configure a session, and run this command as root")
+        }
     }
 }
 

@@ -15,25 +15,25 @@ pub(super) fn ca(data_dir: &Path, command: &Ca) -> anyhow::Result<()> {
             Authority::write_successor(&identity, file)?;
             let file = file.display();
             format!(
-                "a new CA is in {file}: copy it to every member, and there, between the daemon's \
-                 stop and its start: leasehold ca trust FILE"
+                "wrote a new CA to {file}; copy the file to every member, then on each in turn: \
+                 stop the daemon, run `leasehold ca trust FILE`, and start the daemon"
             )
         }
         Ca::Trust { file } => {
             open()?.trust_successor(file)?;
-            "both CAs count here from the next start; when they do on all members, in the same \
-             way: leasehold ca adopt FILE"
+            "this member trusts both CAs from its next start; when all members do, run `leasehold \
+             ca adopt FILE` on each in turn, with its daemon stopped"
                 .to_owned()
         }
         Ca::Adopt { file } => {
             open()?.adopt_successor(file)?;
-            "this member shows a certificate of the new CA from its next start; when all do, in \
-             the same way: leasehold ca forget"
+            "this member uses a certificate from the new CA from its next start; when all members \
+             do, run `leasehold ca forget` on each in turn, with its daemon stopped"
                 .to_owned()
         }
         Ca::Forget => match open()?.forget_predecessor()? {
-            0 => "only one CA counts here already".to_owned(),
-            _ => "only the new CA counts here from the next start".to_owned(),
+            0 => "this member already trusts only one CA".to_owned(),
+            _ => "this member trusts only the new CA from its next start".to_owned(),
         },
     };
     out::data(&text)

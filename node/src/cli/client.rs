@@ -98,8 +98,8 @@ impl Target {
         endpoint.connect_with_connector(connect).await.map_err(|error| {
             let why = cause(&error);
             anyhow!(
-                "no daemon answers on {shown} ({why}); start it with `leasehold run`, or name \
-                     its --data-dir"
+                "no daemon answers on {shown} ({why}); start it with `leasehold run`, or check \
+                 --data-dir"
             )
         })
     }
@@ -111,8 +111,8 @@ fn words(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         None => status.message().to_owned(),
         Some(source) => format!(
-            "the daemon gave no answer ({}): it ended, is cut off or has too many callers; a change \
-             may have been made, so look before you try again",
+            "the daemon did not reply ({}): it exited, is cut off or has too many clients; a \
+             change may have been applied, so check before you try again",
             cause(source)
         ),
     }

@@ -20,12 +20,12 @@ pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if args.all {
         runtime.block_on(free_all())?;
-        return out::data("no fence of a node is left here");
+        return out::data("no fence is left on this machine");
     }
     // With the daemon's and the guard's locks taken, no process can reopen the fence.
     let directory = Directory::open(data_dir)?;
     runtime.block_on(finish(&directory))?;
-    out::data(&format!("{} answers for nothing", directory.settings().name))
+    out::data(&format!("{} serves no VIPs", directory.settings().name))
 }
 
 /// Does the cleanup that the guard would have done.
@@ -49,7 +49,10 @@ pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
 /// needs no data directory.
 async fn free_all() -> anyhow::Result<()> {
     if let Some(pid) = guard::presence::any_here() {
-        bail!("a daemon runs here, whose guard is process {pid}: stop that daemon first");
+        bail!(
+            "a daemon is running on this machine (its guard is process {pid}); stop the daemon \
+             first"
+        );
     }
     let mut outcome = Ok(());
     for pins in Fence::all_below(Path::new(PINS))? {

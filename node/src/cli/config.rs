@@ -28,14 +28,14 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         Some("conf") => keepalived::to_config(&sources, &Disk),
         Some("toml") => parse_file(&name, &text),
         Some(_) | None => {
-            bail!("{name}: a file to apply ends in .toml, or in .conf if it is keepalived's")
+            bail!("{name}: the file name must end in .toml, or in .conf for keepalived's format")
         }
     };
     let config = accept(config, &diagnostics, &[(&name, &text)])?;
     if config.instances.is_empty() && !args.allow_empty {
         bail!(
-            "{name} configures no instance, and would take every VIP away: if that is meant, say \
-             --allow-empty"
+            "{name} has no instances, so applying it would remove every VIP; pass --allow-empty \
+             to confirm"
         );
     }
     let request = ApplyRequest {
@@ -86,11 +86,11 @@ pub(super) fn submit(
 pub(super) fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
     let request = ExportRequest::default();
     let answer = target.call(async |mut client| client.export(request).await)?.into_inner();
-    let (config, faults) = document::parse_toml("the configuration in force", &answer.toml);
+    let (config, faults) = document::parse_toml("the current configuration", &answer.toml);
     match (config, faults.iter().find(|one| one.is_error())) {
         (Some(config), None) => Ok((config, answer.revision)),
         (_, Some(fault)) => bail!("{fault}"),
-        (None, None) => bail!("there is no configuration in force"),
+        (None, None) => bail!("the cluster has no configuration"),
     }
 }
 
@@ -150,13 +150,14 @@ fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Resu
     if !named.is_empty() && !named.contains(node) {
         let named: Vec<&str> = named.into_iter().collect();
         out::note(&format!(
-            "{name} names no director {node} (it names {}): this is what any other gets",
+            "{name} does not mention director {node} (only {}); printing the settings for an \
+             unlisted director",
             named.join(", ")
         ));
     }
     let written = keepalived::to_keepalived(&config, node)?;
     for one in &written.left_out {
-        out::note(&format!("not in this keepalived.conf: {one}"));
+        out::note(&format!("left out of this keepalived.conf: {one}"));
     }
     out::data(&written.text)
 }
@@ -184,7 +185,7 @@ fn accept(
     match (last, config) {
         (Some(error), _) => bail!("{error}"),
         (None, Some(config)) => Ok(config),
-        (None, None) => bail!("there is no configuration in it"),
+        (None, None) => bail!("the file contains no configuration"),
     }
 }
 
@@ -213,7 +214,7 @@ pub(super) fn read_open(file: &std::fs::File) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     file.take(MAX_FILE + 1).read_to_end(&mut bytes)?;
     if u64::try_from(bytes.len()).unwrap_or(u64::MAX) > MAX_FILE {
-        bail!("it has more than {MAX_FILE} bytes, which is the limit of a configuration");
+        bail!("the file is larger than the limit of {MAX_FILE} bytes");
     }
     Ok(text::decode(&bytes))
 }

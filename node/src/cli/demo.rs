@@ -28,19 +28,19 @@ const FAULTS: [Fault; 6] = [
 
 pub(crate) fn run() -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
-        bail!("demo needs root: it makes network namespaces and loads the fence");
+        bail!("demo needs root: it creates network namespaces and loads the fence");
     }
     for (program, package) in [("ip", "iproute2"), ("nft", "nftables"), ("nsenter", "util-linux")] {
         if !on_path(program) {
-            bail!("demo needs {program}: apt-get install {package}");
+            bail!("demo needs {program}; install it with `apt-get install {package}`");
         }
     }
     // Remove what an interrupted demo left behind.
     leasehold_lab::sweep();
-    let binary = std::env::current_exe().context("this program's path")?;
+    let binary = std::env::current_exe().context("finding this program's path")?;
     out::note(
-        "three directors and a client on one bridge, three web servers on another, each in a \
-         network namespace ...",
+        "starting three directors, a client and three web servers, each in its own network \
+         namespace ...",
     );
     let vip: IpAddr = VIP.parse().context("the VIP")?;
     let mut cluster = Cluster::start(&Plan::as_shipped(binary))?;
@@ -50,7 +50,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     until("the first answer", SOON, || web::ask(&cluster.client, vip))?;
     out::note(&format!(
         "{} holds {vip} and balances http://{vip}/ over rs1, rs2 and rs3: {}\n\
-         the client asks for {vip} by ARP every 2 ms and counts who answers\n",
+         the client sends an ARP request for {vip} every 2 ms, and records who replies\n",
         cluster.nodes()[holder].name,
         answers(&cluster, vip, 6)
     ));
@@ -59,8 +59,8 @@ pub(crate) fn run() -> anyhow::Result<()> {
         "from",
         "to",
         "outage",
-        "duplicate answers",
-        "three requests after it",
+        "duplicate replies",
+        "next three requests",
     ]))?;
     let mut duplicates = 0;
     for fault in FAULTS {
@@ -69,9 +69,12 @@ pub(crate) fn run() -> anyhow::Result<()> {
         out::data(&shown(&trial, &answers(&cluster, vip, 3)))?;
     }
     if duplicates > 0 {
-        bail!("{duplicates} answers came from two directors at a time: this must never happen");
+        bail!(
+            "two directors replied at the same time (duplicate replies: {duplicates}); this is a \
+             bug"
+        );
     }
-    out::note("\nat no time did two directors answer");
+    out::note("\ntwo directors never replied at the same time");
     Ok(())
 }
 

@@ -82,7 +82,7 @@ pub(super) fn global(target: &Target, command: &Global) -> anyhow::Result<()> {
 fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
     let lines: Vec<String> = list(config, noun).iter().map(|one| one.to_text()).collect();
     if lines.is_empty() {
-        out::note("none is configured");
+        out::note("none configured");
         return Ok(());
     }
     out::data(&lines.join("\n"))
@@ -149,7 +149,10 @@ fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResp
             Err(error) => return Err(error),
         }
     }
-    bail!("others changed the configuration each of {TRIES} times: nothing was changed; try again")
+    bail!(
+        "other clients changed the configuration during all {TRIES} attempts: nothing was \
+         changed; try again"
+    )
 }
 
 /// Fetches the current configuration, and retries during a change of leader.
@@ -166,9 +169,9 @@ fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
 fn told(dry_run: bool, answer: &ApplyResponse) -> String {
     let ApplyResponse { revision, changed, plan_text, summary: done, .. } = answer;
     match (dry_run, changed) {
-        (true, true) => format!("{done}: it would replace revision {revision}\n{plan_text}"),
-        (_, false) => format!("nothing changed: it is so at revision {revision}"),
-        (false, true) => format!("{done}: revision {revision} is in force"),
+        (true, true) => format!("{done}: this would replace revision {revision}\n{plan_text}"),
+        (_, false) => format!("nothing changed: revision {revision} already has these settings"),
+        (false, true) => format!("{done}: revision {revision} is now active"),
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) fn events(target: &Target, args: &Events) -> anyhow::Result<()> {
                 .downcast_ref()
                 .is_some_and(|Answer(one)| one.code() == Code::Unimplemented) =>
         {
-            anyhow::bail!("this daemon runs an earlier version, which keeps no events: upgrade it")
+            anyhow::bail!("the daemon's version is too old to record events; upgrade it")
         }
         printed => {
             if printed?? == 0 && !args.json {

@@ -47,7 +47,7 @@ pub(super) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
             )
         })?;
         let answer = AdmissionClient::new(channel).join(pending.request()).await;
-        answer.map_err(|status| anyhow!("{} refused: {}", args.peer, status.message()))
+        answer.map_err(|status| anyhow!("{} refused the join: {}", args.peer, status.message()))
     })?;
     let directory = complete_join(pending, answer.into_inner())?;
     let settings = directory.settings();

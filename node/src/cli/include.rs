@@ -30,7 +30,7 @@ impl Includes for Disk {
                 Entry::Text(text) => {
                     bytes += u64::try_from(text.len()).unwrap_or(u64::MAX);
                     if bytes > MAX_FILE {
-                        return Err(format!("its files have more than {MAX_FILE} bytes together"));
+                        return Err(format!("the files together exceed {MAX_FILE} bytes"));
                     }
                     found.files.push((name, text));
                 }
@@ -60,7 +60,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
         }
         // The path existed a moment ago, so it is a dangling link.
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Ok(Entry::Skipped("a link to nothing"));
+            return Ok(Entry::Skipped("a broken symbolic link"));
         }
         Err(error) => return Err(failed(error)),
     }
@@ -85,7 +85,7 @@ fn no_text(metadata: &fs::Metadata) -> Option<&'static str> {
     } else if !kind.is_file() {
         Some("a device")
     } else if metadata.permissions().mode() & 0o111 != 0 {
-        Some("executable, as a program is")
+        Some("an executable file")
     } else {
         None
     }
@@ -169,7 +169,10 @@ fn translated(step: &str) -> Result<String, String> {
             '*' if out.ends_with('*') => {}
             '[' => match bracket(rest.as_str()) {
                 Some((set, _)) if ["[:", "[.", "[="].iter().any(|class| set.contains(class)) => {
-                    return Err(format!("[{set}] has a class of characters: write them out"));
+                    return Err(format!(
+                        "[{set}] has a character class, which is not supported; list the \
+                         characters"
+                    ));
                 }
                 Some((set, after)) => {
                     let negated = set.strip_prefix(['!', '^']);
@@ -238,13 +241,8 @@ mod tests {
             names(&all.skipped),
             ["link.conf", "pipe.conf", "run.conf", "socket.conf", "sub"]
         );
-        let what = [
-            "a link to nothing",
-            "a pipe",
-            "executable, as a program is",
-            "a socket",
-            "a directory",
-        ];
+        let what =
+            ["a broken symbolic link", "a pipe", "an executable file", "a socket", "a directory"];
         assert_eq!(skipped, what);
         drop(socket);
         // A hidden file matches if the pattern has the leading dot.
@@ -319,6 +317,6 @@ mod tests {
         assert_eq!(of(r"a\*b\[c\\"), r"a[*]b[[]c\");
         assert_eq!(of("[^a]x[!]b]y[]]"), "[!a]x[!]b]y[]]");
         assert_eq!(of("a[b"), "a[[]b");
-        assert!(translated("[[:alpha:]]*").unwrap_err().contains("write them out"));
+        assert!(translated("[[:alpha:]]*").unwrap_err().contains("list the characters"));
     }
 }

@@ -29,7 +29,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     if target.is_remote() {
         bail!(
-            "leave is for the machine that leaves; from elsewhere: `leasehold member remove NODE`"
+            "leave does not work with --connect; run it on the machine that leaves, or use \
+             `leasehold member remove NODE`"
         );
     }
     if !nix::unistd::geteuid().is_root() {
@@ -41,8 +42,8 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     match standing {
         Standing::OneOfMany => remove(target, &name)?,
         Standing::Last if is_mount_point(data_dir)? => bail!(
-            "{name} is the last member, and {} is a mount point, which can't be set aside: stop the \
-             daemon, copy what is there, and end with `leasehold close --all`",
+            "{name} is the last member, and its data directory {} is a mount point, which can't \
+             be renamed; stop the daemon, back up the directory, and run `leasehold close --all`",
             data_dir.display()
         ),
         Standing::Last | Standing::Removed => {}
@@ -64,7 +65,7 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     }
     let kept = set_aside(data_dir, &cluster)?;
     out::data(&format!(
-        "{name} was the last member of cluster {cluster}, whose data is kept in {}",
+        "{name} was the last member of cluster {cluster}; its data is kept in {}",
         kept.display()
     ))
 }
@@ -83,8 +84,8 @@ fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
         target.call(async |mut client| client.status(StatusRequest { members_only: true }).await);
     let status = status.with_context(|| {
         format!(
-            "{name} can't say that it leaves; without its daemon: `leasehold member remove {name}` \
-             on another member, and `leasehold close --all` here"
+            "{name} can't leave without its daemon (instead, run `leasehold member remove {name}` \
+             on another member, and `leasehold close --all` here)"
         )
     })?;
     let status: Value = serde_json::from_str(&status.into_inner().json)?;
@@ -94,8 +95,8 @@ fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
     let nodes: Vec<_> = status["nodes"].as_array().into_iter().flatten().collect();
     if !nodes.iter().any(|one| one["name"] == name) {
         bail!(
-            "{name} has not heard of its cluster yet: `leasehold member remove {name}` on another \
-             member, and `leasehold close --all` here, without its daemon"
+            "{name} has not received the member list yet; run `leasehold member remove {name}` on \
+             another member, then stop the daemon here and run `leasehold close --all`"
         );
     }
     Ok(if nodes.len() > 1 { Standing::OneOfMany } else { Standing::Last })
@@ -114,7 +115,7 @@ fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
     };
     let removed = target.call(async |mut client| client.change_member(request).await);
     removed.map(drop).with_context(|| {
-        format!("{name} is a member still, and drained; to keep it: `leasehold undrain {name}`")
+        format!("{name} was drained but not removed (to keep it, run `leasehold undrain {name}`)")
     })
 }
 
@@ -128,10 +129,7 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
             opened => break opened?,
         };
         if Instant::now() >= until {
-            bail!(
-                "process {pid} is still at work in {} after {STOPPED_WITHIN:?}",
-                data_dir.display()
-            );
+            bail!("process {pid} is still using {} after {STOPPED_WITHIN:?}", data_dir.display());
         }
         if let Ok(pid) = pid.parse()
             && told != Some(pid)

@@ -18,9 +18,9 @@ use crate::support::out;
 const SECTION: &str = "8";
 
 const EXIT_STATUS: [(&str, &str); 3] = [
-    ("0", "Done."),
+    ("0", "Success."),
     ("1", "Refused or failed. One line on standard error says why, and what to do."),
-    ("2", "The command line is wrong."),
+    ("2", "The command line is invalid."),
 ];
 
 const FILES: [(&str, &str); 4] = [

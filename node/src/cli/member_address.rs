@@ -43,8 +43,8 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
 fn note(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
     Directory::open(data_dir)?.update(|settings| address.clone_into(&mut settings.listen))?;
     Ok(format!(
-        "{node} listens at {address} from its next start, and tells the others then; next: \
-         leasehold run --data-dir {}",
+        "{node} will listen on {address} from its next start, and will then notify the other \
+         members; next: leasehold run --data-dir {}",
         data_dir.display()
     ))
 }
@@ -58,7 +58,7 @@ pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Res
         return Ok(false);
     }
     out::note(&format!(
-        "{} is a member already: its address changes, and the token stays good",
+        "{} is already a member, so only its address is changed; the token remains valid",
         args.name
     ));
     change(target, &args.name, &args.listen)?;
@@ -87,7 +87,7 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
         check_address(address)?;
         let Some((id, member)) = state.node_named(name) else {
             let known: Vec<_> = state.members.values().map(|one| one.name.as_str()).collect();
-            bail!("no node is called {name}; there are {}", known.join(", "));
+            bail!("no node is called {name}; the members are {}", known.join(", "));
         };
         if id == own {
             listen.clone_from(address);
@@ -97,14 +97,18 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
     }
     if let Some(gone) = own_address::lacks(&listen) {
         let name = &directory.settings().name;
-        bail!("this machine does not have {gone}: say where {name} is now, too");
+        bail!(
+            "this machine does not have the address {gone}; add {name}=HOST:PORT with its new \
+             address"
+        );
     }
     directory.update(|settings| {
         settings.listen = listen;
         settings.moved = moved;
     })?;
     out::data(&format!(
-        "noted; the same on every other member, then on each: leasehold run --data-dir {}",
+        "saved the new addresses; run the same command on every other member, then on each: \
+         leasehold run --data-dir {}",
         data_dir.display()
     ))
 }

@@ -54,7 +54,13 @@ fn certificate(target: &Target, name: &str, role: ClientRole) -> anyhow::Result<
         ClientRole::Administer => Rights::Administer,
     };
     let (_, identity) = Identity::read(target.data_dir())?;
-    out::data(&identity.authority()?.issue_client(name, rights).context("issuing")?.reveal())
+    out::data(
+        &identity
+            .authority()?
+            .issue_client(name, rights)
+            .context("issuing the certificate")?
+            .reveal(),
+    )
 }
 
 /// Pins `instance` to the director `to`. If `to` is `None`, removes the pin.

@@ -73,7 +73,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         #[cfg(feature = "demo")]
         Command::Demo => demo::run(),
         #[cfg(not(feature = "demo"))]
-        Command::Demo => anyhow::bail!("this build has no demo: build with the feature `demo`"),
+        Command::Demo => anyhow::bail!("this build has no demo; rebuild with the feature `demo`"),
         Command::Completion { shell } => manual::completion(shell),
         Command::Manual { directory } => manual::pages(&directory),
         Command::Export(args) => config::export(&target, &args),

@@ -33,7 +33,7 @@ fn unserved(sheet: &mut Sheet, status: &Value) {
     if let Some(since) = lost["since_unix_ms"].as_u64() {
         sheet.say(Tone::Bad, &format!("NO QUORUM since {}: {}", utc(since), word(&lost["text"])));
         let rest =
-            "This node holds no VIP, and nobody does unless the other voters reach each other.";
+            "This node holds no VIP. VIPs are served only if the other voters have a quorum.";
         sheet.say(Tone::Plain, rest);
         return sheet.gap();
     }
@@ -53,8 +53,8 @@ fn notices(sheet: &mut Sheet, status: &Value) {
     let (node, silence) = (&status["node"], &status["cluster"]["silence"]);
     let flag = |field: &str, text: &str| (node[field] == true).then(|| text.to_owned());
     let notices = [
-        flag("removed", "This node was removed from the cluster. What follows is what it knew."),
-        flag("unreached", "The leader can't reach this node: `leasehold doctor` tells more."),
+        flag("removed", "This node was removed from the cluster. This status is out of date."),
+        flag("unreached", "The leader can't reach this node. Run `leasehold doctor` for details."),
         node["notice"].as_str().map(str::to_owned),
         node["disk_full"].as_str().map(|why| {
             format!("This node's disk is full, and the configuration can't be changed: {why}.")
@@ -76,7 +76,7 @@ fn leader(cluster: &Value) -> String {
     if let Some(leader) = cluster["leader"].as_str() {
         return leader.to_owned();
     }
-    let none = "none: no quorum, or an election under way";
+    let none = "none: no quorum, or an election in progress";
     match (cluster["last_leader"].as_str(), cluster["leader_heard_ms_ago"].as_u64()) {
         (Some(last), Some(ago)) => {
             format!("{none} (last {last}, {}.{} s ago)", ago / 1000, ago % 1000 / 100)
@@ -135,7 +135,7 @@ fn tracking(sheet: &mut Sheet, status: &Value) {
     }
     for ((director, text), instances) in found {
         sheet.gap();
-        sheet.say(Tone::Warning, &format!("{} at {director}: {text}", some(&instances)));
+        sheet.say(Tone::Warning, &format!("{} on {director}: {text}", some(&instances)));
     }
 }
 
@@ -145,11 +145,12 @@ fn adverts(sheet: &mut Sheet, status: &Value) {
         let (name, vrrp) = (word(&instance["name"]), &instance["vrrp"]);
         let foreign = vrrp["foreign_master"]["address"].as_str().map(|address| {
             let priority = &vrrp["foreign_master"]["priority"];
-            format!("{address}, which is no director, speaks for it with priority {priority}")
+            format!("{address} is not a director, but sends adverts with priority {priority}")
         });
-        let unsent = vrrp["unsent"].as_str().map(|why| format!("no advert is sent: {why}"));
+        let unsent =
+            vrrp["unsent"].as_str().map(|why| format!("adverts are not being sent: {why}"));
         let dropped = vrrp["dropped"].as_object().into_iter().flatten();
-        let dropped = dropped.map(|(reason, count)| format!("{count} adverts dropped: {reason}"));
+        let dropped = dropped.map(|(reason, count)| format!("adverts dropped ({reason}): {count}"));
         for text in foreign.into_iter().chain(unsent).chain(dropped) {
             sheet.gap();
             sheet.say(Tone::Warning, &format!("{name}: {text}"));
@@ -200,7 +201,7 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
 fn note(real: &Value) -> String {
     let mut notes = Vec::from_iter(real["why"].as_str().map(str::to_owned));
     if let Some(said) = real["override"].as_str() {
-        notes.push(format!("operator: {said}"));
+        notes.push(format!("override: {said}"));
     }
     let down: Vec<_> = each(&real["down_for"]).map(|one| word(&one["director"])).collect();
     let up: Vec<_> = each(&real["up_for"]).map(word).collect();
@@ -251,7 +252,7 @@ mod tests {
             super::leader(&cluster)
         };
         assert_eq!(shown(json!("ds1"), json!("ds1"), json!(80)), "ds1");
-        let none = "none: no quorum, or an election under way";
+        let none = "none: no quorum, or an election in progress";
         let last = format!("{none} (last ds1, 12.3 s ago)");
         assert_eq!(shown(Value::Null, json!("ds1"), json!(12_345)), last);
         assert_eq!(shown(Value::Null, Value::Null, Value::Null), none);
@@ -282,8 +283,8 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
 192.168.1.100:53/udp wlc               up
   -> 10.0.0.7:53          DR   -       down   -/-        refused
   -> 10.0.0.8:53          DR   1       up     0/-
-     operator: weight 5; down for ds1, up for ds2 ds3
-  -> 10.0.0.9:53          DR   1       up     0/-        operator: drain
+     override: weight 5; down for ds1, up for ds2 ds3
+  -> 10.0.0.9:53          DR   1       up     0/-        override: drain
 "
         );
     }

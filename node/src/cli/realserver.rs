@@ -31,7 +31,7 @@ fn up(
         RealServerMode::Nat => Mode::Nat,
     };
     if gateway.is_some() && mode != Mode::Nat {
-        bail!("--gateway is for --mode nat: with dr and tun, answers go straight to the client");
+        bail!("--gateway needs --mode nat: with dr and tun, replies go directly to the client");
     }
     let of = Use { mode, gateway };
     check(&options.vip)?;
@@ -52,10 +52,10 @@ fn up(
     tell(&told)?;
     if let (Mode::Nat, None, Some(vip)) = (mode, gateway, options.vip.first()) {
         let routes = default_routes(*vip)?;
-        let routes = if routes.is_empty() { "there is none".to_owned() } else { routes };
+        let routes = if routes.is_empty() { "none".to_owned() } else { routes };
         out::note(&format!(
-            "answers must go by the director's own address here; the default route now: {routes} \
-             (--gateway IP sets it)"
+            "replies must be routed through the director's own address on this network (current \
+             default route: {routes}); --gateway IP sets the route"
         ));
     }
     Ok(())
@@ -89,7 +89,7 @@ fn check(vips: &[IpAddr]) -> anyhow::Result<()> {
     for vip in vips {
         let broadcast = matches!(vip, IpAddr::V4(v4) if v4.is_broadcast());
         if vip.is_loopback() || vip.is_multicast() || vip.is_unspecified() || broadcast {
-            bail!("{vip} can't be a VIP: it is a unicast address that clients can reach");
+            bail!("{vip} can't be a VIP; use a unicast address that clients can reach");
         }
     }
     Ok(())

@@ -32,10 +32,10 @@ const HANDSHAKE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct Recover {
-    /// Where this node listens from now on, and its peers reach it.
+    /// The new address that this node listens on, and that other members connect to.
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) listen: Option<String>,
-    /// Instead of a new cluster: where each member of this one is now. The same on every member.
+    /// Keep the cluster, and set its members' new addresses. Give the same list on every member.
     #[arg(long, value_name = "NODE=HOST:PORT", num_args = 1.., value_parser = node_and_address,
           conflicts_with = "listen")]
     pub(super) address: Vec<(String, String)>,
@@ -46,7 +46,7 @@ fn node_and_address(argument: &str) -> Result<(String, String), String> {
         Some((node, address)) if !node.is_empty() && !address.is_empty() => {
             Ok((node.to_owned(), address.to_owned()))
         }
-        Some(_) | None => Err("write NODE=HOST:PORT, as in ds1=192.168.2.181:7400".to_owned()),
+        Some(_) | None => Err("expected NODE=HOST:PORT, such as ds1=192.168.2.181:7400".to_owned()),
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         return super::member_address::renumber(data_dir, &args.address);
     }
     if !nix::unistd::geteuid().is_root() {
-        bail!("recover needs root: it takes down the fence of the lost cluster");
+        bail!("recover needs root: it removes the old cluster's fence");
     }
     let directory = Directory::open(data_dir)?;
     let listen = args.listen.as_ref().unwrap_or(&directory.settings().listen).clone();
@@ -68,8 +68,8 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
     let data_dir = &data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
     if is_mount_point(data_dir)? {
         bail!(
-            "{} is a mount point, and can't be replaced as a whole: copy it with `cp -a` to a \
-             directory beside it, and recover there",
+            "{} is a mount point, so it can't be renamed; copy it to an ordinary directory with \
+             `cp -a`, and recover there with --data-dir",
             data_dir.display()
         );
     }
@@ -89,7 +89,7 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
 }
 
 pub(super) fn is_mount_point(data_dir: &Path) -> anyhow::Result<bool> {
-    let parent = data_dir.parent().context("the root directory is no data directory")?;
+    let parent = data_dir.parent().context("the data directory can't be the root directory")?;
     let device = |path: &Path| {
         std::fs::metadata(path).map(|one| one.dev()).with_context(|| path.display().to_string())
     };
@@ -102,18 +102,23 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a
     let Settings { node, name, .. } = settings;
     if settings.role == Role::Witness {
         bail!(
-            "{name} is a witness: recover on a director, which can hold VIPs and sign for others"
+            "{name} is a witness, which can't hold VIPs or sign certificates; run recover on a \
+             director"
         );
     }
     if !state.members.contains_key(node) {
         bail!(
-            "{name} is no member according to its own log: it was removed, or never quite joined"
+            "{name} is not a member according to its own log: it was removed, or never finished \
+             joining"
         );
     }
     let others: Others<'a> =
         state.members.iter().filter(|(id, _)| *id != node).map(|(id, one)| (*id, one)).collect();
     if others.is_empty() {
-        bail!("{name} is the cluster's only member: nobody is lost; start it with `leasehold run`");
+        bail!(
+            "{name} is the cluster's only member, so there is nothing to recover; start it with \
+             `leasehold run`"
+        );
     }
     Ok(others)
 }
@@ -124,8 +129,8 @@ async fn refuse_living(identity: &Arc<Identity>, others: &Others<'_>) -> anyhow:
         let endpoint = identity.endpoint(*id, &member.address)?;
         if let Ok(Ok(_)) = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await {
             bail!(
-                "{} answers at {}: if a majority can still be had, start it instead; if not, stop \
-                 the daemon of {} first",
+                "{} is still running at {}; if a majority of the members can run, start it \
+                 instead of recovering; otherwise stop the daemon on {} first",
                 member.name,
                 member.address,
                 member.name
@@ -140,9 +145,10 @@ fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
     let list: Vec<_> =
         others.iter().map(|(_, one)| format!("{} ({})", one.name, one.address)).collect();
     out::note(&format!(
-        "{} has the log of cluster {} up to entry {}; up to {committed} it knows that a majority \
-         had it.\nConfiguration: revision {}, {} instances.\nLeft behind for good: {}.\nIf enough \
-         of them run again they are the old cluster, and hold the VIPs that the new one holds too.",
+        "{} has the log of cluster {} up to entry {}; entries up to {committed} are known to be \
+         committed.\nConfiguration: revision {}, instances: {}.\nMembers to be removed \
+         permanently: {}.\nIf a majority of the old cluster runs again, both clusters will hold \
+         the same VIPs.",
         settings.name,
         settings.cluster,
         last.index,
@@ -158,9 +164,9 @@ fn explain_place(listen: &str, state: &State) {
         let all: Vec<_> =
             state.members.values().map(|one| format!("{}=HOST:PORT", one.name)).collect();
         out::note(&format!(
-            "This machine does not have {gone}, where the others are to reach it: give --listen \
-             HOST:PORT.\nIf the others are there, and have other addresses too, nobody is lost: \
-             `leasehold recover --address {}` on each keeps the cluster.",
+            "This machine does not have its listen address {gone}. Pass --listen HOST:PORT to set \
+             a new address.\nIf the other members still exist and only their addresses changed, \
+             keep the cluster instead: run `leasehold recover --address {}` on each member.",
             all.join(" ")
         ));
     }
@@ -170,11 +176,11 @@ fn explain_place(listen: &str, state: &State) {
 fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
     let names: Vec<_> = others.iter().map(|(_, one)| one.name.as_str()).collect();
     let expected = names.join(" ");
-    out::note(&format!("To go on, type the names of the nodes that are gone for good: {expected}"));
+    out::note(&format!("To continue, type the names of the permanently lost nodes: {expected}"));
     let mut typed = String::new();
     std::io::stdin().lock().read_line(&mut typed).context("reading the names")?;
     if typed.split_whitespace().ne(names) {
-        bail!("`{}` is not `{expected}`: nothing was changed", typed.trim());
+        bail!("you typed `{}` instead of `{expected}`; nothing was changed", typed.trim());
     }
     Ok(())
 }
@@ -182,7 +188,7 @@ fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
 /// Removes the old cluster's fence, which would keep dropping traffic for the new cluster's VIPs.
 async fn take_down(pin_dir: &Path) -> anyhow::Result<()> {
     leftovers::strip_program(pin_dir, out::note).await?;
-    Fence::remove(pin_dir).context("removing the lost cluster's fence")
+    Fence::remove(pin_dir).context("removing the old cluster's fence")
 }
 
 struct Made {
@@ -201,12 +207,12 @@ fn rebuild(
 ) -> anyhow::Result<Made> {
     let path = data_dir.with_added_extension("recovering");
     if path.exists() {
-        bail!("{} is left of an earlier attempt: remove it, then try again", path.display());
+        bail!("{} is left over from an earlier attempt; remove it and try again", path.display());
     }
     let Settings { node, name, timing, cluster: old_cluster, .. } = old.settings().clone();
     let mut founded = found(&path, &name, &listen, timing)?;
     let state = survey.state.clone().recovered(node, &founded.cluster);
-    let state = state.context("this node is no member")?;
+    let state = state.context("this node is not a member")?;
     let peer = Peer { name: name.clone(), address: listen };
     let store = founded.directory.store();
     store::transplant(&store, (founded.node, peer), survey.last, state)?;
@@ -229,11 +235,11 @@ fn swap(data_dir: &Path, made: &Made) -> anyhow::Result<()> {
         return Err(error);
     }
     let parent = data_dir.canonicalize()?;
-    let parent = parent.parent().context("the data directory has a parent")?;
+    let parent = parent.parent().context("the data directory has no parent directory")?;
     File::open(parent)?.sync_all().with_context(|| format!("syncing {}", parent.display()))?;
     out::data(&format!(
         "{} is node 1 of the new cluster {}; the old data is kept in {}; next: leasehold run \
-         --data-dir {}, then let the others join anew, each into an empty data directory",
+         --data-dir {}, then join the other nodes again, each with an empty data directory",
         made.name,
         made.cluster,
         kept.display(),

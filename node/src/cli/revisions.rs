@@ -26,14 +26,14 @@ pub(super) struct History {
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// The latest N only.
+    /// List only the latest N revisions.
     #[arg(long, value_name = "N", conflicts_with = "follow",
           value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// Read this node's copy, which may be old. Works without a quorum.
+    /// Read this node's copy, which may be out of date. Works without a quorum.
     #[arg(long, conflicts_with = "follow")]
     local: bool,
-    /// Print what is kept, the oldest first, and then every revision as this node hears of it.
+    /// List the revisions oldest first, and keep printing new revisions as they arrive.
     #[arg(long)]
     follow: bool,
     /// With --follow: begin after this revision.
@@ -45,9 +45,9 @@ pub(super) struct History {
 pub(super) struct Diff {
     /// The earlier revision.
     a: u64,
-    /// The later revision; by default the one in force.
+    /// The later revision. The default is the current revision.
     b: Option<u64>,
-    /// Read this node's copy, which may be old. Works without a quorum.
+    /// Read this node's copy, which may be out of date. Works without a quorum.
     #[arg(long)]
     local: bool,
 }
@@ -56,13 +56,13 @@ pub(super) struct Diff {
 pub(super) struct Rollback {
     /// The revision to return to, as `history` lists it.
     revision: u64,
-    /// What it is for, at most 1024 bytes; the default names the revision.
+    /// The reason for the rollback, at most 1024 bytes. The default is "rollback to revision N".
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     message: String,
-    /// Say what would happen, and change nothing.
+    /// Show what would happen, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Refuse unless the configuration in force has this revision.
+    /// Roll back only if the current revision is N.
     #[arg(long, value_name = "N")]
     if_revision: Option<u64>,
     /// Accept a revision without instances, which removes every VIP.
@@ -90,7 +90,7 @@ pub(super) fn history(target: &Target, args: &History) -> anyhow::Result<()> {
     rows.extend(answer.revisions.iter().map(row));
     out::data(&align(&rows))?;
     if args.limit.is_none() && answer.dropped > 0 {
-        out::note(&format!("revisions up to {} are not kept", answer.dropped));
+        out::note(&format!("revisions up to {} are no longer stored", answer.dropped));
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
         while let Some(event) = events.message().await? {
             let line = match event.what {
                 Some(What::Dropped(to)) if args.json => json!({"dropped": to}).to_string(),
-                Some(What::Dropped(to)) => format!("revisions up to {to} are not kept"),
+                Some(What::Dropped(to)) => format!("revisions up to {to} are no longer stored"),
                 Some(What::Revision(one)) if args.json => {
                     let mut one = described(&one);
                     one["changed"] = event.changed.as_ref().map_or(Value::Null, items);
@@ -124,7 +124,10 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
         Ok(Ok(()))
     })?;
     printed?;
-    bail!("the node ended the watch: ask another, with --from and the last revision printed")
+    bail!(
+        "the node closed the connection; to continue, run this on another member with --from and \
+         the last revision printed"
+    )
 }
 
 pub(super) fn diff(target: &Target, args: &Diff) -> anyhow::Result<()> {
@@ -179,7 +182,7 @@ pub(super) fn applied(
     out::data(&match (dry_run, changed) {
         (true, true) => format!("{document} would replace revision {revision}\n{plan_text}"),
         (true, false) => format!("{document} equals revision {revision}"),
-        (false, true) => format!("revision {revision} is in force"),
+        (false, true) => format!("revision {revision} is now active"),
         (false, false) => format!("nothing changed: {document} equals revision {revision}"),
     })
 }

@@ -42,7 +42,9 @@ fn apart(words: &[String]) -> (&[String], &str) {
 /// Parses a weight, or exits with a usage error.
 fn weight_of(word: &str) -> u16 {
     word.parse().unwrap_or_else(|_| {
-        let why = format!("{word} is no weight: a whole number from 0 to 65535, behind VS and RS");
+        let why = format!(
+            "invalid weight {word}: the last argument must be a whole number from 0 to 65535"
+        );
         words::misused(&["rs", "weight"], &why)
     })
 }

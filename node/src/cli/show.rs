@@ -75,7 +75,7 @@ pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::R
         return out::data(&serde_json::to_string(&servers)?);
     }
     if servers.is_empty() {
-        out::note("none is configured");
+        out::note("none configured");
     }
     let mut sheet = Sheet::for_stdout();
     overview::virtual_servers(&mut sheet, servers);

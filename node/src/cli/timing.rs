@@ -31,7 +31,7 @@ pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
         .call(async |mut client| client.status(StatusRequest { members_only: true }).await)?;
     let status: Value = serde_json::from_str(&status.get_ref().json)?;
     let timing = &status["cluster"]["timing"];
-    ensure!(timing.is_object(), "this daemon is of an earlier version: restart it first");
+    ensure!(timing.is_object(), "the running daemon is an older version; restart it first");
     out::data(&if args.output.json { timing.to_string() } else { describe(timing) })
 }
 
@@ -50,7 +50,9 @@ fn describe(timing: &Value) -> String {
         timing["renew_ms"]
     );
     if let Some(longer) = timing["longer_ttl_ms"].as_u64() {
-        text += &format!("\nthe ttl of {longer} ms counts until every holder has the new one");
+        text += &format!(
+            "\nthe previous ttl of {longer} ms applies until every holder uses the new ttl"
+        );
     }
     text
 }
@@ -69,5 +71,5 @@ fn table(survey: &Survey) -> String {
     };
     let heading = ["NODE", "SYNC", "LATE", "ROUND TRIPS"].map(str::to_owned);
     let rows: Vec<_> = [heading].into_iter().chain(survey.members.iter().map(row)).collect();
-    format!("{}\n\nthis site bears the profile {}", align(&rows).trim_end(), survey.bears())
+    format!("{}\n\nrecommended profile: {}", align(&rows).trim_end(), survey.bears())
 }

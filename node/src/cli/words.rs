@@ -67,26 +67,26 @@ const HELP: &str = "\
 VS is a virtual server as status shows it: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME.
 RS is a real server: ADDRESS[:PORT].
 
-KEY is a setting of the configuration, with dots inside it (sorry_server.inhibit), or
-keepalived's keyword for it. KEY=VALUE sets it, KEY= takes it away; of a list, KEY+=VALUE adds
-and KEY-=VALUE removes. VALUE may be TOML in brackets or braces.";
+KEY is a configuration key or a keepalived keyword. Use dots for nested keys, as in
+sorry_server.inhibit. KEY=VALUE sets the key, and KEY= unsets it. For a list, KEY+=VALUE adds an
+item and KEY-=VALUE removes an item. VALUE may be a TOML array or inline table.";
 
 impl<K: Kind> clap::Args for Said<K> {
     fn augment_args(command: clap::Command) -> clap::Command {
         let words = Arg::new("words")
-            .value_name("WORD")
+            .value_name("ARG")
             .help(K::WORDS)
             .num_args(0..)
             .action(ArgAction::Append);
         let dry_run = Arg::new("dry_run")
             .long("dry-run")
-            .help("Say what would happen, and change nothing")
+            .help("Show what would happen, and change nothing")
             .action(ArgAction::SetTrue);
         // No short option: `-m`, which `apply` uses, means masquerading here, as in ipvsadm.
         let message = Arg::new("message")
             .long("message")
             .value_name("TEXT")
-            .help("What the change is for, as `history` tells it");
+            .help("The reason for the change, shown by `history`");
         let json = Arg::new("json").long("json").help("Print JSON").action(ArgAction::SetTrue);
         let mut command = command
             .args(flags(K::NOUN, K::VERB).map(option))
@@ -95,7 +95,7 @@ impl<K: Kind> clap::Args for Said<K> {
         if removes_instances::<K>() {
             let allow = Arg::new("allow_empty")
                 .long("allow-empty")
-                .help("Also where it is the last, and every VIP goes")
+                .help("Allow removing the last instance, which removes every VIP")
                 .action(ArgAction::SetTrue);
             command = command.arg(allow);
         }
@@ -169,7 +169,7 @@ pub(super) fn misused(names: &[&str], why: &str) -> ! {
     all.build();
     let mut here = &mut all;
     for name in names {
-        here = here.find_subcommand_mut(name).expect("it was parsed as this one");
+        here = here.find_subcommand_mut(name).expect("clap has parsed this subcommand");
     }
     here.error(ErrorKind::ValueValidation, why).exit()
 }

@@ -37,7 +37,7 @@ pub(crate) fn terminal_rows() -> Option<usize> {
 /// Redraws the terminal with as many lines of `text` as fit without scrolling.
 pub(crate) fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
     let (lines, room) = (text.lines().count(), rows.saturating_sub(2));
-    let more = (lines > room).then(|| format!("and {} more lines", lines - room));
+    let more = (lines > room).then(|| format!("(lines not shown: {})", lines - room));
     let shown = text.lines().take(room).chain(more.as_deref());
     let shown: String = shown.map(|line| format!("{line}\x1b[K\n")).collect();
     let mut stdout = std::io::stdout().lock();

@@ -52,7 +52,7 @@ pub(crate) fn raise(real_time: bool) {
         return;
     }
     if let Err(error) = setpriority_process(None, URGENT) {
-        tracing::warn!(%error, "no higher priority: leases may be lost where processors are busy");
+        tracing::warn!(%error, "can't raise the priority; high CPU load may cost leases");
         return;
     }
     RAISED.store(true, Ordering::Relaxed);
@@ -83,7 +83,7 @@ pub(crate) fn raise_guard() {
 /// return them to the kernel.
 pub(crate) fn lock_code() {
     if let Err(error) = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT) {
-        tracing::info!(%error, "the program is not locked in memory");
+        tracing::info!(%error, "can't lock the program in memory");
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn make_real_time(rank: Rank) {
     if is_real_time()
         && let Err(error) = sys::set_real_time(gettid(), Some(rank as i32))
     {
-        tracing::warn!(%error, "--real-time: the kernel refuses it, so the nice value applies");
+        tracing::warn!(%error, "the kernel refused --real-time; using the nice value instead");
     }
 }
 

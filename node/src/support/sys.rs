@@ -1,5 +1,5 @@
-//! The system calls that no safe crate wraps: tuning glibc's allocator, a thread's scheduling policy,
-//! and a watchdog's timeout.
+//! The system calls that no safe crate wraps: tuning glibc's allocator, setting a scheduling
+//! policy, and setting a watchdog timeout.
 #![expect(unsafe_code, reason = "no safe crate makes these calls")]
 
 use std::fs::File;

@@ -21,7 +21,7 @@ where
 /// Logs `why` and exits at once. The guard and the fence stop the VIPs, and the service manager
 /// restarts the daemon.
 pub(crate) fn die(why: &str) -> ! {
-    tracing::error!("{why}: ending, the guard takes over");
+    tracing::error!("{why}; exiting, the guard takes over");
     log::flush();
     std::process::exit(1)
 }

@@ -12,18 +12,18 @@ use crate::cli::words::{
 
 #[derive(Debug, Args)]
 pub(crate) struct Apply {
-    /// The configuration.
+    /// The configuration file: FILE.toml, or FILE.conf in keepalived's format.
     pub(crate) file: PathBuf,
-    /// Say what would happen, and change nothing.
+    /// Show what would happen, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Accept a file without instances, which removes every VIP.
     #[arg(long)]
     pub(crate) allow_empty: bool,
-    /// Refuse unless the configuration in force has this revision.
+    /// Apply only if the current revision is N.
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,
-    /// What the change is for, at most 1024 bytes: `history` shows it.
+    /// The reason for the change, shown by `history`; at most 1024 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub(crate) message: String,
     /// Print JSON.
@@ -33,10 +33,10 @@ pub(crate) struct Apply {
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Read this node's copy, which may be old. Works without a quorum.
+    /// Read this node's copy, which may be out of date. Works without a quorum.
     #[arg(long)]
     pub(crate) local: bool,
-    /// Print this revision instead of the one in force.
+    /// Print this revision instead of the current revision.
     #[arg(long, value_name = "N")]
     pub(crate) revision: Option<u64>,
     /// Print JSON with the revision, for `apply --if-revision`: {"revision": N, "toml": "..."}.
@@ -45,7 +45,7 @@ pub(crate) struct Export {
     /// Print this director's keepalived.conf, and warn of settings that keepalived lacks.
     #[arg(long, value_name = "NODE", conflicts_with = "json")]
     pub(crate) keepalived: Option<String>,
-    /// Convert this TOML file, without asking a daemon.
+    /// Convert this TOML file instead of the cluster's configuration. Needs no daemon.
     #[arg(long, value_name = "FILE", requires = "keepalived", conflicts_with_all = ["local", "revision"])]
     pub(crate) from: Option<PathBuf>,
 }
@@ -63,7 +63,7 @@ fn node_and_file(argument: &str) -> Result<(String, PathBuf), String> {
             Ok((node.to_owned(), PathBuf::from(file)))
         }
         Some(_) | None => {
-            Err("write NODE=FILE, as in ds1=/etc/keepalived/keepalived.conf".to_owned())
+            Err("expected NODE=FILE, such as ds1=/etc/keepalived/keepalived.conf".to_owned())
         }
     }
 }
@@ -77,9 +77,9 @@ pub(crate) enum Vs {
     /// Remove a virtual server with its real servers.
     #[command(visible_alias = "remove")]
     Rm(RmVirtualServer),
-    /// List virtual servers and their real servers, in the words that `add` takes.
+    /// List virtual servers and their real servers, as arguments for `add`.
     List {
-        /// This one only.
+        /// List only this virtual server.
         #[arg(value_name = "VS")]
         name: Vec<String>,
         /// Print JSON.
@@ -97,9 +97,9 @@ pub(crate) enum Instance {
     /// Remove an instance with its virtual addresses.
     #[command(visible_alias = "remove")]
     Rm(RmInstance),
-    /// List instances, in the words that `add` takes.
+    /// List instances, as arguments for `add`.
     List {
-        /// This one only.
+        /// List only this instance.
         name: Option<String>,
         /// Print JSON.
         #[arg(long)]
@@ -111,7 +111,7 @@ pub(crate) enum Instance {
 pub(crate) enum Global {
     /// Change settings of `[global]`.
     Set(SetGlobal),
-    /// List the settings, in the words that `set` takes.
+    /// List the settings, as arguments for `set`.
     List {
         /// Print JSON.
         #[arg(long)]
@@ -128,24 +128,24 @@ pub(crate) enum Rs {
     /// Remove a real server, after its connections have drained.
     #[command(visible_alias = "remove")]
     Rm(RmRealServer),
-    /// List real servers with their state, weight and connections, and why one is down.
+    /// List real servers with their state, weight, connections and failed checks.
     List {
-        /// Those of this virtual server only, named as status shows it.
+        /// List only the real servers of this virtual server, named as in `status`.
         #[arg(value_name = "VS")]
         name: Vec<String>,
         /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Send a real server no new connections; existing ones continue.
+    /// Stop sending new connections to a real server; existing connections continue.
     Drain(Named),
-    /// Treat a real server as down, whatever its checks say.
+    /// Treat a real server as down, even if its checks pass.
     Disable(Named),
     /// Remove the override that `drain`, `disable` or `weight` set.
     Enable(Named),
     /// Override the weight of a real server: 0 to 65535.
     Weight {
-        /// The virtual server, as status shows it, and the real server; then the weight.
+        /// The virtual server (named as in `status`), the real server, and the weight.
         #[arg(required = true, num_args = 3..=5, value_names = ["VS", "RS", "N"])]
         words: Vec<String>,
         #[command(flatten)]
@@ -156,8 +156,8 @@ pub(crate) enum Rs {
 /// A virtual server and a real server. The first may take several arguments, as in `fwmark 7`.
 #[derive(Debug, Args)]
 pub(crate) struct Named {
-    /// The virtual server, as status shows it: ADDRESS:PORT[/udp|/sctp], fwmark N, group NAME; and
-    /// the real server: ADDRESS:PORT.
+    /// The virtual server (ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME), followed by the real
+    /// server (ADDRESS:PORT).
     #[arg(required = true, num_args = 2..=4, value_names = ["VS", "RS"])]
     pub(crate) words: Vec<String>,
     #[command(flatten)]

@@ -6,12 +6,12 @@ use super::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Token {
-    /// Print a token that lets one machine join once.
+    /// Print a single-use token that lets a machine join the cluster.
     Create {
         /// A director can hold VIPs; a witness only votes.
         #[arg(long, default_value = "director")]
         role: Role,
-        /// How long the token is good for, in seconds: 1 to 604800.
+        /// How long the token is valid, in seconds: 1 to 604800.
         #[arg(long, default_value = "3600", value_name = "SECONDS",
               value_parser = clap::value_parser!(u64).range(1..=604_800))]
         expires: u64,
@@ -34,14 +34,14 @@ pub(crate) enum Member {
         #[arg(long)]
         json: bool,
     },
-    /// Give a member a vote.
+    /// Make a member a voter.
     Promote {
         /// The member's name.
         node: String,
         #[command(flatten)]
         output: Output,
     },
-    /// Take a member's vote.
+    /// Make a member a non-voter.
     Demote {
         /// The member's name.
         node: String,
@@ -50,17 +50,20 @@ pub(crate) enum Member {
     },
     /// Change a member's address.
     ///
-    /// Run it on that member, whose daemon may be down, or on another if that member is unreachable.
+    /// Run this on the member itself, even if its daemon is down. If that member is unreachable,
+    /// run it on another member.
     Address {
         /// The member's name.
         node: String,
-        /// Where it listens from now on.
+        /// The member's new address.
         #[arg(value_name = "HOST:PORT")]
         address: String,
         #[command(flatten)]
         output: Output,
     },
-    /// Remove a member for good. Wipe its data directory then: it holds keys of the cluster.
+    /// Remove a member permanently.
+    ///
+    /// Wipe its data directory afterwards, because that contains the cluster's keys.
     #[command(visible_alias = "rm")]
     Remove {
         /// The member's name.
@@ -68,12 +71,13 @@ pub(crate) enum Member {
         #[command(flatten)]
         output: Output,
     },
-    /// Print a client certificate, for `--connect` from elsewhere. Needs a director's data
-    /// directory. Keep it secret.
+    /// Print a client certificate, for `--connect` from another machine.
+    ///
+    /// Run this on a director. The output contains a private key, so keep it secret.
     Certificate {
-        /// Who will use it; `history` shows this name.
+        /// The name of the certificate's user, shown by `history`.
         name: String,
-        /// What it allows.
+        /// Which commands the certificate allows.
         #[arg(long, default_value = "administer")]
         role: ClientRole,
     },
@@ -86,16 +90,16 @@ pub(crate) enum ClientRole {
     /// Also move, unpin, drain, undrain, silence, timing --measure, and rs drain, disable, enable
     /// and weight.
     Operate,
-    /// Everything.
+    /// All commands.
     Administer,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Silence {
-    /// For how long, such as 30m or 2h; 7d at most.
+    /// How long to mute alerts, such as 30m or 2h; at most 7d.
     #[arg(required_unless_present = "end", requires = "message", value_parser = seconds)]
     pub(crate) duration: Option<u64>,
-    /// What it is for: `status` and `events` show it.
+    /// The reason for the silence, shown by `status` and `events`.
     #[arg(short, long, value_name = "TEXT")]
     pub(crate) message: Option<String>,
     /// End the silence now.
@@ -109,5 +113,5 @@ fn seconds(text: &str) -> Result<u64, String> {
     let seconds = humantime::parse_duration(text).ok().map(|span| span.as_secs());
     seconds
         .filter(|seconds| *seconds > 0)
-        .ok_or_else(|| "write a length of time, such as 30m or 2h".to_owned())
+        .ok_or_else(|| "expected a duration, such as 30m or 2h".to_owned())
 }

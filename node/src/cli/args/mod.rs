@@ -43,11 +43,11 @@ pub(super) struct Arguments {
     #[arg(long, global = true, help_heading = GLOBAL, default_value = DATA_DIR, value_name = "DIR")]
     pub(super) data_dir: PathBuf,
 
-    /// Talk to the node at this address instead of the local daemon.
+    /// Connect to the node at this address instead of the local daemon.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT", requires = "certificate")]
     pub(super) connect: Option<String>,
 
-    /// The client certificate to show to `--connect` (see `leasehold member certificate`).
+    /// The client certificate for `--connect` (see `leasehold member certificate`).
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE")]
     pub(super) certificate: Option<PathBuf>,
 }
@@ -62,16 +62,18 @@ pub(crate) struct Output {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Make this machine the first node of a new cluster.
+    /// Create a new cluster with this machine as its first node.
     Init(Init),
     /// Join a cluster with a token.
     Join(Join),
-    /// Run the daemon. It logs to the journal under systemd, and otherwise to standard error.
+    /// Run the daemon.
+    ///
+    /// It logs to the journal under systemd, and otherwise to standard error.
     Run(Run),
-    /// Watch over a daemon. `run` starts it.
+    /// Supervise a daemon. `run` starts this command.
     #[command(hide = true)]
     Guard(Guard),
-    /// Make a join token.
+    /// Create a join token.
     Token {
         #[command(subcommand)]
         command: Token,
@@ -83,37 +85,41 @@ pub(super) enum Command {
     },
     /// Replace the cluster's certificate authority, without an outage.
     ///
-    /// Run `trust` on every member in turn, with its daemon stopped. Then do the same with `adopt`,
-    /// and then with `forget`.
+    /// Create the new CA with `new`. Run `trust` on one member after another, each with its daemon
+    /// stopped. Then do the same with `adopt`, and then with `forget`.
     Ca {
         #[command(subcommand)]
         command: Ca,
     },
-    /// Replace the cluster's configuration by FILE: TOML, or a keepalived.conf by its .conf name.
+    /// Replace the cluster's configuration with a .toml or keepalived .conf file.
     Apply(Apply),
-    /// Print one cluster configuration, made of each node's keepalived.conf.
+    /// Merge each node's keepalived.conf into one configuration, and print it.
     Import(Import),
-    /// Print the configuration in force as TOML, or an earlier one, or one node's keepalived.conf.
+    /// Print the configuration as TOML, or as one director's keepalived.conf.
     Export(Export),
-    /// List the revisions of the configuration that are kept: who made each, when and what for.
+    /// List the configuration's revisions, with author, time and message.
     History(History),
-    /// Show what changed from revision A to revision B, or to the one in force.
+    /// Show the differences between two revisions of the configuration.
     Diff(Diff),
-    /// Put an earlier revision's configuration in force again, as a new revision.
+    /// Restore an earlier configuration, as a new revision.
     Rollback(Rollback),
-    /// Show members, instances and virtual servers, and first what is wrong.
+    /// Show problems, members, instances and virtual servers.
     Status(Status),
-    /// Show the kernel's table of virtual servers on this node, as ipvsadm -Ln does.
+    /// Show this node's IPVS table, like `ipvsadm -Ln`.
     Ipvs(Ipvs),
-    /// Say why an instance is where it is.
+    /// Show which director holds an instance, and why.
     Explain(Explain),
-    /// Show what happened: failovers and their causes, members, quorum, real servers, commands.
+    /// Show past events, such as failovers and their causes.
+    ///
+    /// Events also record changes of members, the quorum and real servers, and operators' commands.
     Events(Events),
-    /// Move an instance to a node. It stays there until that node can't hold it.
+    /// Move an instance to a director, and pin it there.
+    ///
+    /// The instance stays there until that director can't hold it, or until `leasehold unpin`.
     Move {
         /// The instance or sync group.
         instance: String,
-        /// The director that takes it.
+        /// The director to move it to.
         #[arg(long, value_name = "NODE", required_unless_present = "unpin")]
         to: Option<String>,
         /// The same as `leasehold unpin`.
@@ -122,87 +128,93 @@ pub(super) enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// Undo a move: priorities decide again where an instance is.
+    /// Undo a move, so that priorities decide which director holds the instance.
     Unpin {
         /// The instance or sync group.
         instance: String,
         #[command(flatten)]
         output: Output,
     },
-    /// Move everything off a node and give it nothing more.
+    /// Move all instances off a director, and keep them off.
     Drain {
         /// The director.
         node: String,
         #[command(flatten)]
         output: Output,
     },
-    /// Let a drained node hold instances again.
+    /// Let a drained director hold instances again.
     Undrain {
         /// The director.
         node: String,
         #[command(flatten)]
         output: Output,
     },
-    /// Hold back mail and alerts during maintenance. Events are kept, and scripts still run.
+    /// Mute mail and alerts during maintenance.
+    ///
+    /// Events are still recorded, and scripts still run.
     Silence(Silence),
-    /// Show or change how quickly the cluster fails over. A change moves no VIP.
+    /// Show or change how quickly the cluster fails over.
+    ///
+    /// Changing the timing does not move any VIP.
     Timing(Timing),
-    /// Add, change and remove virtual servers, in words of ipvsadm, keepalived and the document.
+    /// List, add, change and remove virtual servers.
+    ///
+    /// Settings can be given as ipvsadm options, keepalived keywords or configuration keys.
     Vs {
         #[command(subcommand)]
         command: Vs,
     },
-    /// Add, change and remove instances.
+    /// List, add, change and remove instances.
     Instance {
         #[command(subcommand)]
         command: Instance,
     },
-    /// Change and list the global settings.
+    /// List and change the global settings.
     Global {
         #[command(subcommand)]
         command: Global,
     },
-    /// List, add, change, remove, drain, disable and weigh real servers.
+    /// List, add, change, remove, drain and disable real servers, and set weights.
     ///
     /// `add`, `set` and `rm` change the configuration. `drain`, `disable` and `weight` set an
-    /// override, which survives failovers and restarts. It ends with `rs enable`, or when the real
-    /// server is removed.
+    /// override, which survives failovers and restarts. An override ends with `rs enable`, or when
+    /// the real server is removed.
     Rs {
         #[command(subcommand)]
         command: Rs,
     },
-    /// Check kernel, clock, disk, sysctls, peers and the link for what would not work.
+    /// Check the kernel, clock, disk, sysctls, peers and network for problems.
     Doctor(Doctor),
-    /// Ask BIRD or FRR whether the BFD session to a neighbour is up. Exits with 1 if it is not.
+    /// Ask BIRD or FRR whether the BFD session to a neighbour is up.
     ///
-    /// Use it in a tracked script or a misc check, as root.
+    /// Exits with 1 if the session is not up. Use it as root, in a tracked script or a misc check.
     Bfd(Bfd),
-    /// Clean up after a killed daemon and guard: close the fence and unbind the VIPs.
+    /// Close the fence and unbind the VIPs, after the daemon and guard were killed.
     ///
     /// The systemd unit runs this after the daemon exits.
     Close(Close),
-    /// Leave the cluster for good: hand over, stop the daemon, remove its data.
+    /// Leave the cluster: hand over the VIPs, stop the daemon, delete its data.
     Leave,
-    /// Make this machine a real server, or undo that.
+    /// Configure this machine as a real server, or undo that.
     Realserver {
         #[command(subcommand)]
         command: RealServer,
     },
-    /// Make a new cluster of this node's data, after a majority of the members is lost for good.
+    /// Create a new cluster from this node's data, after a majority is permanently lost.
     ///
-    /// Stop the daemon first. You must type the names of the lost nodes. If no node is lost but
-    /// their addresses have changed, `--address` keeps the cluster.
+    /// Stop the daemon first. You must type the names of the lost nodes. If no node is lost and
+    /// only the addresses have changed, use `--address`, which keeps the cluster.
     Recover(Recover),
-    /// Show failovers of three directors in network namespaces on this machine.
+    /// Demonstrate failovers, with three directors in network namespaces.
     Demo,
-    /// Print the script that completes commands in a shell.
+    /// Print a shell completion script.
     Completion {
         /// The shell.
         shell: Shell,
     },
     /// Write the manual pages.
     Manual {
-        /// Where to write them, such as /usr/local/share/man/man8.
+        /// The directory to write to, such as /usr/local/share/man/man8.
         directory: PathBuf,
     },
 }

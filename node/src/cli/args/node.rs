@@ -11,11 +11,11 @@ pub(crate) struct Init {
     /// This node's name.
     #[arg(long)]
     pub(crate) name: String,
-    /// Where this node listens, and its peers reach it.
+    /// The address that this node listens on, and that other members connect to.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: String,
-    /// How quickly the cluster reacts, and how much jitter it bears. `leasehold timing` changes it
-    /// later.
+    /// The timing profile: a faster one fails over sooner, but tolerates less network and disk
+    /// delay. `leasehold timing` changes it later.
     #[arg(
         long,
         default_value = "default",
@@ -29,10 +29,11 @@ pub(crate) struct Timing {
     /// Change to this profile: fastest, fast, default, relaxed, wan or lifetime.
     #[arg(conflicts_with_all = ["auto", "measure"])]
     pub(crate) profile: Option<Profile>,
-    /// Change to the profile that this site bears, and keep to that as the site changes.
+    /// Use the recommended profile, and change it automatically when the measurements change.
     #[arg(long, conflicts_with = "measure")]
     pub(crate) auto: bool,
-    /// Measure round trips, syncs and lateness on all members, and change nothing.
+    /// Measure network, disk and scheduling delays on all members, and recommend a profile. Changes
+    /// nothing.
     #[arg(long)]
     pub(crate) measure: bool,
     #[command(flatten)]
@@ -44,45 +45,46 @@ pub(crate) struct Join {
     /// This node's name.
     #[arg(long)]
     pub(crate) name: String,
-    /// Where this node listens, and its peers reach it.
+    /// The address that this node listens on, and that other members connect to.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: String,
-    /// What `leasehold token create` printed.
+    /// The token that `leasehold token create` printed.
     #[arg(long)]
     pub(crate) token: String,
-    /// A member of the cluster.
+    /// The address of any member of the cluster.
     #[arg(value_name = "PEER:PORT")]
     pub(crate) peer: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Run {
-    /// Refuse to start unless the cluster was made with this timing, or has changed its timing since.
+    /// Refuse to start if the cluster was created with another profile. Ignored once the cluster's
+    /// timing has been changed.
     #[arg(long, value_name = "fastest|fast|default|relaxed|wan|lifetime")]
     pub(crate) profile: Option<Profile>,
-    /// What silences a VIP when its lease ends. address-lifetime is for kernels without BPF: it is
-    /// less safe, and needs the lifetime profile.
+    /// How to stop a VIP's traffic when its lease ends. address-lifetime is for kernels without
+    /// BPF: it is less safe, and needs the lifetime profile.
     #[arg(long, value_enum, default_value = "bpf", value_name = "KIND")]
     pub(crate) fence: Fence,
-    /// Let a watchdog reset a director whose kernel hangs. Without a suitable one, `on` warns and
-    /// `required` refuses to start.
+    /// Let a watchdog reset a director whose kernel hangs. If there is no suitable watchdog, `on`
+    /// warns and `required` refuses to start.
     #[arg(long, value_enum, default_value = "off", value_name = "MODE")]
     pub(crate) watchdog: WatchdogMode,
-    /// The watchdog to use.
+    /// The watchdog device.
     #[arg(long, default_value = "/dev/watchdog", value_name = "PATH")]
     pub(crate) watchdog_device: PathBuf,
-    /// Run the guard, renewals and heartbeats at a real-time priority. Try it under your own load
-    /// first: on a kernel without preemption, it has cost leases.
+    /// Run the guard, renewals and heartbeats at a real-time priority. Test this under your own
+    /// load first: on a kernel without preemption, it can cause lost leases.
     #[arg(long)]
     pub(crate) real_time: bool,
-    /// How much to log. The default is what RUST_LOG says, or else info.
+    /// The log level. The default is the value of RUST_LOG, or else info.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) log_level: Option<LogLevel>,
-    /// Where to serve metrics, probes and the status page, read-only and without authentication. A
-    /// port alone is on loopback.
+    /// The address for metrics, probes and the status page, which are read-only and
+    /// unauthenticated. A port without an address listens on 127.0.0.1.
     #[arg(long, default_value = "127.0.0.1:9740", value_name = "[IP:]PORT|off", value_parser = http)]
     pub(crate) http: Http,
-    /// Add the metrics of keepalived-exporter, for dashboards and alerts that expect those.
+    /// Also export the metrics of keepalived-exporter, for existing dashboards and alerts.
     #[arg(long)]
     pub(crate) keepalived_metrics: bool,
 }
@@ -98,7 +100,9 @@ fn http(text: &str) -> Result<Http, String> {
     let port = text.parse().map(|port: u16| (Ipv4Addr::LOCALHOST, port).into());
     match port.or_else(|_| text.parse::<SocketAddr>()) {
         Ok(address) if address.port() != 0 => Ok(Http(Some(address))),
-        Ok(_) | Err(_) => Err("write a port, an address such as 0.0.0.0:9740, or off".to_owned()),
+        Ok(_) | Err(_) => {
+            Err("expected a port, an address such as 0.0.0.0:9740, or off".to_owned())
+        }
     }
 }
 
@@ -149,7 +153,7 @@ pub(crate) struct Close {
 
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// Run no checks, and remove the fence that a former node left at this path.
+    /// Remove the fence that a former node left at this path, and run no checks.
     #[arg(long, value_name = "PATH", conflicts_with = "json")]
     pub(crate) remove_fence: Option<PathBuf>,
     /// Print JSON.
@@ -159,7 +163,7 @@ pub(crate) struct Doctor {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Ca {
-    /// Create a new CA, and write it with its key to FILE. Keep it secret.
+    /// Create a new CA, and write it with its private key to FILE. Keep the file secret.
     New {
         /// The file to create.
         file: PathBuf,
@@ -169,7 +173,7 @@ pub(crate) enum Ca {
         /// The file that `ca new` wrote.
         file: PathBuf,
     },
-    /// Switch this node's certificate to the new CA, and sign with it from now on.
+    /// Replace this node's certificate with one from the new CA, and sign with the new CA.
     Adopt {
         /// The file that `ca new` wrote.
         file: PathBuf,

@@ -11,18 +11,18 @@ pub(crate) enum RealServer {
     Up {
         #[command(flatten)]
         options: RealServerOptions,
-        /// As the virtual server forwards: dr, tun or nat.
+        /// The virtual server's forwarding method.
         #[arg(long, value_enum)]
         mode: RealServerMode,
-        /// With nat: the director's address on this side, for the default route.
+        /// With nat: set the default route to this address, the director's on this network.
         #[arg(long, value_name = "IP")]
         gateway: Option<IpAddr>,
     },
-    /// Undo what `up` did, and nothing else.
+    /// Undo only the changes that `up` made.
     Down {
         #[command(flatten)]
         options: RealServerOptions,
-        /// What was given to `up`; it is remembered, and need not be given.
+        /// Optional and ignored: the mode given to `up` is remembered.
         #[arg(long, value_enum)]
         mode: Option<RealServerMode>,
     },
@@ -33,10 +33,10 @@ pub(crate) struct RealServerOptions {
     /// The VIP; may be given several times.
     #[arg(long, required = true, value_name = "IP")]
     pub(crate) vip: Vec<IpAddr>,
-    /// Print the commands, and run none.
+    /// Print the commands instead of running them.
     #[arg(long)]
     pub(crate) print: bool,
-    /// Where to remember what was changed: /run/leasehold/realserver.
+    /// The directory that records the changes. The default is /run/leasehold/realserver.
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: Option<PathBuf>,
 }

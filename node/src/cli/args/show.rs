@@ -9,7 +9,7 @@ pub(crate) struct Status {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Show it again every second until interrupted; on a terminal, in place.
+    /// Refresh every second until interrupted.
     #[arg(long)]
     pub(crate) watch: bool,
 }
@@ -25,13 +25,14 @@ pub(crate) struct Explain {
 
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Begin this long ago (90m, 1h, 2d), or at this time in UTC ("2026-11-21 03:00:00").
+    /// Show events since this long ago (90m, 1h, 2d), or since this time in UTC ("2026-11-21
+    /// 03:00:00").
     #[arg(long, value_name = "WHEN", value_parser = unix_ms)]
     pub(crate) since: Option<u64>,
-    /// Only what concerns this instance or sync group.
+    /// Show only the events of this instance or sync group.
     #[arg(long, value_name = "NAME")]
     pub(crate) instance: Option<String>,
-    /// Go on printing events as they happen.
+    /// Keep printing events as they happen.
     #[arg(short, long)]
     pub(crate) follow: bool,
     /// Print JSON, one event on each line.
@@ -43,7 +44,7 @@ fn unix_ms(text: &str) -> Result<u64, String> {
     let at = match humantime::parse_duration(text) {
         Ok(ago) => SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH),
         Err(_) => humantime::parse_rfc3339_weak(text).map_err(|_| {
-            "write a length of time, such as 1h, or a time in UTC, such as \"2026-11-21 03:00:00\""
+            "expected a duration, such as 1h, or a time in UTC, such as \"2026-11-21 03:00:00\""
         })?,
     };
     let since_epoch = at.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -52,10 +53,10 @@ fn unix_ms(text: &str) -> Result<u64, String> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Ipvs {
-    /// Connections, packets and bytes a second.
+    /// Show connections, packets and bytes per second.
     #[arg(long, conflicts_with = "stats")]
     rate: bool,
-    /// Connections, packets and bytes in all.
+    /// Show the totals of connections, packets and bytes.
     #[arg(long)]
     stats: bool,
     /// Print JSON.

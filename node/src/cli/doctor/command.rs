@@ -15,7 +15,7 @@ use crate::support::paths::{PINS, pin_dir};
 
 pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
-        bail!("doctor needs root: it loads the fence to see whether it can");
+        bail!("doctor needs root: it loads the fence as a test");
     }
     if let Some(path) = &args.remove_fence {
         return remove(target, path);
@@ -52,16 +52,16 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
 
 fn remove(target: &Target, path: &Path) -> anyhow::Result<()> {
     if path.parent() != Some(Path::new(PINS)) || !path.is_dir() {
-        bail!("{} is no fence: give a directory in {PINS}", path.display());
+        bail!("{} is not a fence; give a directory in {PINS}", path.display());
     }
     let own = Identity::read(target.data_dir()).map(|(_, identity)| pin_dir(&identity));
     if own.is_ok_and(|own| own == path) {
         bail!(
-            "{} is the fence of this node: `leasehold close --all` takes it down, once the daemon has \
-             stopped",
+            "{} is this node's own fence; to remove it, stop the daemon and run `leasehold close \
+             --all`",
             path.display()
         );
     }
     Fence::remove(path).with_context(|| format!("removing {}", path.display()))?;
-    out::data(&format!("{} is removed", path.display()))
+    out::data(&format!("removed {}", path.display()))
 }

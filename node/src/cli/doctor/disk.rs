@@ -25,10 +25,13 @@ pub(super) fn examine(data_dir: &Path, settings: &Settings) -> Vec<Finding> {
                 let left = free >> 20;
                 Finding::failure(
                     CHECK,
-                    format!("{shown} has {left} MiB left: free some, or the configuration can't be changed"),
+                    format!(
+                        "{shown} has only {left} MiB free, too little for configuration changes; \
+                         free some disk space"
+                    ),
                 )
             } else {
-                Finding::ok(CHECK, format!("{shown} has {} MiB left", free >> 20))
+                Finding::ok(CHECK, format!("{shown} has {} MiB free", free >> 20))
             });
             found.extend(kind(&shown.to_string(), fs.filesystem_type()));
         }
@@ -40,8 +43,8 @@ pub(super) fn examine(data_dir: &Path, settings: &Settings) -> Vec<Finding> {
         (Ok((median, worst)), Ok(timing)) if worst > timing.election_min => Finding::warning(
             CHECK,
             format!(
-                "a sync took {worst:?} (median {median:?}), longer than an election \
-                 ({:?}): a change of holder waits for it; give {shown} a faster disk",
+                "a disk sync took {worst:?} (median {median:?}), longer than the election timeout \
+                 ({:?}), which delays failovers; move {shown} to a faster disk",
                 timing.election_min
             ),
         ),
@@ -55,11 +58,12 @@ pub(super) fn examine(data_dir: &Path, settings: &Settings) -> Vec<Finding> {
 fn kind(shown: &str, kind: FsType) -> Option<Finding> {
     if kind == TMPFS_MAGIC {
         let text =
-            format!("{shown} is in memory (tmpfs): a reboot loses the log, and with it the node");
+            format!("{shown} is in memory (tmpfs), so a reboot erases this node; use a local disk");
         return Some(Finding::failure(CHECK, text));
     }
     (kind == NFS_SUPER_MAGIC).then(|| {
-        let text = format!("{shown} is on NFS: it fails when the network does; use a local disk");
+        let text =
+            format!("{shown} is on NFS, which fails when the network fails; use a local disk");
         Finding::failure(CHECK, text)
     })
 }

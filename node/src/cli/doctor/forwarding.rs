@@ -71,27 +71,29 @@ fn held(settings: &Settings, status: &Value) -> BTreeSet<IpAddr> {
 fn firewalls() -> Vec<Finding> {
     let chains = match firewall::forward_drops() {
         Ok(chains) => chains,
-        Err(error) => return vec![Finding::warning("firewall", format!("not known: {error}"))],
+        Err(error) => {
+            return vec![Finding::warning(
+                "firewall",
+                format!("can't read the firewall rules: {error}"),
+            )];
+        }
     };
     let tell = |chain: &firewall::Dropping| {
         if chain.all {
             let text = format!(
-                "{chain} drops all that this machine forwards (policy drop, no rules), and NAT's \
-                 answers have to be passed on: accept what comes from and goes to the real servers"
+                "{chain} drops all forwarded packets (policy drop, no rules), but NAT needs \
+                 forwarding; accept traffic to and from the real servers"
             );
             return Finding::failure("firewall", text);
         }
         let text = format!(
-            "{chain} drops what its rules do not accept of what this machine forwards (policy \
-             drop): see that they accept what comes from and goes to the real servers of NAT"
+            "{chain} drops forwarded packets by default (policy drop); check that its rules \
+             accept traffic to and from the NAT real servers"
         );
         Finding::warning("firewall", text)
     };
     if chains.is_empty() {
-        return vec![Finding::ok(
-            "firewall",
-            "none of nftables' drops what is forwarded by policy",
-        )];
+        return vec![Finding::ok("firewall", "no nftables forward chain has policy drop")];
     }
     chains.iter().map(tell).collect()
 }
@@ -115,14 +117,14 @@ async fn ways_back(pairs: Vec<Pair>) -> Vec<Finding> {
         }
     }
     if lost.is_empty() && count > 0 {
-        return vec![Finding::ok("way back", "real servers of NAT answer the VIPs by way of here")];
+        return vec![Finding::ok("way back", "the NAT real servers reply through this director")];
     }
     let tell = |(vip, some): (IpAddr, BTreeSet<SocketAddr>)| {
         let some: Vec<_> = some.iter().map(ToString::to_string).collect();
         let text = format!(
-            "{} answers this machine, and not {vip}: clients get no answer from it by NAT; its \
-             default route (or that to the clients) must lead to the director that has {vip}, by \
-             way of a VIP of the same instance in the real server's network",
+            "connections to {} work from this machine's own address but not from {vip}, so NAT \
+             clients get no reply; on the real server, route traffic to clients through a VIP \
+             that is on its network and in the same instance as {vip}",
             some.join(" and ")
         );
         // Only a warning: the real server's firewall may admit only this machine's own address.

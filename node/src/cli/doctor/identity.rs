@@ -28,7 +28,7 @@ pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
     };
     match notice {
         Some(notice) => Finding::failure("address", notice),
-        None => Finding::ok("address", format!("this machine has that of {listen}")),
+        None => Finding::ok("address", format!("this machine has the listen address {listen}")),
     }
 }
 
@@ -39,20 +39,21 @@ const LATE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// but other programs may not.
 pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
     let Ends { node, ca } = identity.ends();
-    let mut dates = format!("ends on {}, the CA's on {}", day(node), day(ca));
+    let mut dates = format!("expires on {}, the CA's on {}", day(node), day(ca));
     if identity.trusted().len() > 1 {
-        dates.push_str("; another CA is trusted too, until `leasehold ca forget`");
+        dates.push_str("; a second CA is trusted until you run `leasehold ca forget`");
     }
     if node > now + LATE {
         return Finding::ok("certificate", dates);
     }
     let what = if identity.authority().is_ok() {
-        "start the daemon anew, which makes another"
+        "restart the daemon to renew the certificate"
     } else {
-        "a director makes another once this node reaches one, and the next start uses it"
+        "a director renews the certificate when this node connects to it; restart the daemon \
+         after that"
     };
     let verdict = if node > now { Verdict::Warning } else { Verdict::Failure };
-    Finding::new(verdict, "certificate", format!("{dates}: {what}"))
+    Finding::new(verdict, "certificate", format!("{dates}; {what}"))
 }
 
 fn day(time: SystemTime) -> String {

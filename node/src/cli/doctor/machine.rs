@@ -34,7 +34,7 @@ fn kernel() -> Finding {
     };
     Finding::ok(
         "kernel",
-        format!("Linux {}: the fence hangs on {hook}", release.unwrap_or_default()),
+        format!("Linux {}: the fence attaches with {hook}", release.unwrap_or_default()),
     )
 }
 
@@ -45,7 +45,7 @@ fn fence() -> Finding {
     let tried = Fence::open(path).map(drop);
     let removed = Fence::remove(path);
     match tried.and(removed) {
-        Ok(()) => Finding::ok("fence", "the kernel takes the fence's programs and pins them"),
+        Ok(()) => Finding::ok("fence", "the fence's BPF programs can be loaded and pinned"),
         Err(error) => Finding::failure("fence", error.to_string()),
     }
 }
@@ -61,8 +61,8 @@ pub(super) fn other_fences(pin_dir: &Path, vips: &BTreeSet<IpAddr>) -> Vec<Findi
                 Finding::failure(
                     "fence",
                     format!(
-                        "{other} guards {} here too, and drops it: if the node that it names is no \
-                         more, run leasehold doctor --remove-fence {other}",
+                        "another fence, {other}, drops the traffic of {}; if its node no longer \
+                         exists, run `leasehold doctor --remove-fence {other}`",
                         guarded[0]
                     ),
                 )
@@ -80,7 +80,9 @@ fn clocksource() -> Finding {
     let resolution = clock_getres(ClockId::CLOCK_BOOTTIME).map(Duration::from);
     let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default();
     if source == "jiffies" || resolution.is_ok_and(|one| one > COARSE) {
-        let text = format!("CLOCK_BOOTTIME is coarse (clocksource {source}): deadlines are late");
+        let text = format!(
+            "CLOCK_BOOTTIME has a low resolution (clocksource {source}), so leases expire late"
+        );
         return Finding::failure("clock", text);
     }
     Finding::ok("clock", format!("clocksource {source}, up for {} h", uptime.as_secs() / 3600))
@@ -90,29 +92,29 @@ fn clocksource() -> Finding {
 fn synchronised() -> Finding {
     let signs = ["/run/systemd/timesync/synchronized", "/run/chrony/chronyd.pid"];
     if signs.iter().any(|path| Path::new(path).exists()) {
-        return Finding::ok("clock", "the wall clock is kept by an NTP client");
+        return Finding::ok("clock", "an NTP client synchronises the wall clock");
     }
     Finding::warning(
         "clock",
-        "no NTP client was seen: leases do not need one, the expiry of tokens and dates in logs do",
+        "no NTP client found; leases do not need NTP, but token expiry and log timestamps do",
     )
 }
 
 fn security() -> Finding {
     let read = |path| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     if read("/sys/kernel/security/lockdown").contains("[confidentiality]") {
-        let text = "kernel lockdown is at `confidentiality`: BPF programs may be refused; boot with \
-                    lockdown=integrity";
+        let text = "kernel lockdown is `confidentiality`, which may block BPF programs; boot with \
+             lockdown=integrity";
         return Finding::warning("security", text);
     }
     match read("/sys/fs/selinux/enforce").as_str() {
         "1" => Finding::warning(
             "security",
-            "SELinux is enforcing: if `fence` or `peers` fail, `ausearch -m avc -c leasehold` tells \
-             what it denied",
+            "SELinux is enforcing; if the `fence` or `peers` check fails, look for denials with \
+             `ausearch -m avc -c leasehold`",
         ),
         "0" => Finding::ok("security", "SELinux is permissive"),
-        _ => Finding::ok("security", "neither SELinux nor lockdown is in the way"),
+        _ => Finding::ok("security", "no restrictions from SELinux or kernel lockdown"),
     }
 }
 
@@ -122,8 +124,8 @@ fn virtual_machine() -> Option<Finding> {
     flags.split_whitespace().any(|flag| flag == "hypervisor").then(|| {
         Finding::warning(
             "clock",
-            "this is a virtual machine: one that is paused together with its clocks, for a snapshot \
-             or a migration, may answer for its VIPs once more when it wakes; drain it first",
+            "this is a virtual machine: after a pause that stops its clocks, it may briefly serve \
+             VIPs that have moved; drain it before a snapshot or migration",
         )
     })
 }
@@ -141,7 +143,8 @@ fn rivals() -> Vec<Finding> {
             found.push(Finding::warning(
                 "rivals",
                 format!(
-                    "{name} runs here too (pid {}): it must not manage the same addresses",
+                    "{name} is also running (pid {}); make sure that it does not manage the same \
+                     addresses",
                     pid.display()
                 ),
             ));
@@ -154,7 +157,7 @@ fn rivals() -> Vec<Finding> {
 pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
     // Avoid /sys/class/net: it shows the network namespace in which sysfs was mounted.
     if nix::net::if_::if_nametoindex(interface).is_err() {
-        let text = format!("there is no interface {interface}, which VIPs should go on");
+        let text = format!("interface {interface} does not exist, but VIPs are configured on it");
         return vec![Finding::failure("sysctl", text)];
     }
     let is_routed = leasehold_dataplane::links::without_neighbours().contains(interface);
@@ -163,14 +166,14 @@ pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
     findings.retain(|one| !is_routed || one.name.ends_with("arp_announce"));
     if findings.is_empty() {
         let state = match is_routed {
-            true => "has no neighbours: its VIPs need a route that leads here",
+            true => "does not use ARP, so its VIPs need a route to this machine",
             false => "is set up for VIPs",
         };
         return vec![Finding::ok("sysctl", format!("{interface} {state}"))];
     }
     let findings = findings.into_iter().map(|one| {
         let sysctl::Finding { name, is, should_be, why } = one;
-        Finding::warning("sysctl", format!("{name} is {is}, better {should_be}: {why}"))
+        Finding::warning("sysctl", format!("{name} is {is}, but should be {should_be}: {why}"))
     });
     findings.collect()
 }

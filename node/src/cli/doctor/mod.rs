@@ -148,22 +148,23 @@ fn daemon(status: &Value) -> Finding {
     if status["node"]["removed"] == true {
         return Finding::failure(
             "daemon",
-            "this node was removed from the cluster: stop it, wipe its data directory, which holds \
-             keys of the cluster, and join again if it is to come back",
+            "this node was removed from the cluster; stop the daemon and wipe the data directory, \
+             which contains the cluster's keys; the machine can then join again",
         );
     }
     match status["cluster"]["leader"].as_str() {
         Some(leader) if status["node"]["unreached"] == true => Finding::failure(
             "daemon",
             format!(
-                "{leader} leads, can't reach this node, and gives it no VIP: let the other members in \
-                 to the port that it listens on"
+                "the leader {leader} can't reach this node, so this node gets no VIP; open the \
+                 port that it listens on to the other members"
             ),
         ),
-        Some(leader) => Finding::ok("daemon", format!("it runs, and {leader} leads")),
+        Some(leader) => Finding::ok("daemon", format!("running; the leader is {leader}")),
         None => Finding::failure(
             "daemon",
-            "there is no leader: a majority of the voters must run and reach each other",
+            "there is no leader; a majority of the voters must be running and able to reach each \
+             other",
         ),
     }
 }
@@ -173,7 +174,10 @@ fn daemon(status: &Value) -> Finding {
 fn ways(status: &Value) -> Vec<Finding> {
     let Some(lacks) = status["node"]["lacks"].as_array() else { return Vec::new() };
     if lacks.is_empty() {
-        return vec![Finding::ok("clients", "links, addresses and routes lead to them")];
+        return vec![Finding::ok(
+            "clients",
+            "the links, addresses and routes to clients are present",
+        )];
     }
     lacks.iter().filter_map(Value::as_str).map(|one| Finding::warning("clients", one)).collect()
 }

@@ -29,8 +29,9 @@ pub(super) async fn reach(
             let connected = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await;
             match connected {
                 Err(_) => Err(format!(
-                    "no answer within {HANDSHAKE:?}: a firewall, it is down, or it has another \
-                     address now, which `leasehold member address {name} HOST:PORT` tells the cluster"
+                    "no reply within {HANDSHAKE:?}; check whether it is down or a firewall blocks \
+                     the port; if its address changed, run `leasehold member address {name} \
+                     HOST:PORT`"
                 )),
                 Ok(Err(error)) => Err(error.to_string()),
                 Ok(Ok(_)) => Ok(()),
@@ -39,7 +40,7 @@ pub(super) async fn reach(
         found.push(match tried.await {
             Ok(()) => {
                 let took = begun.elapsed().as_millis();
-                Finding::ok("peers", format!("{name} shakes hands at {address} in {took} ms"))
+                Finding::ok("peers", format!("{name} at {address}: TLS handshake in {took} ms"))
             }
             Err(why) => Finding::failure("peers", format!("{name} at {address}: {why}")),
         });
@@ -102,20 +103,21 @@ pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) ->
                 found.push(Finding::failure(
                     "vips",
                     format!(
-                        "{address} is held here, and {others} on {interface} answers for it too: \
-                         take it from that machine"
+                        "this node holds {address}, but another machine on {interface} also \
+                         replies for it ({others}); remove the address from that machine"
                     ),
                 ));
             } else if macs.len() > 1 {
-                let text = format!("{address} on {interface} is answered for by {others}");
+                let text = format!("several machines on {interface} reply for {address}: {others}");
                 found.push(Finding::failure("vips", text));
             }
         }
         if found.len() == before {
             let count = addresses.len();
+            let noun = if count == 1 { "address" } else { "addresses" };
             found.push(Finding::ok(
                 "vips",
-                format!("{interface}: no machine too many answers for {count} addresses"),
+                format!("{interface}: no duplicate replies for {count} {noun}"),
             ));
         }
     }

@@ -13,13 +13,13 @@ pub(super) fn examine(survey: &Survey, settings: &Settings) -> Option<Finding> {
     let ([round_trip, sync, late], bears) = (survey.worst(), survey.bears());
     let gap = survey.gap().map(|gap| format!(" ({gap})")).unwrap_or_default();
     let measured = format!(
-        "round trips up to {round_trip:.1?}, syncs {sync:.1?}, lateness {late:.1?}{gap}: this site \
-         bears the profile {bears}, and has {timing}"
+        "worst round trip {round_trip:.1?}, disk sync {sync:.1?}, scheduling delay \
+         {late:.1?}{gap}; the recommended profile is {bears}, the current profile is {timing}"
     );
     Some(if survey.slack_needed() <= timing.slack {
         Finding::ok(CHECK, measured)
     } else {
-        let risk = "the loss of a leader may interrupt VIPs: see `leasehold timing --help`";
+        let risk = "losing the leader may interrupt VIPs; see `leasehold timing --help`";
         Finding::warning(CHECK, format!("{measured}; {risk}"))
     })
 }

@@ -46,7 +46,7 @@ impl Sink for Journal {
     }
 
     fn report_loss(&mut self, count: u64) -> io::Result<()> {
-        let message = format!("{count} entries are missing here: the journal was too slow");
+        let message = format!("the journal was too slow; log entries dropped: {count}");
         self.send(&Entry { message, ..Entry::default() }.finish(Level::WARN, module_path!()))
     }
 }

@@ -40,7 +40,7 @@ impl<W: Write> Sink for W {
     }
 
     fn report_loss(&mut self, count: u64) -> io::Result<()> {
-        writeln!(self, "{count} lines are missing here: standard error was not read")
+        writeln!(self, "standard error was not being read; log lines dropped: {count}")
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
         drop(writer);
         let mut written = Vec::new();
         write(&received, &mut written, &lost);
-        let expected = "line 0\n3 lines are missing here: standard error was not read\nline 1\n";
+        let expected = "line 0\nstandard error was not being read; log lines dropped: 3\nline 1\n";
         assert_eq!(String::from_utf8(written).expect("text"), expected);
     }
 
