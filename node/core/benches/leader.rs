@@ -1,5 +1,5 @@
-//! How long the leader takes for one event among many instances on three directors, without
-//! network, disk or kernel.
+//! Measures how long the leader takes to handle one event, with many instances on three directors.
+//! No network, disk or kernel is involved.
 //!
 //! `cargo bench -p leasehold-node-core --bench leader [-- INSTANCES]`
 

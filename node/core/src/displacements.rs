@@ -1,36 +1,40 @@
-//! Whether the fence can stay the first BPF program on this director's interfaces.
+//! Detects another BPF program that keeps attaching itself ahead of the fence.
 //!
-//! An agent that attaches its program first when it starts is no problem: the fence is put first
-//! again. An agent that insists is, because the fence may be behind it when the daemon is killed.
+//! A program that attaches first once, at its start, is harmless: the daemon moves the fence back
+//! to the front. A program that does so repeatedly is a problem, because the fence may be behind it
+//! when the daemon is killed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
-/// Two displacements at one place within this time are a contest, which lasts as long again.
+/// Two displacements at the same hook within this time count as a problem. The problem is reported
+/// for this time after the last displacement.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default)]
 pub struct Displacements {
-    /// When each place's last displacement is forgotten.
+    /// For each hook, the time at which its last displacement expires.
     recent: BTreeMap<String, BootNanos>,
     /// The message for the operator, and when it is withdrawn.
     contest: Option<(String, BootNanos)>,
 }
 
 impl Displacements {
-    /// Forgets what is long enough ago. Call it before the other methods.
+    /// Drops expired displacements. Call this before the other methods.
     pub fn handle_time(&mut self, now: BootNanos) {
         self.recent.retain(|_, until| now < *until);
         self.contest.take_if(|(_, until)| now >= *until);
     }
 
-    /// `program` ran before the fence at `place`, a side of an interface.
+    /// Records that `program` ran before the fence at `place`, the ingress or egress of an
+    /// interface.
     pub fn handle_displaced(&mut self, place: String, program: &str, now: BootNanos) {
         let until = now.after(REMEMBERED_FOR);
         if self.recent.contains_key(&place) {
-            // The first message stays, or each reloaded program would cause a new report.
+            // Keep the first message. Otherwise each reload of the program would cause a new
+            // report.
             let message = self.contest.take().map(|(message, _)| message).unwrap_or_else(|| {
                 format!(
                     "the fence can't stay first on the {place}: the BPF program {program} keeps \
@@ -53,7 +57,8 @@ impl Displacements {
 mod tests {
     use super::*;
 
-    /// Whether there is a problem at `asked`, after displacements at these seconds and places.
+    /// Whether a problem is reported at second `asked`, after displacements at these seconds and
+    /// hooks.
     fn is_contested(displacements: &[(u64, &str)], asked: u64) -> bool {
         let at = |seconds| BootNanos::default().after(Duration::from_secs(seconds));
         let mut history = Displacements::default();

@@ -1,7 +1,8 @@
-//! Whether the gateways that instances track answer this director.
+//! Tracks whether the gateways in `track_gateway` reply to this director.
 //!
-//! Each gateway is probed once a round. A director can't tell a dead gateway from a dead link, so it
-//! only reports a [`ConnectivityFault`]. The leader moves the VIP if the gateway answers another director.
+//! Each gateway is probed once per round. A director can't distinguish a dead gateway from a dead
+//! link, so it only reports a [`ConnectivityFault`]. The leader moves the VIP if the gateway
+//! replies to another director.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,12 +12,12 @@ use leasehold_model::{Config, ConnectivityFault, Instance};
 use crate::hello::Steady;
 use crate::placement::networks;
 
-/// Whether each gateway answers, by interface and address.
+/// Whether each gateway replies, by interface and address.
 #[derive(Clone, Debug, Default)]
 pub struct Gateways(BTreeMap<(String, IpAddr), Steady>);
 
 impl Gateways {
-    /// Takes the gateways of `director` from `config`. Gateways that stay keep their results.
+    /// Loads the gateways of `director` from `config`. Unchanged gateways keep their results.
     pub fn follow(&mut self, config: &Config, director: &str) {
         let tracked = config.instances.values().flat_map(|one| tracked(one, director));
         let before = std::mem::take(&mut self.0);
@@ -38,7 +39,7 @@ impl Gateways {
         }
     }
 
-    /// What `director` lacks for the instances none of whose gateways answers.
+    /// The faults of `director`: one per VIP network of each instance whose gateways are all down.
     #[must_use]
     pub fn lacks(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
         let mut lacks: Vec<ConnectivityFault> = Vec::new();

@@ -1,21 +1,25 @@
-//! Whom a director hears on a link, from greetings that come or fail to come.
+//! Tracks which other directors are reachable on a link, from the hello packets that they send.
 //!
-//! Every director greets once a round. Silence is counted in rounds of the listener, not in time:
-//! a listener that was stalled reads the queued greetings in one round, and so loses nobody.
+//! Every director sends one hello per round. Missed hellos are counted in the listener's rounds,
+//! not in time. A listener that was stalled reads all queued hellos in one round, so it does not
+//! mark any director as lost.
 
 use std::collections::BTreeMap;
 
 use leasehold_model::{HelloResults, NodeId};
 
-/// Rounds in a row that make a director lost, or heard again.
+/// The number of consecutive rounds after which a director counts as lost, or as reachable again.
 pub const ROUNDS: u32 = 5;
 
-/// Rounds in a row without a greeting after which a director is in doubt, and is not reported:
-/// when a switch dies, all are in doubt of each other before the first is sure that it lost another.
-/// A single greeting may be missed, since two rounds of a busy machine can be a little further apart.
+/// After this many consecutive rounds without a hello, a director is reported neither as reachable
+/// nor as lost.
+///
+/// When a switch fails, all directors reach this state before the first reports another as lost, so
+/// none appears to be cut off alone. One missed hello is tolerated, because rounds on a busy
+/// machine can be slightly longer.
 const DOUBTED: u32 = 2;
 
-/// The listener of one link.
+/// Tracks the hellos received on one link.
 #[derive(Clone, Debug, Default)]
 pub struct HelloMonitor {
     voices: BTreeMap<NodeId, Neighbour>,
@@ -25,18 +29,18 @@ pub struct HelloMonitor {
 
 #[derive(Clone, Copy, Debug)]
 struct Neighbour {
-    /// Which start of its daemon greeted last.
+    /// Identifies the run of the neighbour's daemon that sent the last hello.
     start: u32,
-    /// In this round.
+    /// A hello arrived in the current round.
     spoke: bool,
     heard: Steady,
 }
 
-/// A flag that flips only after [`ROUNDS`] contrary results in a row.
+/// A flag that changes only after [`ROUNDS`] consecutive results with the opposite value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Steady {
     pub(crate) is: bool,
-    /// Contrary results in a row.
+    /// The number of consecutive results with the opposite value.
     contrary: u32,
 }
 
@@ -54,7 +58,8 @@ impl Steady {
 }
 
 impl HelloMonitor {
-    /// `from` greets, in the `start`th run of its daemon. After a restart it counts as heard at once.
+    /// Records a hello from run `start` of the daemon of `from`. A restarted director counts as
+    /// reachable at once.
     pub fn handle_greeting(&mut self, from: NodeId, start: u32) {
         let fresh = Neighbour { start, spoke: true, heard: Steady::new(true) };
         let voice = self.voices.entry(from).or_insert(fresh);
@@ -65,13 +70,14 @@ impl HelloMonitor {
         self.has_heard = true;
     }
 
-    /// Whether any director has ever greeted.
+    /// Whether a hello has ever arrived on this link.
     #[must_use]
     pub fn has_heard(&self) -> bool {
         self.has_heard
     }
 
-    /// Ends a round. Only `members` count. `None` until enough rounds have passed.
+    /// Ends a round, and forgets directors that `members` rejects. Returns `None` until [`ROUNDS`]
+    /// rounds have passed.
     pub fn handle_round(&mut self, members: impl Fn(NodeId) -> bool) -> Option<HelloResults> {
         self.voices.retain(|node, _| members(*node));
         let mut hearing = HelloResults { never: !self.has_heard(), ..HelloResults::default() };
@@ -95,7 +101,7 @@ mod tests {
 
     const PEERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 
-    /// Rounds in which these greet, in that run of their daemons; what is said after the last.
+    /// Runs `rounds` rounds in which the directors in `who` send hellos. Returns the last result.
     fn rounds(
         ear: &mut HelloMonitor,
         start: u32,

@@ -1,7 +1,7 @@
-//! What a node decides without looking: who should hold what, and what follows from it.
+//! A node's decision logic, without I/O: placement, leases, tracking, notifications and events.
 //!
-//! Nothing here opens a file, reads a clock or knows how anything travels: states, reports and
-//! lengths of time are arguments, and every answer is a value.
+//! Nothing here opens a file, reads a clock or uses the network. States, reports and times are
+//! arguments, and results are return values.
 
 pub mod displacements;
 pub mod events;

@@ -24,11 +24,11 @@ pub enum Step {
 /// Why a step is not taken yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// The node does not answer.
+    /// The node does not respond.
     Silent,
     /// The node has not caught up with the log.
     Behind,
-    /// The new voter set would have no majority, because these voters do not answer.
+    /// The new voter set would have no majority, because these voters do not respond.
     Quorum(BTreeSet<NodeId>),
 }
 
@@ -38,7 +38,7 @@ pub struct Standing {
     /// One set, or two during joint consensus.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
     pub learners: BTreeSet<NodeId>,
-    /// The nodes that answer the leader, including the leader itself.
+    /// The nodes that respond to the leader, including the leader itself.
     pub answering: BTreeSet<NodeId>,
     /// The learners that lack at most the last few log entries.
     pub caught_up: BTreeSet<NodeId>,
@@ -46,7 +46,7 @@ pub struct Standing {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Steps {
-    /// Any of these can be taken now; the first is the most urgent.
+    /// The steps that can be taken now, most urgent first.
     pub ready: Vec<Step>,
     pub waiting: Vec<(Step, Wait)>,
 }

@@ -116,7 +116,7 @@ struct Told {
     tells_deletion: bool,
 }
 
-/// The state that a unit is in now, and why.
+/// The current state of a sync group or lone instance, and its cause.
 struct Target {
     standing: Standing,
     epoch: Epoch,
@@ -141,7 +141,7 @@ impl Notifier {
         }
     }
 
-    /// An advert of lower priority than ours came from outside the cluster.
+    /// Handles an advert from outside the cluster whose priority is lower than this director's.
     pub fn handle_lower_advert(&mut self, instance: &str) {
         let key = (Kind::Instance, instance.to_owned());
         let Some(told) = self.told.get(&key) else { return };
@@ -273,8 +273,8 @@ impl Notifier {
     }
 }
 
-/// A unit is MASTER as long as its lease is held, even with a fault. It becomes FAULT only after
-/// the fault has made the director release the lease.
+/// The state to report for a sync group or lone instance. It is MASTER as long as the lease is
+/// held, even with a fault, and becomes FAULT only after the director has released the lease.
 fn target(unit: &UnitFacts) -> Target {
     if let Some(held) = &unit.held {
         return Target { standing: Standing::Master, epoch: held.epoch, cause: held.cause.clone() };

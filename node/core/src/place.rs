@@ -1,8 +1,8 @@
 //! Reconciles the address that a member listens on with the address that the cluster has recorded.
 //!
-//! An operator can change either: the first on the machine itself, the second with a command on any
-//! other member. The one that changed since they were last equal wins; if both did, the record
-//! wins.
+//! An operator can change either address: the listen address on the machine itself, and the
+//! recorded address with a command on any other member. The address that changed since both were
+//! last equal wins. If both changed, the recorded address wins.
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Finds the real servers on whose health the directors' checks disagree.
+//! Finds the real servers that are up for some directors and down for others.
 
 #[cfg(test)]
 mod tests;
@@ -8,7 +8,7 @@ use std::fmt;
 use leasehold_model::{Config, Down, RealName};
 use serde::Serialize;
 
-/// A director and its report of failed real servers. Unrelated to the witness role in Raft.
+/// A director and its report of failed real servers.
 #[derive(Clone, Debug)]
 pub struct Witness<'a> {
     pub name: &'a str,
@@ -54,8 +54,8 @@ pub struct Doubter {
     pub why: String,
 }
 
-/// The disagreements, sorted by real server, within the instances whose names `served` accepts.
-/// `holder` is the director that holds those instances.
+/// The disagreements in the instances that `served` accepts, sorted by real server. `holder` is the
+/// director that holds those instances.
 #[must_use]
 pub fn disagreements(
     config: &Config,
@@ -97,8 +97,8 @@ pub fn disagreements(
     disputed.iter().filter_map(one).collect()
 }
 
-/// The most disagreements that `explain` prints. A director that is cut off from all real servers
-/// would otherwise fill the screen.
+/// The maximum number of disagreements that `explain` prints. A director that is cut off from all
+/// real servers would otherwise fill the screen.
 const LINES_MAX: usize = 10;
 
 /// The text for `explain`: one line per disagreement up to a limit, then the number of the rest.
@@ -140,7 +140,7 @@ impl fmt::Display for Doubter {
     }
 }
 
-/// "a", "a and b", "a, b and c".
+/// Joins names as "a", "a and b" or "a, b and c".
 fn listed(names: &[String]) -> String {
     match names {
         [] => String::new(),

@@ -1,5 +1,5 @@
-//! Which timing profile a site bears, judged by what its members measure, and when the leader
-//! changes the timing by itself.
+//! Recommends a timing profile from the members' measurements, and decides when the leader changes
+//! the timing automatically.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -7,23 +7,24 @@ use std::time::Duration;
 use leasehold_raft_core::lease::{Profile, Timing};
 use serde::{Deserialize, Serialize};
 
-/// Between the loss of a leader and a confirmed renewal lie this many round trips (pre-vote, vote,
-/// first entry, renewal, its round) and syncs (two votes, first entry).
+/// The round trips and disk syncs between the loss of a leader and the next confirmed renewal. The
+/// round trips are pre-vote, vote, first entry, renewal and quorum confirmation. The syncs are two
+/// votes and the first entry.
 const ROUND_TRIPS: u32 = 5;
 const SYNCS: u32 = 3;
 
-/// The pause between the surveys of a leader that keeps the timing to the site.
+/// The interval between measurements when the timing is automatic.
 pub const SURVEY_EVERY: Duration = Duration::from_secs(15);
-/// So many surveys in a row must allow a shorter ttl: ten minutes.
+/// This many consecutive measurements (ten minutes) must allow a shorter ttl before it is used.
 const CALM_SURVEYS: usize = 40;
 
 /// A disk that takes this long for a sync is stalled.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// What one member measured. Times are the longest seen, in microseconds.
+/// One member's measurements. Times are the maximum seen, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conditions {
-    /// To each other member; `None` if that did not answer.
+    /// The round-trip time to each other member; `None` if that member did not reply.
     pub round_trips_us: BTreeMap<String, Option<u64>>,
     pub sync_us: u64,
     /// How late the lease thread woke up recently.
@@ -32,14 +33,14 @@ pub struct Conditions {
     pub unfit: BTreeMap<Profile, String>,
 }
 
-/// The conditions of every member; `None` for one that did not answer.
+/// The measurements of every member; `None` for a member that did not reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
     pub members: BTreeMap<String, Option<Conditions>>,
 }
 
 impl Survey {
-    /// The longest round trip, sync and lateness of any member.
+    /// The longest round trip, disk sync and wake-up delay of any member.
     #[must_use]
     pub fn worst(&self) -> [Duration; 3] {
         let all = || self.members.values().flatten();
@@ -48,16 +49,16 @@ impl Survey {
             .map(|micros| Duration::from_micros(micros.unwrap_or(0)))
     }
 
-    /// The [`Timing::slack`] with which the loss of a leader costs no holder its lease.
+    /// The [`Timing::slack`] that is needed for all leases to survive the loss of a leader.
     #[must_use]
     pub fn slack_needed(&self) -> Duration {
         let [round_trip, sync, late] = self.worst();
         round_trip * ROUND_TRIPS + sync * SYNCS + late
     }
 
-    /// The quickest profile that has enough slack and suits every member, or else the one with the
-    /// most slack that suits them. Never [`Profile::Fastest`]: a large change of the configuration
-    /// overwhelms it, and no survey foresees that.
+    /// The fastest profile that has enough slack and that every member can run. If none has enough
+    /// slack, the usable profile with the most slack. Never [`Profile::Fastest`]: a large
+    /// configuration change overloads it, which measurements can't predict.
     #[must_use]
     pub fn bears(&self) -> Profile {
         let slack = |profile: &Profile| Timing::profile(*profile).slack;
@@ -70,7 +71,7 @@ impl Survey {
         enough.or_else(|| fit().max_by_key(slack)).unwrap_or(Profile::Lifetime)
     }
 
-    /// What could not be measured, if anything.
+    /// Describes the first member or connection that could not be measured, if any.
     #[must_use]
     pub fn gap(&self) -> Option<String> {
         let silent = self.members.iter().find(|(_, one)| one.is_none());
@@ -83,11 +84,11 @@ impl Survey {
         })
     }
 
-    /// Why the cluster may not change from `current` to `profile`.
+    /// Why the cluster may not change from `current` to `profile`, or `None` if it may.
     #[must_use]
     pub fn objection(&self, current: &Timing, profile: Profile) -> Option<String> {
         let is_shorter = Timing::profile(profile).ttl < current.ttl;
-        // A silent member may have no BPF.
+        // An unreachable member may lack BPF, which every profile except `Lifetime` needs.
         let leaves_lifetime =
             current.name() == Some(Profile::Lifetime) && profile != Profile::Lifetime;
         let gap = self.gap().filter(|_| is_shorter || leaves_lifetime);
@@ -104,19 +105,21 @@ impl Survey {
     }
 }
 
-/// Lengthens the ttl at the first survey that asks for it, and shortens it only after a calm spell.
+/// Chooses the timing automatically. It lengthens the ttl as soon as one measurement requires that,
+/// and shortens it only after [`STABLE_MEASUREMENTS`] measurements allow it.
 #[derive(Debug, Default)]
 pub struct Tuner {
-    /// What the latest complete surveys bore.
+    /// The profiles that the latest complete measurements recommended.
     recent: VecDeque<Profile>,
 }
 
 impl Tuner {
-    /// Returns the profile to change to.
+    /// Records a measurement. Returns the profile to change to, if any.
     pub fn handle_survey(&mut self, survey: &Survey, current: &Timing) -> Option<Profile> {
         let ttl = |profile: &Profile| Timing::profile(*profile).ttl;
         let bears = survey.bears();
-        // VIPs survive stalled disks only while the log is idle, and a change is an entry.
+        // Change nothing while a disk is stalled: VIPs survive that only while the log is idle, and
+        // a timing change is a log entry.
         let [_, sync, _] = survey.worst();
         if sync >= STALLED {
             self.recent.clear();
@@ -140,7 +143,7 @@ impl Tuner {
 mod tests {
     use super::*;
 
-    /// Two members, of which ds2 measured these milliseconds.
+    /// A measurement of two members, in which ds2 has these times in milliseconds.
     fn survey(round_trip: u64, sync: u64, late: u64) -> Survey {
         let conditions = Conditions {
             round_trips_us: [("ds1".to_owned(), Some(round_trip * 1000))].into(),

@@ -33,17 +33,17 @@ pub struct Facts {
     pub interfaces_up: BTreeSet<String>,
     /// By script name. A script without an entry has no result yet.
     pub scripts: BTreeMap<String, Condition>,
-    /// The same for processes.
+    /// By process name. A process without an entry has not been counted yet.
     pub processes: BTreeMap<String, Condition>,
     /// The number in each tracked file, by name; 0 if the file is missing. A file without an entry
     /// has not been read yet.
     pub files: BTreeMap<String, i64>,
-    /// Warnings about the files' contents, by name; see [`oddity`].
+    /// Warnings about the files' contents, by name; see [`content_warning`].
     pub odd_files: BTreeMap<String, String>,
 }
 
 impl Facts {
-    /// Whether every script, process and file in `followed` has a result.
+    /// Whether every script, process and file in `tracked` has a result.
     #[must_use]
     pub fn are_complete(&self, followed: &Tracking) -> bool {
         let known = |of: &BTreeMap<String, Condition>, name| {
@@ -74,7 +74,8 @@ pub struct Verdict {
     pub fault: Option<String>,
     /// The only fault is a missing first result, which is no reason to release a lease.
     pub pending: bool,
-    /// For display only: ignored scripts, failed scripts with a weight, and odd files.
+    /// For display only: ignored scripts, failed scripts with a weight, and files with invalid
+    /// content.
     pub remark: Option<String>,
 }
 
@@ -82,7 +83,7 @@ pub struct Verdict {
 const FILE_FAULT: i64 = -254;
 const FILE_MAX: i64 = 253;
 
-/// The most remarks about one instance: every renewal carries them.
+/// The maximum number of remarks for one instance. It is small because every renewal carries them.
 const REMARKS_MAX: usize = 3;
 
 /// The verdict for each instance, by name. `before` has the previous verdicts: a missing first
@@ -97,9 +98,9 @@ pub fn judge(
     judge_part(config, director, facts, before, |all| all)
 }
 
-/// The report that `director` would send after a change of configuration, as far as its tracked
-/// interfaces decide it. Nobody knows yet what a new script would find. Checks that the director is
-/// still running on itself are expected to pass.
+/// Predicts the report that `director` would send after a configuration change. Only tracked
+/// interfaces are evaluated, because the results of new scripts are unknown. Self-checks that the
+/// director is still running are assumed to pass.
 #[must_use]
 pub fn foresee(before: &Config, after: &Config, director: &str, now: &Eligibility) -> Eligibility {
     let facts = Facts { interfaces_up: now.interfaces_up.clone(), ..Facts::default() };
@@ -163,8 +164,8 @@ pub fn followed(config: &Config) -> Tracking {
     all
 }
 
-/// Adds a sync group's tracking to a member's. If both track an item, the group's weight wins,
-/// unless the instance has weight 0 and so treats a failure as a fault.
+/// Adds a sync group's tracking to that of one of its instances. If both track an item, the group's
+/// weight wins, unless the instance has weight 0 and therefore treats a failure as a fault.
 fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracking {
     type Tracked = BTreeMap<String, Weight>;
     let Some(group) = group else { return own.clone() };
@@ -197,7 +198,7 @@ struct Judge<'a> {
     was_fit: bool,
 }
 
-/// One tracked item's change of priority, or why it forbids holding the instance.
+/// One tracked item's change of priority, or the reason why it forbids holding the instance.
 type Effect = Result<i64, Objection>;
 
 enum Objection {
@@ -340,8 +341,8 @@ impl Judge<'_> {
     }
 }
 
-/// The effective weight and `reverse`. The weight in the `track_*` entry (`own`) overrides that in
-/// the definition (`followed`); `reverse` applies if either sets it.
+/// The effective weight and `reverse`. The weight in the `track_*` entry (`own`) overrides the
+/// weight in `definition`. `reverse` applies if either sets it.
 fn weight(own: Weight, followed: Weight, default: i16) -> (i64, bool) {
     let weight = own.weight.or(followed.weight).unwrap_or(default);
     (i64::from(weight), own.reverse || followed.reverse)

@@ -1,4 +1,4 @@
-//! Commits one of the leader's entries, and finds out for certain what became of it.
+//! Commits one of the leader's entries, and determines its outcome.
 
 use std::time::Duration;
 
@@ -8,14 +8,16 @@ use leasehold_raft::node::{ProposeError, Proposed, RaftNode};
 use leasehold_raft::state::{Command, Outcome, State};
 use tokio::time::Instant;
 
-/// Up to so many changes are logged one by one; of a larger batch, only the size.
+/// A batch of up to this many changes is logged change by change. For a larger batch, only the size
+/// is logged.
 const LOGGED_EACH: usize = 8;
 
 /// The pause between attempts to learn a proposal's outcome, while there is no quorum.
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// A new leader usually waits only milliseconds for its first acknowledgement. Without a quorum,
-/// many proposals may be retrying.
+/// The backoff for a proposal that Raft rejects. It starts short, because a new leader usually gets
+/// its first acknowledgement within milliseconds. It grows, because many proposals may be retrying
+/// while there is no quorum.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 pub(crate) async fn commit(
@@ -30,7 +32,7 @@ pub(crate) async fn commit(
     }
     let result = propose_in(&group, term, command, patience).await;
     let mut definite = result.as_ref().err().is_none_or(ProposeError::is_definite);
-    // A later term starts with no group blocked.
+    // Stop when the term ends: a later term starts with no group blocked.
     while !definite && leads(&group, term) {
         // Once a later entry of this leader is applied, the proposal can't take effect any more.
         definite = group.propose_in(term, Command::Retired { items: vec![] }).await.is_ok();
@@ -64,9 +66,10 @@ fn leads(group: &RaftNode, term: u64) -> bool {
     group.leadership().borrow().own_term() == Some(term)
 }
 
-/// Until a quorum has acknowledged it, as just after its election, a leader rejects proposals as if
-/// it did not lead. A decision of this term stays valid while its group is blocked, so the proposal
-/// is retried, rather than dropped or decided again in a busy loop.
+/// Proposes `command`, and retries while this node leads in `term` but Raft rejects it. Raft does
+/// that until a quorum has acknowledged the leader, as just after an election. Retrying is safe
+/// because the decision stays valid while its group is blocked, and it avoids deciding again in a
+/// busy loop.
 async fn propose_in(
     group: &RaftNode,
     term: u64,

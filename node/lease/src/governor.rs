@@ -1,4 +1,4 @@
-//! The task that feeds events to the [`Leader`] and carries out its commands.
+//! The task that feeds events to the [`Leader`] and executes its commands.
 
 mod handle;
 
@@ -22,10 +22,10 @@ use crate::commit::commit;
 
 pub use handle::Handle;
 
-/// Requests that may wait. Each member has a few renewals under way at most.
+/// The capacity of the request queue. Each member has at most a few renewals in flight.
 const QUEUE: usize = 1024;
 
-/// News for the journal that may wait for a reader. The oldest is dropped.
+/// The capacity of the channel for journal events. When it is full, the oldest event is dropped.
 const NEWS: usize = 256;
 
 enum Event {
@@ -37,16 +37,16 @@ enum Event {
     Confirmed(u64, bool),
     Settled(u64, Settled),
     TakeoverBound(Option<Takeover>),
-    /// The timer ran out, or the state changed.
+    /// The timer fired, or the state changed.
     Wake,
 }
 
-/// What the voters say of the leaders before `term`.
+/// The voters' replies about the leaders before `term`.
 struct Takeover {
     term: u64,
     /// The latest instant at which an earlier leader can have been confirmed.
     latest: BootNanos,
-    /// Since when some voter has had no leader. Only for the journal.
+    /// Since when some voter has had no leader. Used only for the journal.
     earliest: BootNanos,
 }
 
@@ -85,7 +85,7 @@ struct Governor {
 }
 
 impl Governor {
-    /// Ends when consensus does.
+    /// Runs until the Raft node shuts down.
     async fn run(mut self, mut queue: mpsc::Receiver<Event>) -> Option<()> {
         let (mut leadership, mut state) = (self.raft.leadership(), self.raft.state());
         leadership.mark_changed();
@@ -106,7 +106,8 @@ impl Governor {
             self.chronicler.handle_applied(&newest, boot_now());
             self.leader.handle_applied(newest, boot_now());
             self.handle(event, boot_now());
-            // Answers and rounds do not wait for placement, which takes long with many groups.
+            // Send replies and start quorum rounds before placement, which is slow with many
+            // groups.
             self.drain();
             self.leader.handle_timeout(boot_now());
             self.drain();
@@ -155,7 +156,7 @@ impl Governor {
     fn chronicle(&mut self) {
         self.chronicler.handle_idle(&self.published.borrow(), boot_now(), unix_ms());
         while let Some(news) = self.chronicler.poll_news() {
-            // Nobody has to listen.
+            // Sending fails only if there is no subscriber, which is fine.
             let _ = self.news.send(news);
         }
     }
@@ -184,7 +185,7 @@ impl Governor {
                     if let Reply::Confirmed(good) = &reply {
                         self.chronicler.handle_confirmed(from, good, boot_now());
                     }
-                    // A member that gave up waiting asks again.
+                    // Ignore a closed channel: a member that timed out will retry.
                     let _ = answer.send(reply);
                 }
             }
@@ -197,7 +198,7 @@ impl Governor {
                 let bound = takeover_bound(group, timing);
                 self.tasks.spawn(async move { Event::TakeoverBound(bound.await) });
             }
-            // A change of members is half done, and its leader has to finish it.
+            // Keep the leadership during joint consensus: this leader must finish the change.
             LeaderCommand::Transfer { .. } if group.members().voter_sets.len() > 1 => {}
             LeaderCommand::Transfer { to } => transfer(group, to, "it holds least"),
             LeaderCommand::StepDown => {
@@ -239,7 +240,7 @@ async fn takeover_bound(group: RaftNode, timing: Timing) -> Option<Takeover> {
                 earliest: each.fold(latest, Ord::min),
             });
         }
-        // A later reply would add no information: the wait that it could shorten is over.
+        // Give up after a ttl: the wait that the voters' replies could shorten is over.
         if boot_now().since(begun) > group.timing().ttl {
             return None;
         }

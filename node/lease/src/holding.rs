@@ -1,4 +1,4 @@
-//! The loop that feeds events to the [`Member`] and carries out its commands.
+//! The loop that feeds events to the [`Member`] and executes its commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use tokio::task::JoinSet;
 
 use crate::ToLeader;
 
-/// The machine under a member. No method may wait for anything.
+/// The interface to the machine that a member runs on. No method may block.
 pub trait Host {
     fn carry_out(&mut self, command: KernelCommand);
 
-    /// Tells the guard that the daemon lives, and what to finish if it dies. Returns when that is
-    /// due again.
+    /// Sends the guard a heartbeat, with the state that it needs to clean up if the daemon dies.
+    /// Returns when the next heartbeat is due.
     fn beat(&mut self, member: &Member, leading: bool) -> BootNanos;
 
     /// Whether the machine was suspended since the last call.
@@ -29,12 +29,12 @@ pub trait Host {
     fn woke_late(&mut self, late: Duration);
 }
 
-/// What other threads ask of the loop.
+/// A request from another thread to the lease loop.
 #[derive(Clone, Copy, Debug)]
 pub enum Order {
     /// Give the group up, for this reason.
     Surrender(GroupId, Cause),
-    /// Close everything and end.
+    /// Close all leases and end the loop.
     Stop,
 }
 
@@ -43,15 +43,16 @@ pub struct Inputs {
     pub leadership: watch::Receiver<Leadership>,
     pub eligibility: watch::Receiver<Eligibility>,
     pub orders: mpsc::Receiver<Order>,
-    /// The serial of the last [`KernelCommand::Bind`] that was carried out. Closed on a witness.
+    /// The serial of the last completed [`KernelCommand::Bind`]. The channel is closed on a
+    /// witness.
     pub programmed: watch::Receiver<u64>,
-    /// The same for [`KernelCommand::HandOver`].
+    /// The serial of the last completed [`KernelCommand::HandOver`].
     pub handed_over: watch::Receiver<u64>,
     pub to_leader: ToLeader,
 }
 
-/// Runs until it is ordered to stop, and returns the serial by which every address is unbound.
-/// Returns nothing where consensus, or the thread that binds, ended first.
+/// Runs until [`Order::Stop`], and returns the serial that unbinds every address. Returns `None` if
+/// the Raft node or the kernel thread ended first.
 pub async fn run(member: Member, host: &mut impl Host, mut inputs: Inputs) -> Option<u64> {
     inputs.state.mark_changed();
     let (renewals, releases) = (JoinSet::new(), JoinSet::new());
@@ -62,7 +63,7 @@ struct Holding<'a, H> {
     member: Member,
     host: &'a mut H,
     inputs: Inputs,
-    /// When each was sent, and what was confirmed.
+    /// The renewals in flight. Each returns its send time and the confirmed leases.
     renewals: JoinSet<(BootNanos, Option<Leases>)>,
     releases: JoinSet<()>,
 }
@@ -128,9 +129,9 @@ impl<H: Host> Holding<'_, H> {
         }
     }
 
-    /// Carries out the member's commands. Returns when to wake up.
+    /// Executes the member's commands. Returns when to wake up.
     fn drain(&mut self) -> BootNanos {
-        // First, so that the guard knows of a VIP before it can be bound.
+        // Send the heartbeat first, so that the guard knows of a VIP before it can be bound.
         let leading = self.inputs.leadership.borrow().is_leader;
         let beat = self.host.beat(&self.member, leading);
         while let Some(command) = self.member.poll_command() {

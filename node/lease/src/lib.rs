@@ -1,4 +1,5 @@
-//! The loops around `node/core`'s two machines, and the calls between them.
+//! The event loops for the `Leader` and `Member` state machines of `node/core`, and the RPCs
+//! between them.
 //!
 //! A renewal goes from [`holding`] through [`ToLeader`] and the leader's [`LeaseService`] to its
 //! [`governor`]. The daemon and the simulation both run this crate. They differ in the

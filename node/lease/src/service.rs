@@ -1,4 +1,4 @@
-//! The lease protocol's network side.
+//! The gRPC service of the lease protocol.
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ use tonic::{Extensions, Request, Response, Status};
 
 use crate::{governor, lease_name};
 
-/// A guard's report waits so long for a leader to be elected.
+/// How long a guard's report of a dead daemon waits for a leader to be elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 
 pub struct LeaseService {
     pub raft: RaftNode,
     pub governor: governor::Handle,
-    /// Absent in the simulation, whose disks are no files.
+    /// `None` in the simulation, which has no real disks.
     pub disk: Option<Probe>,
 }
 
@@ -61,7 +61,8 @@ impl Lease for LeaseService {
         {
             return Err(Status::invalid_argument("a disk is full: its reserve is for leases"));
         }
-        // A release ends renewals from the moment it arrives, so it goes by way of the governor.
+        // Releases go through the governor, which must stop confirming the lease as soon as one
+        // arrives.
         let (outcome, log_index) = if let Some((leases, cause)) = released(&command) {
             match self.governor.release(from, leases, cause).await {
                 Reply::Committed(index) => (Outcome::Done, index),
@@ -137,10 +138,10 @@ impl Lease for LeaseService {
     }
 }
 
-/// The member that calls.
+/// The id of the calling member.
 ///
 /// # Errors
-/// Where the caller is a client.
+/// If the caller is a client instead of a member.
 pub fn calling_node(extensions: &Extensions) -> Result<NodeId, Status> {
     match extensions.get::<Caller>() {
         Some(Caller::Node(node)) => Ok(*node),
@@ -150,7 +151,7 @@ pub fn calling_node(extensions: &Extensions) -> Result<NodeId, Status> {
     }
 }
 
-/// The leases that this command releases, and why. Absent for any other command.
+/// The leases that this command releases, and the cause. `None` for any other command.
 fn released(command: &Command) -> Option<(Leases, Cause)> {
     let (mut leases, mut why) = (Vec::new(), None);
     for change in command.changes() {

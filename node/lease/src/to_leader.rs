@@ -17,7 +17,8 @@ use tonic::transport::Endpoint;
 use crate::governor::Handle;
 use crate::service::pair;
 
-/// Made for one runtime: its channels live where they were first used.
+/// A client for the current leader. Use it on one runtime only: its connections run on the runtime
+/// that first used them.
 #[derive(Clone)]
 pub struct ToLeader {
     node: NodeId,
@@ -38,11 +39,11 @@ impl ToLeader {
         }
     }
 
-    /// The leases that the leader confirms, or nothing where no leader answered in time.
+    /// Sends a renewal. Returns the confirmed leases, or `None` if no leader replied in time.
     pub(crate) async fn renew(self, renewal: Renewal) -> Option<Leases> {
         let answer = tokio::time::timeout(self.limit(), self.send_renewal(renewal)).await;
         if answer.is_err() {
-            // The connection may be what hangs: the next renewal makes a new one.
+            // The connection may be hung. Drop it, so that the next renewal reconnects.
             self.connections.forget(|_| true);
         }
         answer.ok()?
@@ -70,9 +71,9 @@ impl ToLeader {
         Some(answer.good.iter().map(pair).collect())
     }
 
-    /// Tells the leader that this node has stopped answering for these leases.
+    /// Notifies the leader that this node has stopped serving these leases.
     pub(crate) async fn release(self, leases: Leases, cause: Cause) {
-        // The holder repeats a release until the log has it.
+        // Ignore a failure: the holder repeats a release until it is committed.
         let _ = tokio::time::timeout(self.limit(), self.send_release(leases, cause)).await;
     }
 
@@ -89,7 +90,7 @@ impl ToLeader {
         Some(())
     }
 
-    /// An answer that comes later than this is of no use: another renewal was sent meanwhile.
+    /// The timeout of a call. A later reply is useless, because another renewal was sent meanwhile.
     fn limit(&self) -> Duration {
         self.raft.timing().ttl
     }
@@ -101,14 +102,14 @@ impl ToLeader {
     }
 }
 
-/// Gives a hung connection up as soon as [`tuned`] does, but pings later. In the default profile, each
-/// report of a member that holds nothing would otherwise bring a ping.
+/// Like [`tuned`], with the same total time to detect a hung connection, but a later first ping. In
+/// the default profile, a member without leases would otherwise send a ping for every report.
 fn tuned_for_reports(endpoint: Endpoint, silence: Duration) -> Endpoint {
     let (ping_after, answer_within) = (silence * 9 / 8, silence * 5 / 8);
     tuned(endpoint, silence).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)
 }
 
-/// A lease as peers name it.
+/// Converts a lease's group and epoch to the protobuf form.
 #[must_use]
 pub fn lease_name((group, epoch): (GroupId, Epoch)) -> LeaseName {
     LeaseName { group: group.0, epoch: epoch.0 }

@@ -15,7 +15,7 @@ impl Backoff {
         Self { first, longest }
     }
 
-    /// The delay after this many earlier delays.
+    /// The delay to use after `retries` earlier retries.
     #[must_use]
     pub fn delay(self, retries: u32) -> Duration {
         self.first.saturating_mul(2_u32.saturating_pow(retries)).min(self.longest)

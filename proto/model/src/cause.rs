@@ -4,17 +4,17 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a lease changed hands.
+/// Why a lease changed holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
     #[default]
     Created,
-    /// No renewal reached the leader for the whole of the ttl.
+    /// No renewal reached the leader for a whole ttl.
     Expired,
     /// The holder's daemon died, and its guard process released the lease.
     DaemonDied,
-    /// The holder was told to stop.
+    /// The holder's daemon was stopped.
     Stopped,
     /// `leasehold move`.
     Moved,

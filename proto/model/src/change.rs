@@ -9,7 +9,8 @@ use crate::{
     TrackProcess, TrackScript, VirtualServer, VirtualServerGroup,
 };
 
-/// The most real servers in one change, so that a large virtual server is many small changes.
+/// The maximum number of real servers in one change. A large virtual server is split into many
+/// small changes.
 const REAL_SERVERS: usize = 16;
 
 /// Adds, replaces or (with `None`) removes one item. Log entries and snapshots store these.
@@ -23,7 +24,8 @@ pub enum Change {
     Process(String, Option<Box<TrackProcess>>),
     File(String, Option<Box<TrackFile>>),
     Group(String, Option<Box<VirtualServerGroup>>),
-    /// A new virtual server, or new settings for one that keeps its real servers.
+    /// Adds a virtual server, or changes the settings of an existing one and keeps its real
+    /// servers.
     Server(Box<VirtualServer>),
     RemoveServer(ServerKey),
     /// Replaces `remove` real servers from position `at`. Their order matters to the kernel's
@@ -67,8 +69,8 @@ impl Config {
         all
     }
 
-    /// This configuration after `changes`, sharing the virtual servers that they leave alone.
-    /// `None` if they name real servers that it lacks.
+    /// A copy of this configuration with `changes` applied. Unchanged virtual servers are shared.
+    /// `None` if a change refers to real servers that do not exist.
     #[must_use]
     pub fn with(&self, changes: &[Change]) -> Option<Self> {
         let mut next = self.clone();
@@ -103,8 +105,8 @@ impl Config {
         Some(())
     }
 
-    /// This configuration with only the named virtual servers. Code that goes through all virtual
-    /// servers is given such an excerpt to do its work for a few.
+    /// A copy of this configuration with only the named virtual servers. It lets code that iterates
+    /// over all virtual servers process just a few.
     #[must_use]
     pub fn excerpt<'a>(&self, keys: impl IntoIterator<Item = &'a ServerKey>) -> Self {
         Self { virtual_servers: self.virtual_servers.only(keys), ..self.clone() }
@@ -171,8 +173,8 @@ fn server(before: Option<&VirtualServer>, after: &VirtualServer, all: &mut Vec<C
     }
 }
 
-/// Walks both lists in step, pairing real servers by address. One that has moved is removed and
-/// inserted again.
+/// Appends the changes between two lists of real servers, which are paired by address. A real
+/// server that changed position is removed and inserted again.
 fn real_servers(
     of: &ServerKey,
     before: &[RealServer],

@@ -21,10 +21,10 @@ pub struct Check {
     pub delay_loop_ms: u32,
     /// The timeout for connecting, and for each response.
     pub connect_timeout_ms: u32,
-    /// Failures in a row, after the first, before the real server counts as down.
+    /// The number of retries that must also fail before the real server counts as down.
     pub retry: u32,
     pub delay_before_retry_ms: u32,
-    /// The first check starts after a random delay of up to this. Default: no delay.
+    /// The maximum random delay before the first check. Default: no delay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warmup_ms: Option<u32>,
     /// Successes in a row before a real server that is down counts as up; 1 or more.
@@ -121,7 +121,7 @@ pub enum CheckKind {
     Ping,
     /// `MISC_CHECK`: a program exits successfully.
     Misc(MiscCheck),
-    /// `FILE_CHECK`: the number in a file that is tracked (`vrrp_track_file`).
+    /// `FILE_CHECK`: reads the number in a tracked file (`vrrp_track_file`).
     File(FileCheck),
 }
 
@@ -165,7 +165,7 @@ pub struct TlsCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sni {
-    /// None is sent.
+    /// No server name is sent.
     #[default]
     Off,
     /// The URL's virtual host (`enable_sni`).
@@ -209,7 +209,7 @@ pub struct Url {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Digest {
-    /// As `genhash` prints it.
+    /// The MD5 hash, as keepalived's `genhash` prints it.
     Md5([u8; 16]),
     Sha256([u8; 32]),
 }
@@ -312,8 +312,8 @@ pub struct MiscCheck {
 pub struct FileCheck {
     /// The name of a `track_file`.
     pub track_file: String,
-    /// The file's number times this is added to the real server's weight. With weight 0, any number
-    /// but 0 fails the check.
+    /// The file's number times this weight is added to the real server's weight. With weight 0, any
+    /// number but 0 fails the check.
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
 }

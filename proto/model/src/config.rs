@@ -64,7 +64,7 @@ pub struct Global {
     /// The pause between gratuitous ARP messages on one interface, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub garp_interval_us: Option<u32>,
-    /// The same for IPv6 neighbour advertisements.
+    /// The pause between IPv6 neighbour advertisements on one interface, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gna_interval_us: Option<u32>,
     #[serde(skip_serializing_if = "is_default")]
@@ -89,11 +89,11 @@ pub struct Instance {
     pub virtual_router_id: u8,
     /// The interface that the VIPs are bound to, unless a VIP or a director overrides it.
     pub interface: String,
-    /// Every fit director serves the VIPs at once, each under a lease of its own.
+    /// Every eligible director serves the VIPs at the same time, each under its own lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
-    /// The priority, 1 to 254, of directors that have none of their own. If `None` they are spares,
-    /// which rank below every director with a priority.
+    /// The priority, 1 to 254, of directors that have no priority of their own. If `None`, such
+    /// directors are spares, which rank below every director with a priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Time between adverts, in milliseconds: 10 to 40950 for VRRPv3 (RFC 9568, 5.2.7), whole
@@ -109,7 +109,8 @@ pub struct Instance {
     /// milliseconds, 0 to 1000000.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub preempt_delay_ms: u32,
-    /// In the order of the file: the first is the primary address. May be empty.
+    /// The VIPs, in the order of the configuration file. The first is the primary address. May be
+    /// empty.
     pub virtual_ipaddress: Vec<Vip>,
     /// VIPs that adverts do not list, of either family.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -163,7 +164,7 @@ pub struct Candidate {
 #[serde(deny_unknown_fields)]
 pub struct Vip {
     pub address: IpAddr,
-    /// 32 or 128 where the file gives none.
+    /// The prefix length. Default: 32 or 128.
     pub prefix: u8,
     /// Default: the instance's interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -195,7 +196,7 @@ impl Scope {
     }
 }
 
-/// VRRPv2 authentication, as keepalived has it.
+/// VRRPv2 authentication, as in keepalived.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Auth {
@@ -217,7 +218,7 @@ pub struct Unit<'a> {
     /// The sync group's name, or the lone instance's.
     pub name: &'a str,
     pub sync_group: Option<&'a SyncGroup>,
-    /// In the order of the sync group; never empty.
+    /// The instances, in the order of the sync group. Never empty.
     pub members: Vec<(&'a str, &'a Instance)>,
 }
 
@@ -277,7 +278,7 @@ impl Instance {
         }
     }
 
-    /// The interface that `vip` lives on at the director called `director`.
+    /// The interface of `vip` on the director called `director`.
     #[must_use]
     pub fn interface_of<'a>(&'a self, vip: &'a Vip, director: &str) -> &'a str {
         let own = self.directors.get(director).and_then(|one| one.interface.as_deref());
@@ -314,7 +315,7 @@ impl Instance {
         Some(rest.map_or_else(|| label.to_owned(), |rest| format!("{own}{rest}")))
     }
 
-    /// Every VIP: those that adverts list, then the others.
+    /// All VIPs: `virtual_ipaddress`, followed by `virtual_ipaddress_excluded`.
     pub fn vips(&self) -> impl Iterator<Item = &Vip> {
         self.virtual_ipaddress.iter().chain(&self.virtual_ipaddress_excluded)
     }
@@ -372,7 +373,7 @@ impl Instance {
 fn advert_int_ms() -> u32 {
     1000
 }
-// serde's `skip_serializing_if` hands over a reference.
+// serde's `skip_serializing_if` passes a reference.
 fn is_default_advert_int_ms(value: &u32) -> bool {
     *value == advert_int_ms()
 }

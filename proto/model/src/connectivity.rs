@@ -18,13 +18,14 @@ pub struct Connectivity {
     pub revision: Revision,
     #[serde(default)]
     pub lacks: Vec<ConnectivityFault>,
-    /// By interface; only those on which the director has listened long enough.
+    /// The hello results, by interface. An interface is listed once the director has listened on it
+    /// long enough.
     #[serde(default)]
     pub hearing: BTreeMap<String, HelloResults>,
 }
 
-/// A missing address or route, or a firewall rule, that keeps a director from answering the clients
-/// of the VIPs in one network.
+/// A missing address, a missing route or a firewall rule that keeps a director from replying to the
+/// clients of the VIPs in one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectivityFault {
     /// The interface and network of the affected VIPs.
@@ -38,12 +39,12 @@ pub struct ConnectivityFault {
     /// The revision under which the problem was first seen.
     #[serde(default)]
     pub since: Revision,
-    /// What is missing.
+    /// A description of the problem, for the operator.
     pub why: String,
 }
 
 impl ConnectivityFault {
-    /// A lack of an address or a route.
+    /// A fault that is caused by a missing address or route, not by the firewall.
     #[must_use]
     pub fn new(interface: &str, network: Network, cut_off: bool, why: String) -> Self {
         let (interface, since) = (interface.to_owned(), Revision::default());
@@ -57,17 +58,17 @@ impl ConnectivityFault {
     }
 }
 
-/// The directors that this one hears on a link with VIPs. Directors send each other greetings
-/// there, so silence indicates a fault even on an idle network. A director in neither set was never
-/// heard, or has only just fallen silent or returned.
+/// The other directors that are reachable on a link with VIPs. Directors send each other hellos
+/// there, so missing hellos indicate a fault even on an idle network. A director is in neither set
+/// if it never sent a hello, or if its hellos have only just stopped or resumed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HelloResults {
-    /// The directors whose greetings arrive.
+    /// The directors whose hellos arrive.
     pub directors: BTreeSet<NodeId>,
-    /// The directors whose greetings have stopped.
+    /// The directors whose hellos have stopped.
     #[serde(default)]
     pub lost: BTreeSet<NodeId>,
-    /// No greeting has ever arrived on this link.
+    /// No hello has ever arrived on this link.
     #[serde(default)]
     pub never: bool,
 }

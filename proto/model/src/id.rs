@@ -22,8 +22,8 @@ macro_rules! id {
 }
 
 id! {
-    /// A member of the Raft group. The first node is 1; a later one is named by the index of the
-    /// log entry that admitted it, so a wiped disk can never come back under an old id.
+    /// A member of the Raft group. The first node is 1. A later node's id is the index of the log
+    /// entry that admitted it, so a node with a wiped disk can never rejoin under its old id.
     NodeId(u64)
 }
 id! {
@@ -31,10 +31,12 @@ id! {
     GroupId(u32)
 }
 id! {
-    /// The number of a grant: the index of the log entry that made it. A fencing token.
+    /// The number of a grant: the index of the log entry that made it. It serves as a fencing
+    /// token.
     Epoch(u64)
 }
 id! {
-    /// The number of a configuration: the index of the log entry that applied it. 0: none yet.
+    /// The number of a configuration: the index of the log entry that applied it. 0 means that
+    /// there is no configuration yet.
     Revision(u64)
 }

@@ -1,6 +1,6 @@
 //! The types that every layer shares: identifiers, instants and the cluster's configuration.
 //!
-//! Nothing here does I/O, reads a clock or knows how anything is encoded on the wire.
+//! Nothing here does I/O, reads a clock or depends on a wire format.
 
 mod backoff;
 mod cause;

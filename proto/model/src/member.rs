@@ -1,4 +1,4 @@
-//! A member's role, and the report on itself that it sends to the leader with each lease renewal.
+//! A member's role, and the status report that it sends to the leader with each lease renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,7 +31,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// What a director has heard from VRRP routers outside the cluster that use an instance's VRID.
+/// A director's report on VRRP routers outside the cluster that use an instance's VRID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Foreigner {
     /// The source address and priority of the foreign master.
@@ -54,21 +54,21 @@ pub struct Down {
 }
 
 impl Down {
-    /// The most entries in `named`.
+    /// The maximum number of entries in `named`.
     pub const NAMED_MAX: usize = 32;
-    /// The longest reason, in bytes.
+    /// The maximum length of a reason, in bytes.
     pub const REASON_MAX: usize = 80;
 }
 
-/// Which of the cluster's VIPs a director finds to be served by another cluster.
+/// A director's report on the VIPs that another cluster already serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherClusters {
-    /// The latest revision whose VIPs it has all checked.
+    /// The latest revision whose VIPs the director has all checked.
     pub checked: Revision,
     /// The instances whose VIPs are all in use, each with a message for the operator.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub blocked: BTreeMap<String, String>,
-    /// The same for instances that have other VIPs too, which are served.
+    /// The instances with only some VIPs in use, each with a message. Their other VIPs are served.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partly_blocked: BTreeMap<String, String>,
 }
@@ -79,15 +79,15 @@ impl OtherClusters {
     }
 }
 
-/// A director's report on itself. The leader places instances by it and keeps it in memory only.
+/// A director's status report. The leader uses it for placement, and keeps it in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Eligibility {
     /// Interfaces that exist, are up and have carrier.
     pub interfaces_up: BTreeSet<String>,
-    /// Interfaces without neighbours, such as `lo` or a dummy. Only these take a shared VIP.
+    /// Interfaces without neighbours, such as `lo` or a dummy. Only these can have a shared VIP.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub without_neighbours: BTreeSet<String>,
-    /// What tracking adds to or takes from the configured priority, per instance.
+    /// The amount that tracking adds to or subtracts from the configured priority, per instance.
     #[serde(default)]
     pub priority_delta: BTreeMap<String, i16>,
     /// The instances that the director must not hold because of a tracking fault, with the reason.
@@ -107,12 +107,12 @@ pub struct Eligibility {
     /// does not grant them to it again while they are listed.
     #[serde(default)]
     pub unable: BTreeMap<String, String>,
-    /// The instances that the director has not yet test-bound, or checked for other clusters. It
-    /// must not take these from a healthy holder.
+    /// The instances for which the director has not yet run a bind probe, or checked for other
+    /// clusters. It must not take these from a healthy holder.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub untried: BTreeSet<String>,
-    /// The instances whose VIPs the director can bind but whose virtual servers it can't all
-    /// program, with the reason. It gets them only if no other director does better.
+    /// The instances whose VIPs the director can bind, but for which it can't program every virtual
+    /// server, with the reason. It gets them only if no other director does better.
     #[serde(default)]
     pub impaired: BTreeMap<String, String>,
     /// The latest revision whose virtual servers `impaired` accounts for. `None` if unknown, as in
@@ -132,22 +132,23 @@ pub struct Eligibility {
     /// Whether the director can reach clients. `None` from witnesses and older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ways: Option<Connectivity>,
-    /// `None` if no other cluster is heard on any link, and from witnesses and older versions.
+    /// The VIPs that other clusters serve. `None` if no link has hellos from another cluster, and
+    /// from witnesses and older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_clusters: Option<OtherClusters>,
     /// Advice for the operator if another BPF program keeps getting ahead of the fence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence_displaced: Option<String>,
-    /// Advice for the operator if the disk has no room for another configuration.
+    /// Advice for the operator if the disk has no space for another configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full: Option<String>,
-    /// The peers that have not answered since this member last searched for a leader.
+    /// The peers that have not responded since this member last searched for a leader.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: BTreeSet<NodeId>,
     /// Peers could not connect to this member the last time it was the leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub avoids_leading: bool,
-    /// True from the moment the daemon was told to stop.
+    /// The daemon is stopping.
     #[serde(default)]
     pub stopping: bool,
 }

@@ -92,7 +92,7 @@ pub struct Alerts {
     /// A named pipe that every change is written to, one line each.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify_fifo: Option<String>,
-    /// Started with the pipe's path as its last argument.
+    /// A script that is started with the path of `notify_fifo` as its last argument.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify_fifo_script: Option<Script>,
     /// Like `notify_fifo`, for instances and sync groups only.

@@ -28,14 +28,14 @@ pub enum Override {
     Drain,
     /// Treat the server as down.
     Disable,
-    /// This weight instead of any other.
+    /// Use this weight instead of any other.
     Weight(u16),
 }
 
 /// The active overrides, by real server.
 pub type Overrides = BTreeMap<RealName, Override>;
 
-/// The virtual servers whose overrides differ between `before` and `now`. May repeat one.
+/// The virtual servers whose overrides differ between `before` and `now`. May contain duplicates.
 pub fn overridden_since<'a>(
     now: &'a Overrides,
     before: &'a Overrides,
@@ -45,7 +45,7 @@ pub fn overridden_since<'a>(
 }
 
 impl RealName {
-    /// The range of a sorted map in which the real servers of one virtual server lie.
+    /// The key range that covers all real servers of one virtual server in a sorted map.
     #[must_use]
     pub fn all_of((service, protocol): &ServerKey) -> RangeInclusive<Self> {
         let at = |address| Self { service: service.clone(), protocol: *protocol, address };
@@ -73,7 +73,7 @@ impl RealName {
 }
 
 impl VirtualServer {
-    /// The name that `status` writes and `rs` reads: `192.168.1.100:80`, `192.168.1.100:53/udp`,
+    /// The name that `status` prints and `rs` accepts: `192.168.1.100:80`, `192.168.1.100:53/udp`,
     /// `fwmark 7`, `group web`.
     #[must_use]
     pub fn name(&self) -> String {
@@ -85,7 +85,7 @@ impl VirtualServer {
 impl Config {
     /// The `FILE_CHECK`s of all real servers.
     pub fn file_checks(&self) -> impl Iterator<Item = &FileCheck> {
-        // Each names a tracked file, so without files there is nothing to search for.
+        // Every `FILE_CHECK` names a tracked file, so skip the search if no files are tracked.
         let servers = self.virtual_servers.iter().take_while(|_| !self.files.is_empty());
         let reals = servers.flat_map(|server| &server.real_servers);
         reals.flat_map(|real| &real.checks).filter_map(|check| check.kind.file())

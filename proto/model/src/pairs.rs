@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// For `#[serde(with = "pairs")]`.
 ///
 /// # Errors
-/// The serializer's own.
+/// If the serializer fails.
 pub fn serialize<K, V, S>(map: &Arc<BTreeMap<K, V>>, serializer: S) -> Result<S::Ok, S::Error>
 where
     K: Serialize,

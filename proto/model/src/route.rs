@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
-/// A route, as `ip route add` has it.
+/// A route, with the options of `ip route add`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Route {
@@ -41,7 +41,7 @@ pub enum RouteKind {
     Prohibit,
 }
 
-/// A routing policy rule, as `ip rule add` has it.
+/// A routing policy rule, with the options of `ip rule add`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Rule {
@@ -68,7 +68,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// The network of that length which `address` is in.
+    /// The network with this prefix length that contains `address`.
     #[must_use]
     pub fn of(address: IpAddr, prefix: u8) -> Self {
         let address = match address {

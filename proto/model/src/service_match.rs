@@ -6,14 +6,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use crate::config::Config;
 use crate::virtual_server::{Family, Fwmark, GroupEntry, Service, VirtualServer};
 
-/// What the kernel matches a service's packets by: a destination or a firewall mark.
+/// How the kernel matches a service's packets: by destination or by firewall mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceMatch {
     Address { address: IpAddr, port: u16 },
     Fwmark { mark: u32, family: Family },
 }
 
-/// An index from each VIP to its instance, the VIP's "home".
+/// An index from each VIP to its instance.
 #[derive(Clone, Debug)]
 pub struct VipIndex<'a> {
     config: &'a Config,
@@ -21,7 +21,8 @@ pub struct VipIndex<'a> {
 }
 
 impl Config {
-    /// Every entrance of a virtual server: one, or those of its group.
+    /// The matches of a virtual server: a single match, or all matches of its
+    /// `virtual_server_group`.
     #[must_use]
     pub fn entrances(&self, server: &VirtualServer) -> Vec<ServiceMatch> {
         let fwmark = |one: Fwmark| ServiceMatch::Fwmark { mark: one.mark, family: one.family };
@@ -61,7 +62,7 @@ impl<'a> VipIndex<'a> {
         self.by_address.get(&address).copied()
     }
 
-    /// Every entrance of a virtual server, and the instance whose holder serves it.
+    /// Every match of a virtual server, each with the instance whose holder serves it.
     #[must_use]
     pub fn of_server(&self, server: &VirtualServer) -> Vec<(ServiceMatch, Option<&'a str>)> {
         let entrances = self.config.entrances(server);
@@ -69,8 +70,8 @@ impl<'a> VipIndex<'a> {
         entrances.into_iter().zip(homes).collect()
     }
 
-    /// The instance whose holder serves each of the `entrances`: the server's `instance` setting,
-    /// or else the instance that has the address, or else the only instance.
+    /// The instance whose holder serves each of the `matches`: the server's `instance` setting, or
+    /// else the instance that has the address, or else the only instance.
     #[must_use]
     pub fn of_entrances(
         &self,
@@ -84,7 +85,7 @@ impl<'a> VipIndex<'a> {
             ServiceMatch::Address { address, .. } => self.of(*address),
             ServiceMatch::Fwmark { .. } => None,
         };
-        // A group's firewall marks go with the instance of its first VIP.
+        // A group's firewall marks belong to the instance of the group's first VIP.
         let of_group = entrances.iter().find_map(at_home);
         let only = match config.instances.len() {
             1 => config.instances.keys().next().map(String::as_str),

@@ -1,9 +1,11 @@
 //! A sorted list whose copies share their items.
 //!
 //! Items are kept in shared chunks, and a change copies only the chunk and the item that it
-//! touches. So a copy of 10,000 items costs about 150 pointers, and comparing it with the original
-//! skips every chunk that both still share. A persistent map would not do: a document that is being
-//! checked may have a key twice, and its faults name items by position.
+//! touches. A copy of 10,000 items therefore costs about 150 pointers, and a comparison with the
+//! original skips every chunk that both still share.
+//!
+//! A persistent map would not work: a document under validation may have duplicate keys, and its
+//! errors refer to items by position.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -15,7 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// A chunk is split in two when it reaches twice this length.
 const CHUNK: usize = 64;
 
-/// An item of a [`Sorted`] list. Its key must not change while it is in one.
+/// An item of a [`Sorted`] list. The key must not change while the item is in a list.
 pub trait Keyed: Clone + Eq {
     type Key: Ord;
 
@@ -27,16 +29,18 @@ pub trait Keyed: Clone + Eq {
 pub struct Sorted<T> {
     /// No chunk is empty.
     chunks: Vec<Arc<Vec<Arc<T>>>>,
-    /// The order in which the items were read, if that was not sorted. Version 0.1.0 logged such
-    /// documents as API clients sent them, and made a revision of a mere change of order. Its log
-    /// must replay to the same revisions, so this order is compared and written until the list changes.
+    /// The order in which the items were deserialized, if they were not sorted. It is used for
+    /// comparison and serialization until the list changes.
+    ///
+    /// Version 0.1.0 logged documents in the order that API clients sent, and counted a change of
+    /// order as a new revision. Its log must replay to the same revisions.
     as_read: Option<Arc<[Arc<T>]>>,
 }
 
 /// The index of a chunk, and of an item in it.
 type Place = (usize, usize);
 
-/// An item that two lists do not have in common. `before` or `after` is present, or both.
+/// An item that differs between two lists. At least one of `before` and `after` is present.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Difference<'a, T: Keyed> {
     pub key: T::Key,
@@ -68,13 +72,13 @@ impl<T: Keyed> Sorted<T> {
         Some(self.at_mut(self.find(key)?))
     }
 
-    /// Adds `item`, even if its key is taken. Returns its position.
+    /// Adds `item`, even if its key already exists. Returns its position.
     pub fn insert(&mut self, item: T) -> usize {
         let (chunk, offset) = self.insert_shared(Arc::new(item));
         self.chunks[..chunk].iter().map(|chunk| chunk.len()).sum::<usize>() + offset
     }
 
-    /// Adds `item`, or replaces the one with its key.
+    /// Adds `item`, or replaces the item that has the same key.
     pub fn put(&mut self, item: T) {
         match self.find(&item.key()) {
             Some((chunk, offset)) => self.chunk_mut(chunk)[offset] = item.into(),
@@ -90,7 +94,7 @@ impl<T: Keyed> Sorted<T> {
         }
     }
 
-    /// A list of the items with these keys, shared with this one.
+    /// A list of the items with these keys. The items are shared, not copied.
     #[must_use]
     pub fn only<'a>(&self, keys: impl IntoIterator<Item = &'a T::Key>) -> Self
     where
@@ -127,7 +131,7 @@ impl<T: Keyed> Sorted<T> {
         })
     }
 
-    /// Forgets in which order the items were read.
+    /// Forgets the order in which the items were deserialized.
     pub fn normalize(&mut self) {
         self.as_read = None;
     }
@@ -158,7 +162,7 @@ impl<T: Keyed> Sorted<T> {
         (chunk, offset)
     }
 
-    /// The place just behind the last item whose key is at most `key`.
+    /// The place just after the last item whose key is at most `key`.
     fn behind(&self, key: &T::Key) -> Place {
         let chunk = self.chunks.partition_point(|items| items[0].key() <= *key).saturating_sub(1);
         let items = self.chunks.get(chunk);

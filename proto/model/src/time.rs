@@ -1,12 +1,12 @@
-//! Instants of the one clock that leases are measured with.
+//! Instants of the clock that leases are measured with.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Nanoseconds of `CLOCK_BOOTTIME`: it never steps, and it goes on during suspend.
+/// Nanoseconds of `CLOCK_BOOTTIME`, which never jumps and keeps running during suspend.
 ///
-/// Instants of two machines are never compared; only lengths of time travel.
+/// Instants from different machines are never compared. Only durations are sent between machines.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct BootNanos(pub u64);
 
 impl BootNanos {
-    /// The instant `span` later; saturates at the end of time.
+    /// The instant `span` later; saturates at `u64::MAX`.
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
         Self(self.0.saturating_add(nanos(span)))
@@ -26,7 +26,7 @@ impl BootNanos {
         Self(self.0.saturating_sub(nanos(span)))
     }
 
-    /// How long ago `earlier` was; zero where it is not earlier.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later than this instant.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

@@ -49,7 +49,7 @@ pub struct Weight {
 #[serde(deny_unknown_fields)]
 pub struct TrackScript {
     pub script: Script,
-    /// Command lines that replace that of `script`, by director name.
+    /// Command lines that replace the command of `script`, by director name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub script_at: BTreeMap<String, String>,
     /// The time from one start to the next, in milliseconds.
@@ -117,7 +117,7 @@ pub struct TrackProcess {
     /// How long a rise in the number of processes must last to take effect, in milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fork_delay_ms: u32,
-    /// The same for a fall in the number of processes.
+    /// How long a fall in the number of processes must last to take effect, in milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub terminate_delay_ms: u32,
 }
@@ -143,7 +143,7 @@ impl TrackProcess {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ParamMatch {
-    /// The parameters must be equal. If none are configured, any match.
+    /// The parameters must be equal. If none are configured, any parameters match.
     #[default]
     Exact,
     /// Like `Partial`, but the last configured parameter may be a prefix: `-c /etc` matches
@@ -153,13 +153,14 @@ pub enum ParamMatch {
     Partial,
 }
 
-/// `track_file`: a number in a file, which times the weight is added to the priority.
+/// `track_file`: a file that contains a number. The number times the weight is added to the
+/// priority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TrackFile {
     pub file: String,
-    /// Default: 1. A product of -254 or less is a fault. With weight 0, any number but 0 is a
-    /// fault.
+    /// Default: 1. It is a fault if the number times the weight is -254 or less. With weight 0, any
+    /// number but 0 is a fault.
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
     /// The number to write at startup if the file does not exist.
@@ -174,7 +175,7 @@ pub struct TrackFile {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SyncGroup {
-    /// Names of instances, each in one group at most.
+    /// The names of the instances. An instance can be in at most one sync group.
     pub members: Vec<String>,
     #[serde(skip_serializing_if = "Tracking::is_empty")]
     pub tracking: Tracking,

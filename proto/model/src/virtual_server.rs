@@ -1,4 +1,4 @@
-//! Virtual servers, as LVS and keepalived know them: a service, a scheduler and real servers.
+//! Virtual servers, as in LVS and keepalived: a service, a scheduler and real servers.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -19,8 +19,8 @@ pub struct VirtualServer {
     /// Ignored for firewall marks, including those in a group.
     #[serde(default)]
     pub protocol: Protocol,
-    /// The instance whose holder serves this. Default: the instance that has the address, or the
-    /// only instance.
+    /// The instance whose holder serves this virtual server. Default: the instance that has the
+    /// address, or the only instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
     #[serde(default)]
@@ -69,7 +69,8 @@ pub struct VirtualServer {
     /// Serves in place of all real servers while the quorum is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sorry_server: Option<SorryServer>,
-    /// In the order of the file, which is the order they are given to the kernel in.
+    /// The real servers, in the order of the configuration file. The kernel gets them in this
+    /// order.
     #[serde(rename = "real_server", deserialize_with = "exact")]
     pub real_servers: Vec<RealServer>,
 }
@@ -117,7 +118,7 @@ pub enum Family {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VirtualServerGroup {
-    /// In the order of the file.
+    /// The entries, in the order of the configuration file.
     pub entries: Vec<GroupEntry>,
 }
 
@@ -227,7 +228,7 @@ pub struct Persistence {
 #[serde(deny_unknown_fields)]
 pub struct SorryServer {
     pub address: SocketAddr,
-    /// Default: the virtual server's.
+    /// The forwarding method. Default: that of the virtual server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
     /// Keep the sorry server in the kernel's table, with weight 0, while it is not needed.
@@ -249,12 +250,12 @@ pub struct Script {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RealServer {
-    /// Port 0: the port that the client asked for.
+    /// With port 0, packets keep the destination port that the client used.
     pub address: SocketAddr,
-    /// 0 to 65535; 0 takes no new connection.
+    /// 0 to 65535. A server with weight 0 gets no new connections.
     #[serde(default = "weight_one", skip_serializing_if = "is_weight_one")]
     pub weight: u16,
-    /// Default: the virtual server's.
+    /// The forwarding method. Default: that of the virtual server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
     /// Above this number of connections the server gets no new ones; 0: no limit.
@@ -439,7 +440,8 @@ impl fmt::Display for Service {
     }
 }
 
-/// A list without spare capacity. Most have one or two large items, and would get room for four.
+/// Deserializes a list without spare capacity. Most lists have one or two large items, and a `Vec`
+/// would allocate space for four.
 fn exact<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     Box::<[T]>::deserialize(from).map(Vec::from)
 }
@@ -450,7 +452,7 @@ pub(crate) fn one() -> u32 {
 fn weight_one() -> u16 {
     1
 }
-// serde's `skip_serializing_if` hands over a reference.
+// serde's `skip_serializing_if` passes a reference.
 pub(crate) fn is_one(value: &u32) -> bool {
     *value == 1
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The priority of an address owner (RFC 9568, 5.2.4). Tracking does not change it.
 pub const OWNER: u8 = 255;
 
-/// The protocol's version.
+/// The VRRP version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VrrpVersion {
@@ -61,10 +61,10 @@ impl ForeignMaster {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Garp {
-    /// Seconds from the takeover to the second burst; 0: there is none.
+    /// Seconds from the takeover to the second burst; 0 disables the second burst.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_delay_s: Option<u32>,
-    /// Announcements of each address in a burst.
+    /// The number of announcements of each address in a burst.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_repeat: Option<u32>,
     /// Seconds between the holder's periodic announcements; 0 disables them.

@@ -1,4 +1,4 @@
-//! Addresses with a zone, which tells equal link-local addresses on different links apart.
+//! Addresses with a zone, which distinguishes equal link-local addresses on different links.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! Finds the leases that closed on this director and opened again without a new grant, as when a
-//! quorum returns. The log shows nothing of those, though their VIPs were silent.
+//! Detects lapses: leases that closed on this director and reopened without a new grant, as when a
+//! quorum returns. The VIPs were down meanwhile, but the Raft log shows nothing of it.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +8,24 @@ use leasehold_raft_core::state::{State, What};
 
 use super::ms;
 
-/// The most instances in one event, which has to fit into a small log entry.
+/// The maximum number of instances in one event, so that the event fits into a small log entry.
 const INSTANCES_MAX: usize = 500;
 
 #[derive(Debug, Default)]
 pub struct Lapses {
     open: BTreeMap<GroupId, Epoch>,
-    /// The leases that closed while the log still had them here, and when.
+    /// The leases that closed while the log still named this node as holder, with the time of
+    /// closing.
     closed: BTreeMap<GroupId, (Epoch, BootNanos)>,
 }
 
 impl Lapses {
-    /// Whether these are the open leases that it knows, in the order of their groups.
+    /// Whether `open`, sorted by group, equals the open leases of the last call of `handle_open`.
     pub fn knows(&self, open: impl Iterator<Item = (GroupId, Epoch)>) -> bool {
         open.eq(self.open.iter().map(|(group, epoch)| (*group, *epoch)))
     }
 
-    /// These leases are open on `node` now. Returns the lapses that this ends.
+    /// Records the leases that are open on `node`. Returns events for the leases that reopened.
     pub fn handle_open(
         &mut self,
         open: BTreeMap<GroupId, Epoch>,

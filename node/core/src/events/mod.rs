@@ -1,7 +1,8 @@
-//! What members observe for the [journal](leasehold_raft_core::state::Journal), and how it is read.
+//! Produces events for the [journal](leasehold_raft_core::state::Journal), and reads them back.
 //!
-//! The leader's [`EventRecorder`] accounts for moves and misses members. Every member has a
-//! [`QuorumWatch`] and [`Lapses`]. Their news waits in an [`Outbox`] until the log has it.
+//! The leader's [`EventRecorder`] adds details to moves and detects unreachable members. Every
+//! member has a [`QuorumWatch`] and [`Lapses`]. New events wait in an [`Outbox`] until they are
+//! committed.
 
 mod lapses;
 mod outbox;

@@ -1,17 +1,17 @@
-//! A member's news that the log does not have yet. Without a quorum it waits here, and is shown
-//! from here.
+//! A member's events that are not committed yet. Without a quorum they stay in this queue, where
+//! readers can still see them.
 
 use std::collections::VecDeque;
 
 use leasehold_raft_core::state::{Event, News, What};
 
-/// News that may wait. The oldest gives way.
+/// The maximum length of the queue. When it is full, the oldest item is dropped.
 const WAITING: usize = 256;
 
-/// [Routine](What::is_routine) events that may wait. More are only counted.
+/// The maximum number of queued [routine](What::is_routine) events. Further ones are only counted.
 const ROUTINE_WAITING: usize = 32;
 
-/// One log entry has at most so many news, and about so many names of instances.
+/// Limits for one log entry: the number of items, and the approximate number of instance names.
 const NEWS_TOGETHER: usize = 48;
 const NAMES_TOGETHER: usize = 1000;
 
@@ -35,8 +35,8 @@ impl Outbox {
         self.waiting.push_back(news);
     }
 
-    /// What the next log entry is to have. The reserve of a full disk is for leases, so most news
-    /// waits then.
+    /// The items for the next log entry. While a disk is full, only events about lost and returned
+    /// members are included, because the disk reserve is kept for leases.
     #[must_use]
     pub fn next_entry(&self, has_full_disk: bool) -> Vec<News> {
         let mut names = 0;
@@ -51,7 +51,8 @@ impl Outbox {
         due.take(NEWS_TOGETHER).take_while(fits).cloned().collect()
     }
 
-    /// The log has `recorded`. That makes room to say how much `node` left out.
+    /// Removes the committed items from the queue. If `node` dropped events, queues an event with
+    /// their number.
     pub fn handle_recorded(&mut self, recorded: &[News], node: &str, unix_ms: u64) {
         self.waiting.retain(|news| !recorded.contains(news));
         let count = std::mem::take(&mut self.omitted);

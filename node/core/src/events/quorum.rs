@@ -1,4 +1,4 @@
-//! Tells a lost quorum from an election, by how long this member stays without a leader.
+//! Distinguishes a lost quorum from an election by how long this member has no leader.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use serde::Serialize;
 
 use super::ms;
 
-/// The voters, as a member without a leader finds them.
+/// The voters, as seen by a member that has no leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Voters {
     pub voters: usize,
-    /// Those that do not answer this member.
+    /// The names of the voters that do not respond to this member.
     pub silent: Vec<String>,
 }
 
@@ -29,11 +29,12 @@ pub struct NoQuorum {
 #[derive(Debug)]
 pub struct QuorumWatch {
     node: String,
-    /// Enough for an election, and for asking every voter once.
+    /// How long the member may have no leader: enough for an election and for polling every voter.
     patience: Duration,
-    /// The last look that found a leader, or the start.
+    /// When this member last had a leader, or else when it started.
     led: BootNanos,
-    /// The first look since then. Patience counts from it, so that a paused machine loses nothing.
+    /// The first poll that found no leader. The grace period starts here, so that a pause of the
+    /// machine does not count as a lost quorum.
     leaderless: Option<BootNanos>,
     lost: Option<NoQuorum>,
 }
@@ -52,7 +53,7 @@ impl QuorumWatch {
         self.patience = patience(timing);
     }
 
-    /// This member has a leader, which it heard `ago`.
+    /// Records that this member has a leader, whose last message arrived `ago`.
     pub fn handle_leader(&mut self, ago: Duration, now: BootNanos, unix_ms: u64) -> Option<Event> {
         let lost_ms = ms(now.since(self.led));
         (self.led, self.leaderless) = (now.before(ago), None);

@@ -1,4 +1,4 @@
-//! Gathers all the events that one member knows, and picks those that a reader wants.
+//! Collects all events that one member knows of, and filters them for a reader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,19 +9,20 @@ use leasehold_raft_core::state::{Act, Event, Move, State, What};
 use super::Outbox;
 use crate::plan::summary;
 
-/// The journal, the revisions later than `after`, and this member's own news, the oldest first.
+/// All events, oldest first: the journal, the revisions later than `after`, and this member's
+/// uncommitted events.
 #[must_use]
 pub fn known(state: &State, outbox: &Outbox, after: Revision) -> Vec<Arc<Event>> {
     let mut all = revisions(state, after);
     all.extend(state.journal.events().cloned());
-    // The log may have an event a moment before the outbox hears of that.
+    // An event can be in the journal a moment before it is removed from the outbox.
     let waiting: Vec<_> = outbox.events().cloned().map(Arc::new).collect();
     all.extend(unseen(&waiting, &all));
     all.sort_by_key(|event| event.at_unix_ms);
     all
 }
 
-/// Those of `events` that are not in `seen`, with or without their accounts.
+/// The `events` that are not in `seen`. Details that the leader added later are not compared.
 #[must_use]
 pub fn unseen(events: &[Arc<Event>], seen: &[Arc<Event>]) -> Vec<Arc<Event>> {
     let seen: BTreeSet<_> = seen.iter().map(|one| (one.at_unix_ms, &one.what)).collect();
@@ -30,7 +31,8 @@ pub fn unseen(events: &[Arc<Event>], seen: &[Arc<Event>]) -> Vec<Arc<Event>> {
 
 fn revisions(state: &State, after: Revision) -> Vec<Arc<Event>> {
     let empty = Config::default();
-    // Where none was dropped, the oldest is the first there ever was.
+    // If no revision was dropped, the oldest is the very first, so compare it with an empty
+    // configuration.
     let mut previous = (state.dropped() == Revision(0)).then_some(&empty);
     let mut events = Vec::new();
     for one in state.revisions() {
@@ -54,8 +56,8 @@ fn changed(before: &Config, after: &Config) -> Vec<String> {
     names.into_iter().filter(differs).cloned().collect()
 }
 
-/// What concerns one instance or sync group: events that name it or its virtual servers, and those
-/// of members and the quorum, which concern all.
+/// Selects the events for one instance or sync group: events that name it or its virtual servers,
+/// and all events about members and the quorum.
 #[derive(Debug)]
 pub struct Filter {
     instances: BTreeSet<String>,
@@ -63,7 +65,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Absent if neither the configuration nor an event has this name.
+    /// Returns `None` if `name` occurs neither in the configuration nor in an event.
     #[must_use]
     pub fn new(state: &State, name: &str) -> Option<Self> {
         let group = state.group_named(name);
@@ -82,7 +84,8 @@ impl Filter {
         Some(Self { instances, virtual_servers })
     }
 
-    /// The event if it passes, naming only the filter's instances.
+    /// Returns the event if it matches, with its list of instances reduced to the filter's
+    /// instances.
     #[must_use]
     pub fn pass(&self, event: &Event) -> Option<Event> {
         let mut event = event.clone();

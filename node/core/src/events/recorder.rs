@@ -1,7 +1,8 @@
-//! The leader's part of the journal: why instances moved, how long they were silent, and which
-//! members are missing. It watches the lease protocol and takes no part in it.
+//! The events that only the leader can record: why instances moved, how long they were down, and
+//! which members are unreachable. The recorder observes the lease protocol and does not affect it.
 //!
-//! Both ends of a silence are read from this leader's clock, so wall clocks need not agree.
+//! The start and the end of an outage are both read from this leader's clock, so the members' wall
+//! clocks need not agree.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,10 +16,10 @@ use super::{ms, time_of_day};
 use crate::leader::{Reports, Situation};
 use crate::placement::{Bar, Director, Reach, Standing};
 
-/// After so many ttls, news of a member is repeated if the journal still lacks it.
+/// An event about a member is sent again after this many ttls, if the journal still lacks it.
 const REPEAT_AFTER: u32 = 5;
 
-/// The longest reason, in bytes.
+/// The maximum length of the reason for a move, in bytes.
 const WHY_MAX: usize = 400;
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub struct EventRecorder {
     news: VecDeque<News>,
 }
 
-/// What is known while this node leads.
+/// The state that is kept for one term as leader.
 #[derive(Debug, Default)]
 struct Term {
     number: u64,
@@ -38,20 +39,22 @@ struct Term {
     led_until: BootNanos,
     /// Each member's last confirmed renewal, or its start.
     heard: BTreeMap<NodeId, BootNanos>,
-    /// Each member's last confirmed renewal that had a lease in it.
+    /// Each member's last confirmed renewal that contained a lease.
     served: BTreeMap<NodeId, BootNanos>,
-    /// The groups that nobody answers for.
+    /// The groups that no director serves, each with the start of its outage.
     quiet: BTreeMap<GroupId, Since>,
-    /// The moves that lack an account, by their first instance's group.
+    /// The moves whose reason and outage are not reported yet, by the group of their first
+    /// instance.
     open: BTreeMap<GroupId, Open>,
-    /// What was last said of a member: whether it is absent, and when.
+    /// The last event about each member: whether it reported the member as absent, and when.
     said: BTreeMap<NodeId, (bool, BootNanos)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Since {
     At(BootNanos),
-    /// Resolved late, since the voters may not have answered yet.
+    /// The outage began before this term. The time is looked up later, because the voters may not
+    /// have replied yet.
     BeforeTerm,
 }
 
@@ -70,8 +73,8 @@ impl EventRecorder {
         Self { timing, state: Arc::default(), term: None, news: VecDeque::new() }
     }
 
-    /// This node leads in `term`, or does not lead. The leadership often moves right after a grant,
-    /// so open moves are accounted for as if their holders had renewed now.
+    /// Records that this node leads in `term`, or does not lead. The leadership often moves right
+    /// after a grant, so pending moves are reported here, as if their new holders had just renewed.
     pub fn handle_leadership(
         &mut self,
         term: Option<u64>,
@@ -87,7 +90,7 @@ impl EventRecorder {
             term.map(|number| Term { number, elected: now, led_until: now, ..Term::default() });
     }
 
-    /// Some voter has had no leader since `led_until`.
+    /// Records that some voter had no leader from `led_until` until this term.
     pub fn handle_takeover(&mut self, term: u64, led_until: BootNanos) {
         if let Some(own) = self.term.as_mut().filter(|own| own.number == term) {
             own.led_until = led_until;
@@ -98,7 +101,7 @@ impl EventRecorder {
         let before = std::mem::replace(&mut self.state, state.clone());
         self.timing = state.longest_timing(self.timing);
         let Some(term) = &mut self.term else { return };
-        // A daemon's start is in the log a moment before its first renewal.
+        // Count a daemon's start as contact: the start is logged just before the first renewal.
         for (node, member) in &state.members {
             if before.members.get(node).is_some_and(|was| was.incarnation < member.incarnation) {
                 term.heard.insert(*node, now);
@@ -130,12 +133,12 @@ impl EventRecorder {
         term.open.retain(|group, _| state.leases.contains_key(group));
     }
 
-    /// `from` has stopped answering for these leases.
+    /// Records that `from` has stopped serving these leases.
     pub fn handle_release(&mut self, from: NodeId, leases: &[(GroupId, Epoch)], now: BootNanos) {
         let Some(term) = self.term.as_mut().filter(|_| self.state.format_read() >= EVENTS) else {
             return;
         };
-        // A release that comes late, as after an election, does not say when the silence began.
+        // A late release, as after an election, does not show when the outage began.
         let since = match term.last_served(Some(from)) {
             Since::At(served) if now.since(served) < self.timing.ttl => Since::At(now),
             earlier @ (Since::At(_) | Since::BeforeTerm) => earlier,
@@ -145,7 +148,7 @@ impl EventRecorder {
         }
     }
 
-    /// A guard has ended its daemon.
+    /// Records that the guard of `node` reported its daemon as dead.
     pub fn handle_died(
         &mut self,
         node: NodeId,
@@ -157,7 +160,7 @@ impl EventRecorder {
         self.say(node, true, now, unix_ms);
     }
 
-    /// A quorum has confirmed a renewal by `from`, of which these leases are good.
+    /// Records a renewal by `from` that a quorum has confirmed. `good` lists its valid leases.
     pub fn handle_confirmed(&mut self, from: NodeId, good: &[(GroupId, Epoch)], now: BootNanos) {
         let Some(term) = &mut self.term else { return };
         term.heard.insert(from, now);
@@ -179,9 +182,9 @@ impl EventRecorder {
         }
     }
 
-    /// The leader has nothing more urgent to do.
+    /// Reports finished moves and changes of presence. Call this when the leader is otherwise idle.
     pub fn handle_idle(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
-        // A holder that gives up sends its reason with its next renewal.
+        // A holder that gives up a lease sends the reason with its next renewal, so wait for that.
         let patience = self.timing.renew_interval * 2;
         let is_due = |open: &Open| {
             (open.served.is_some() || open.moved.to.is_none())
@@ -204,7 +207,8 @@ impl EventRecorder {
     ) {
         let Some(term) = &mut self.term else { return };
         let due: Vec<_> = term.open.extract_if(.., |_, open| is_due(open)).collect();
-        // Standings take a pass over all groups, which most causes don't need.
+        // Computing eligibility takes a pass over all groups, so do it only for causes that need
+        // it.
         let (mut directors, mut slots) = (Vec::new(), Vec::new());
         if due.iter().any(|(_, open)| has_standing(open.moved.cause)) {
             let situation = Situation::new(&self.state, reports, |_, _| false);
@@ -235,14 +239,16 @@ impl EventRecorder {
         }
     }
 
-    /// A member is missed only if a quorum has confirmed this leader a ttl after it was last heard:
-    /// a leader that is cut off hears nobody.
+    /// Reports members as lost or back. A member is lost only if a quorum confirmed this leader
+    /// more than a ttl after the member's last renewal. Otherwise a leader that is cut off would
+    /// report every member as lost.
     fn call_roll(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
         let state = self.state.clone();
         for (node, member) in state.members.iter().filter(|(_, one)| one.incarnation > 0) {
             let Some(term) = &mut self.term else { return };
             let is_absent = state.journal.absent.contains_key(&member.name);
-            // Once the journal has it, the same news may be needed again at once.
+            // The journal has the last event. Forget it, as the same event may be due again at
+            // once.
             if term.said.get(node).is_some_and(|(said, _)| *said == is_absent) {
                 term.said.remove(node);
             }
@@ -298,12 +304,12 @@ fn groups<'a>(state: &'a State, moved: &'a Move) -> impl Iterator<Item = GroupId
     moved.instances.iter().filter_map(|name| state.groups.get(name).copied())
 }
 
-/// Whether the old holder's standing tells more than the cause does.
+/// Whether the old holder's eligibility and priority help to explain a move with this cause.
 fn has_standing(cause: Cause) -> bool {
     matches!(cause, Cause::Preempted | Cause::Unserviceable | Cause::Yielded)
 }
 
-/// What made the old holder less fit than the new one.
+/// Why the old holder ranked below the new holder: a fault, an impairment or a lower priority.
 fn unfitness(moved: &Move, directors: &[Director<'_>], standings: &[Standing]) -> Option<String> {
     let of = |name: &Option<String>| {
         let index = directors.iter().position(|one| Some(one.name) == name.as_deref())?;

@@ -1,4 +1,4 @@
-//! The machines that observe, on a clock that is turned by hand.
+//! Tests of the event producers, with a manual clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const DS1: NodeId = NodeId(1);
 const DS2: NodeId = NodeId(2);
 const WEB: GroupId = GroupId(1);
 
-/// ds2 leads, and ds1 holds `web`. Both clocks began at midnight.
+/// A cluster in which ds2 leads and ds1 holds `web`. The boot clock and wall clock start at 0.
 struct Bench {
     state: Arc<State>,
     chronicler: EventRecorder,
@@ -76,7 +76,7 @@ impl Bench {
         self.commit(Command::Grant { group: WEB, holder: DS2, replaces, cause: Cause::Expired });
     }
 
-    /// Records the news, and says all events but the first grant.
+    /// Commits the pending events, and returns the text of all events except the first grant.
     fn lines(&mut self) -> Vec<String> {
         self.chronicler.handle_idle(&Reports::default(), at(self.ms), self.ms);
         let news = std::iter::from_fn(|| self.chronicler.poll_news()).collect();

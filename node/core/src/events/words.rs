@@ -1,4 +1,4 @@
-//! Says an event in one line.
+//! Formats an event as one line of text.
 
 use leasehold_model::Cause;
 use leasehold_raft_core::state::{Account, Act, Event, Move, What};
@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use crate::placement::span;
 
-/// A line names so many instances, and counts the rest.
+/// A line lists at most this many instances, followed by the number of the rest.
 const NAMED_MAX: usize = 3;
 
-/// An event as readers get it.
+/// An event with its level and text, as the API returns it.
 #[derive(Debug, Serialize)]
 pub struct Told<'a> {
     #[serde(flatten)]
@@ -21,7 +21,7 @@ pub struct Told<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// Planned, or a recovery.
+    /// A planned change, or a recovery.
     Info,
     /// Something failed.
     Warning,
@@ -76,11 +76,11 @@ pub fn tell(event: &Event) -> Told<'_> {
             (Level::Info, text)
         }
     };
-    // Messages and the output of scripts must not break the line, or drive a terminal.
+    // Revision messages and script output must not inject line breaks or terminal escapes.
     Told { event, level, text: text.replace(char::is_control, " ") }
 }
 
-/// `03:12:04 UTC`.
+/// Formats the time of day, as in `03:12:04 UTC`.
 #[must_use]
 pub fn time_of_day(unix_ms: u64) -> String {
     let seconds = unix_ms / 1000 % 86_400;
@@ -118,7 +118,7 @@ fn of_move(moved: &Move, account: &Account) -> String {
         (None, None) => format!("{names} stayed without a holder"),
     };
     if let Some(silent_ms) = account.silent_ms {
-        // A holder that is no longer heard may have served until its lease ended.
+        // An unreachable holder may have served until its lease expired, so this is an upper bound.
         let bound = if moved.cause == Cause::Expired { "up to " } else { "" };
         text += &format!(" (silent for {bound}{})", length(silent_ms));
     }
@@ -177,7 +177,7 @@ fn names(instances: &[String]) -> String {
     }
 }
 
-/// Like [`span`], with tenths where they matter.
+/// Like [`span`], but with tenths of a second for durations from a second to a minute.
 fn length(ms: u64) -> String {
     match ms {
         1000..60_000 => format!("{}.{} s", ms / 1000, ms % 1000 / 100),

@@ -1,4 +1,4 @@
-//! What goes into the [`Leader`](super::Leader), and what comes out.
+//! The inputs and outputs of the [`Leader`](super::Leader) state machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,43 +18,44 @@ pub struct Renewal {
     pub eligibility: Box<Eligibility>,
 }
 
-/// What Raft knows of the member that renews.
+/// Raft's view of the member that sent a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contact {
-    /// The member has answered one of this leader's messages within a ttl.
+    /// The member has responded to a message from this leader within the last ttl.
     pub answers: bool,
     pub votes: bool,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Debug)]
 pub struct Settled {
-    /// False where the entry may still be applied later. Its groups then stay blocked until this
-    /// node is elected again, by when everything older has been applied.
+    /// False if the entry may still be applied later. The entry's groups then stay blocked until
+    /// this node is elected again, because all older entries are applied by then.
     pub definite: bool,
-    /// The answer for the holder, if the proposal was a release.
+    /// The reply to the holder, if the proposal was a release.
     pub reply: Reply,
 }
 
-/// The answer to a renewal or a release.
+/// The reply to a renewal or a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// These leases of a renewal are still good.
+    /// The leases of the renewal that are still valid.
     Confirmed(Leases),
     /// The release is in the log, at this index.
     Committed(u64),
-    /// The released leases were over already.
+    /// The released leases had already ended.
     Stale,
     /// The release could not be committed, for this reason.
     Failed(String),
-    /// This node can't tell: the member is to ask whoever leads now.
+    /// This node can't decide the request. The member should retry with the current leader.
     AskAgain,
 }
 
-/// What the loop is to do.
+/// An action that the event loop must perform for the leader.
 #[derive(Clone, Debug)]
 pub enum LeaderCommand {
-    /// Have a quorum confirm, in messages sent after this, that this node still leads.
+    /// Ask a quorum to confirm that this node still leads. Only messages sent after this command
+    /// count.
     Confirm {
         round: u64,
     },
@@ -62,7 +63,7 @@ pub enum LeaderCommand {
         request: u64,
         reply: Reply,
     },
-    /// Commit `command` if this node still leads in `term`, and report what became of it.
+    /// Commit `command` if this node still leads in `term`, and report the outcome.
     Propose {
         proposal: u64,
         term: u64,
@@ -78,15 +79,15 @@ pub enum LeaderCommand {
     },
     /// Transfer the leadership to any voter.
     StepDown,
-    /// Show these reports to `status` and `apply`.
+    /// Make these reports available to `status` and `apply`.
     Publish(Arc<Reports>),
     Log(Notice),
 }
 
-/// What an operator should read in the log.
+/// A condition to log for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The loop woke up late.
+    /// The event loop woke up late.
     Stalled { late: Duration },
     /// A member does not keep up with the log.
     Lags { name: String, lag: Lag },

@@ -1,16 +1,16 @@
-//! Proposals that are not settled yet, and the groups that they affect.
+//! Tracks the proposals whose outcome is not known yet, and the groups that they affect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Epoch, GroupId};
 use leasehold_raft_core::state::Command;
 
-/// What a proposed change is about.
+/// The target of a proposed change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    /// The end of the group's present epoch: none of its renewals is approved meanwhile.
+    /// Ends the group's current epoch. The group's renewals are not confirmed in the meantime.
     Ends(GroupId),
-    /// The group's holder is asked to hand over.
+    /// Asks the group's holder to hand over.
     Asks(GroupId),
     Retires,
     Shortens,
@@ -38,18 +38,19 @@ impl Change {
 pub(super) struct Proposal {
     pub(super) subjects: Vec<Subject>,
     releases: Vec<(GroupId, Epoch)>,
-    /// The release request to answer when this entry is settled.
+    /// The release request to reply to when the outcome of this entry is known.
     pub(super) request: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct InFlight {
     proposals: BTreeMap<u64, Proposal>,
-    /// The last proposal's number. Kept across terms: a late result must not settle a newer one.
+    /// The number of the last proposal. It is kept across terms, so that a late result is not
+    /// mistaken for that of a newer proposal.
     last: u64,
-    /// The number of unsettled changes for each subject.
+    /// The number of pending changes for each subject.
     subjects: BTreeMap<Subject, usize>,
-    /// Holders repeat a release until the log has it. These are proposed already.
+    /// The releases that are already proposed. Holders repeat a release until it is committed.
     releases: BTreeSet<(GroupId, Epoch)>,
 }
 
@@ -70,7 +71,7 @@ impl InFlight {
         self.releases.contains(&lease)
     }
 
-    /// These changes are proposed as one entry. Returns the proposal's number.
+    /// Records that these changes are proposed as one entry. Returns the proposal's number.
     pub(super) fn begin(&mut self, changes: &[Change], request: Option<u64>) -> u64 {
         let subjects: Vec<Subject> = changes.iter().map(|change| change.subject).collect();
         for subject in &subjects {
@@ -86,11 +87,11 @@ impl InFlight {
     /// Removes and returns the proposal. `None` if it was made in an earlier term.
     pub(super) fn settle(&mut self, number: u64, definite: bool) -> Option<Proposal> {
         let proposal = self.proposals.remove(&number)?;
-        // A release that is repeated is proposed again, whatever became of this entry.
+        // If the holder repeats a release, propose it again, whatever the outcome of this entry.
         for lease in &proposal.releases {
             self.releases.remove(lease);
         }
-        // An entry that may yet be applied stays under way, as the block on its groups does.
+        // An entry that may still be applied stays pending, and its groups stay blocked.
         for subject in proposal.subjects.iter().filter(|_| definite) {
             if let Some(count) = self.subjects.get_mut(subject) {
                 *count -= 1;
@@ -102,7 +103,7 @@ impl InFlight {
         Some(proposal)
     }
 
-    /// The term is over. Returns the requests that waited.
+    /// Drops all proposals at the end of a term. Returns the requests that still wait for a reply.
     pub(super) fn abandon(&mut self) -> Vec<u64> {
         let ended = std::mem::replace(self, Self { last: self.last, ..Self::default() });
         ended.proposals.into_values().filter_map(|one| one.request).collect()

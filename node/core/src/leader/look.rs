@@ -1,14 +1,14 @@
-//! When the leader decides again who should hold what.
+//! Schedules the leader's placement rounds.
 //!
-//! A placement round (a `Look`) visits every group and director. So it runs only when something has
-//! changed or is due, and is followed by a pause longer than the round itself. Otherwise, with
-//! thousands of groups, rounds that trigger further rounds would starve renewals.
+//! A round visits every group and director. It therefore runs only when something has changed or is
+//! due, and is followed by a pause longer than the round itself. Otherwise, with thousands of
+//! groups, rounds that trigger further rounds would starve renewals.
 
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
-/// Placement uses at most `1 / SHARE` of the time.
+/// Placement uses at most `1 / TIME_DIVISOR` of the leader's time.
 const SHARE: u32 = 4;
 /// A round shorter than this needs no pause after it.
 const QUICK: Duration = Duration::from_millis(1);
@@ -21,7 +21,7 @@ pub(super) struct Look {
 }
 
 impl Look {
-    /// Something has changed: the next round is due as soon as the pause is over.
+    /// Schedules a round for the end of the current pause, because something has changed.
     pub(super) fn now(&mut self) {
         self.due = BootNanos::default();
     }
@@ -34,13 +34,14 @@ impl Look {
         self.due() <= now
     }
 
-    /// A round began at `begun`. The next is due at `again`, even if nothing changes.
+    /// Records that a round began at `begun`. The next round is due at `again`, even if nothing
+    /// changes.
     pub(super) fn made(&mut self, again: Option<BootNanos>, begun: BootNanos) {
         self.due = again.unwrap_or(BootNanos(u64::MAX));
         self.begun = Some(begun);
     }
 
-    /// The last round's commands are carried out: starts the pause.
+    /// Starts the pause, once the commands of the last round have been executed.
     pub(super) fn ended(&mut self, ended: BootNanos) {
         let Some(begun) = self.begun.take() else { return };
         let took = ended.since(begun);

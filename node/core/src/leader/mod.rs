@@ -1,14 +1,14 @@
-//! The leader's decisions: whose lease is confirmed, and who gets what next.
+//! The leader's state machine: confirms renewals, and decides which director gets each lease.
 //!
-//! Every member has a [`Leader`]; it refuses all requests unless told that its node leads. After each
-//! wake-up the loop around it does this, in this order:
+//! Every member has a [`Leader`], which refuses all requests while its node does not lead. After
+//! each wake-up, the event loop must call these methods in order:
 //!
 //! 1. [`handle_applied`](Leader::handle_applied) with the newest state, so that the result of a
-//!    round or a proposal is never judged by an older one;
+//!    round or a proposal is never checked against an older state;
 //! 2. the `handle_*` method of the event, if there was one;
-//! 3. [`handle_timeout`](Leader::handle_timeout), which decides;
-//! 4. every [`LeaderCommand`] of [`poll_command`](Leader::poll_command);
-//! 5. [`handle_idle`](Leader::handle_idle), and a sleep until [`poll_timeout`](Leader::poll_timeout).
+//! 3. [`handle_timeout`](Leader::handle_timeout), which runs the timers and placement;
+//! 4. [`poll_command`](Leader::poll_command) until it is empty, executing each [`LeaderCommand`];
+//! 5. [`handle_idle`](Leader::handle_idle), then sleep until [`poll_timeout`](Leader::poll_timeout).
 
 mod command;
 mod in_flight;
@@ -39,7 +39,8 @@ pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
 pub use reports::{Report, Reports};
 pub use situation::Situation;
 
-/// For how many ttls a holder that ignores the log still has its renewals confirmed.
+/// The number of ttls for which renewals are still confirmed while the holder fails to apply a log
+/// entry.
 const PATIENCE: u32 = 4;
 
 /// After this many stalls in a row, the leader steps down.
@@ -51,11 +52,12 @@ pub type Leases = Vec<(GroupId, Epoch)>;
 #[derive(Clone, Debug)]
 pub struct Leader {
     node: NodeId,
-    /// The longest that a holder may use.
+    /// The timing with the longest ttl that any holder may still use.
     timing: Timing,
-    /// The log index of a change to a shorter ttl, and since when all holders have applied it.
+    /// The log index of a change to a shorter ttl, and the time by which all holders had applied
+    /// it.
     adopted: Option<(u64, BootNanos)>,
-    /// The end of the log that this node was elected with.
+    /// The last index of this node's log when it was elected.
     inherited: u64,
     /// When a quorum last confirmed this leadership.
     confirmed: Option<BootNanos>,
@@ -73,7 +75,7 @@ pub struct Leader {
     /// When the loop is to wake up. A much later wake-up is a stall.
     wake: BootNanos,
     last_stall: BootNanos,
-    /// Stalls without a quiet spell between them.
+    /// The number of consecutive stalls, each within four ttls of the previous stall.
     stalls: u32,
     last_transfer: BootNanos,
     commands: VecDeque<LeaderCommand>,
@@ -106,7 +108,7 @@ impl Leader {
         }
     }
 
-    /// The log is applied up to `state`.
+    /// Records the newest applied state.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
         if !Arc::ptr_eq(&self.state, &state) {
             self.progress.handle_applied(&state, now);
@@ -116,13 +118,14 @@ impl Leader {
         }
     }
 
-    /// This node's log ends at `index`. Call this before each change of leadership: a leader decides
-    /// nothing until it has applied that much, as an earlier leader may have set a longer ttl.
+    /// Records the last index of this node's log. Call this before each change of leadership. A new
+    /// leader runs no placement until it has applied that index, because an earlier leader may have
+    /// set a longer ttl.
     pub fn handle_inherited(&mut self, index: u64) {
         self.inherited = index;
     }
 
-    /// This node leads in `term`, or does not lead.
+    /// Records that this node leads in `term`, or does not lead.
     pub fn handle_leadership(&mut self, term: Option<u64>, now: BootNanos) {
         if term == self.term {
             return;
@@ -145,13 +148,14 @@ impl Leader {
         }
     }
 
-    /// No earlier leader was acknowledged after `latest`: the answer to [`LeaderCommand::AskVoters`].
+    /// Handles the result of [`LeaderCommand::AskVoters`]: no earlier leader was acknowledged after
+    /// `latest`.
     pub fn handle_takeover_bound(&mut self, term: u64, latest: BootNanos) {
         self.grantor.handle_takeover_bound(term, latest);
         self.look.now();
     }
 
-    /// A renewal came in. `request` names it in the answer.
+    /// Handles a renewal. `request` identifies the renewal in the reply.
     pub fn handle_renew(
         &mut self,
         request: u64,
@@ -175,7 +179,7 @@ impl Leader {
             // The member may have dropped an address that another director waits for.
             self.look.now();
         }
-        // Without leases there is nothing to prove. A recent round shows that a quorum is there.
+        // A renewal without leases needs no quorum round of its own, if a recent round succeeded.
         let is_recent = |at| now.since(at) < self.timing.report_interval();
         if leases.is_empty() && self.confirmed.is_some_and(is_recent) {
             return self.answer(Some(request), Reply::Confirmed(leases));
@@ -183,25 +187,25 @@ impl Leader {
         self.grantor.handle_renew(request, from, leases, now);
     }
 
-    /// The result of [`LeaderCommand::Confirm`].
+    /// Handles the result of [`LeaderCommand::Confirm`].
     pub fn handle_confirmed(&mut self, round: u64, ok: bool, now: BootNanos) {
         self.confirmed = ok.then_some(now);
         self.grantor.handle_confirm_result(round, ok, &self.state, now);
     }
 
-    /// A holder has stopped answering for these leases.
+    /// Handles a release: the holder `from` has stopped serving these leases.
     pub fn handle_release(&mut self, request: u64, from: NodeId, leases: Leases, cause: Cause) {
         self.release(Some(request), from, leases, cause);
     }
 
-    /// A guard has ended its daemon and closed the fence.
+    /// Handles a guard's report that the daemon of `node` is dead and its fence is closed.
     pub fn handle_died(&mut self, node: NodeId, leases: Leases) {
         self.reports.forget(node);
         self.publish();
         self.release(None, node, leases, Cause::DaemonDied);
     }
 
-    /// Does what is due, and decides anew where an event has changed something.
+    /// Runs the timers that are due, and runs placement if an event has changed its inputs.
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.notice_stall(now);
         self.grantor.handle_timeout(now);
@@ -217,7 +221,7 @@ impl Leader {
         self.judge_lags(now);
         self.shorten_timing(now);
         if self.look.is_due(now) && self.state.applied < self.inherited {
-            // The next entry that is applied makes a look due again.
+            // Skip this round. Applying the next entry schedules placement again.
             self.look.made(None, now);
         } else if self.look.is_due(now) {
             let again = self.decide(now);
@@ -239,23 +243,24 @@ impl Leader {
         of_grantor.or_else(|| self.commands.pop_front())
     }
 
-    /// The loop has carried out all commands, and is about to sleep.
+    /// Computes the next wake-up. Call this after executing all commands, before sleeping.
     pub fn handle_idle(&mut self, now: BootNanos) {
         self.look.ended(now);
         let look = self.term.map(|_| self.look.due());
         let grantor = self.grantor.poll_timeout().map(|(due, _)| due);
-        // Not `now`: a step that took very long is a stall too.
+        // Use the start of this step, not `now`, so that a very slow step also counts as a stall.
         let begun = self.wake.before(self.timing.renew_interval);
         self.wake = look.into_iter().chain(grantor).fold(self.wake, Ord::min).max(begun);
     }
 
-    /// When to wake up if nothing happens before.
+    /// When the event loop must wake up if no event arrives before.
     #[must_use]
     pub fn poll_timeout(&self) -> BootNanos {
         self.wake
     }
 
-    /// Why a group is where it is. Absent where this node does not lead, or the group is gone.
+    /// Explains the placement of a group. `None` if this node does not lead, or the group does not
+    /// exist.
     #[must_use]
     pub fn explain(&self, group: GroupId, now: BootNanos, unix_ms: u64) -> Option<Explanation> {
         self.term?;
@@ -291,8 +296,8 @@ impl Leader {
         }
     }
 
-    /// Detects a late wake-up. A stalled leader has not seen the renewals that came meanwhile, and
-    /// must not take their senders for silent (etcd#15247).
+    /// Detects a late wake-up. A stalled leader has not read the renewals that arrived meanwhile,
+    /// and must not treat their senders as unreachable (etcd#15247).
     fn notice_stall(&mut self, now: BootNanos) {
         let late = now.since(self.wake);
         if late <= self.timing.slack {
@@ -312,7 +317,7 @@ impl Leader {
         }
     }
 
-    /// Whether this node has led without a stall for long enough to call a member unreachable.
+    /// Whether this node has led without a stall for long enough to declare a member unreachable.
     fn has_listened(&self, now: BootNanos) -> bool {
         let awake = now.since(self.elected.max(self.last_stall));
         now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
@@ -326,7 +331,8 @@ impl Leader {
             return;
         }
         let state = &self.state;
-        // The next leader might get the release before it has heard the director that is to take over.
+        // Wait for handovers. The next leader might get the release before it has a report from the
+        // director that should take over.
         if state.leases.values().any(|lease| lease.handover.is_some()) {
             return;
         }
@@ -341,7 +347,7 @@ impl Leader {
         }
     }
 
-    /// The members' reports have changed: publishes them and schedules a placement round.
+    /// Publishes the members' reports after a change, and schedules a placement round.
     fn publish(&mut self) {
         self.look.now();
         self.commands.push_back(LeaderCommand::Publish(Arc::new(self.reports.clone())));

@@ -1,9 +1,9 @@
-//! Holders that renew and do not follow the log.
+//! Detects holders that keep renewing but do not apply the log.
 //!
-//! Renewals touch no disk. So a director whose log is stuck would keep its leases for ever, and
-//! never learn that it should hand a lease over or drop an address. A director whose kernel is
-//! stuck would keep a lease that it can't open. After a while the leader stops confirming such a
-//! lease, which then expires as if its holder were silent.
+//! Renewals need no disk access. A director whose log is stuck would therefore keep its leases for
+//! ever, and never learn that it should hand a lease over or drop an address. A director whose
+//! kernel is stuck would keep a lease that it can't open. After a grace period the leader stops
+//! confirming such a lease, which then expires as if its holder were unreachable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,9 @@ use leasehold_raft_core::state::{Lease, State};
 pub(super) struct Patience(BTreeMap<(GroupId, Epoch), BootNanos>);
 
 impl Patience {
-    /// Notes the leases whose holder has yet to act on a grant, a handover or a retiring address.
-    /// `programmed`: the log index that each member's kernel reflects, by its last report.
+    /// Records the leases whose holder has not yet acted on a grant, a handover or a retiring
+    /// address. `programmed` has the log index that each member's kernel reflects, from its last
+    /// report.
     pub(super) fn follow(
         &mut self,
         state: &State,

@@ -1,9 +1,9 @@
-//! Whether members keep up with the log.
+//! Tracks whether members keep up with the log, from the log index in their renewals.
 //!
-//! Heartbeats and renewals are small. So a director whose link drops full-sized packets, or which is
-//! too slow for the entries, goes on reporting that it is fit and never learns of a grant in time.
-//! If it has the highest priority, each grant runs out and is made to it again, and the VIP stays
-//! silent. The log index in its renewals gives it away.
+//! Heartbeats and renewals are small packets. A director whose link drops full-sized packets, or
+//! which applies entries too slowly, therefore keeps reporting itself as eligible but never learns
+//! of a grant in time. If it has the highest priority, each grant expires and goes to it again, and
+//! the VIP stays down.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,18 +14,20 @@ use leasehold_raft_core::state::State;
 use super::PATIENCE;
 use crate::placement::Lag;
 
-/// The first and the longest probation of a director that missed a grant, in ttls.
+/// The minimum and maximum probation, in ttls. A director that missed a grant ranks below the other
+/// directors during its probation.
 const PROBATION_MIN: u32 = 8;
 const PROBATION_MAX: u32 = 512;
 
-/// Followers note their indices too, so a new leader knows at once who is behind. It does not know
-/// of its predecessor's probations.
+/// The replication progress of each member. Followers also record when they apply each index, so a
+/// new leader knows at once which members lag. Probations are not passed on to a new leader.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     ttl: Duration,
     /// The indices that this node applied within the last ttl, and when.
     recent: VecDeque<(u64, BootNanos)>,
-    /// What this node had applied a ttl ago. A grant to a member that lags more would run out.
+    /// The index that this node had applied one ttl ago. A grant to a member that is further behind
+    /// would expire before the member sees it.
     due: u64,
     members: BTreeMap<NodeId, Trail>,
 }
@@ -36,7 +38,7 @@ struct Trail {
     behind: Option<(u64, BootNanos)>,
     /// The member has missed a grant since it fell behind.
     missed: bool,
-    /// The length and the end of its last probation.
+    /// The length and the end time of the member's last probation.
     probation: (Duration, BootNanos),
 }
 
@@ -54,7 +56,7 @@ impl Progress {
         self.members.retain(|node, _| state.members.contains_key(node));
     }
 
-    /// This node slept, so the others may not have been sent the latest entries.
+    /// Restarts the timers after this node stalled: the latest entries may not have been sent yet.
     pub(super) fn handle_stall(&mut self, now: BootNanos) {
         self.recent.iter_mut().for_each(|(_, applied)| *applied = now);
     }
@@ -66,12 +68,13 @@ impl Progress {
         }
     }
 
-    /// Time in which a member was not heard does not count as time in which it made no progress.
+    /// Restarts the member's progress timer, so that time without contact does not count as being
+    /// stuck.
     pub(super) fn handle_return(&mut self, node: NodeId) {
         self.members.entry(node).or_default().behind = None;
     }
 
-    /// How well `node` keeps up, given the log index `programmed` that it last reported.
+    /// How far `node` lags, given the log index `programmed` that it last reported.
     pub(super) fn judge(
         &mut self,
         node: NodeId,
@@ -79,7 +82,7 @@ impl Progress {
         state: &State,
         now: BootNanos,
     ) -> Lag {
-        // A member reports 0 until it has applied its own start.
+        // A member reports 0 until it has applied the log entry that records its start.
         if programmed == 0 {
             return Lag::Starting;
         }

@@ -1,4 +1,4 @@
-//! Turns placement decisions and releases into log entries, many groups to an entry.
+//! Turns placement decisions and releases into log entries, with many groups in each entry.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,12 @@ use super::{Leader, LeaderCommand, Leases, PATIENCE, Reply, Settled, Situation};
 use crate::member::yields;
 use crate::placement::{self, Decision, Director, Slot};
 
-/// The most changes in one entry: some 50 kB, which delays no heartbeat on a slow link.
+/// The maximum number of changes in one entry. That is about 50 kB, which does not delay heartbeats
+/// on a slow link.
 const CHANGES_MAX: usize = 500;
 
 impl Leader {
-    /// The result of [`LeaderCommand::Propose`].
+    /// Handles the result of [`LeaderCommand::Propose`].
     pub fn handle_settled(&mut self, proposal: u64, settled: Settled) {
         let Some(proposal) = self.in_flight.settle(proposal, settled.definite) else { return };
         for subject in proposal.subjects.into_iter().filter(|_| settled.definite) {
@@ -43,7 +44,8 @@ impl Leader {
             .filter(|one| one.owner.is_some() && !one.over)
             .map(|one| one.name)
             .collect();
-        // Nobody takes an expired share over, so it is ended as soon as others serve the instance.
+        // No director takes over an expired share, so end it once other directors serve the
+        // instance.
         let is_lost = |one: &Slot<'_>| {
             one.over && one.owner.and(one.holder).is_some() && served.contains(one.name)
         };
@@ -64,8 +66,9 @@ impl Leader {
         wake
     }
 
-    /// Whether `decision` grants a just expired lease to its own holder. That is needless: the
-    /// holder's next renewal reopens it. New epochs would make a slow director start over for ever.
+    /// Whether `decision` grants a recently expired lease to its current holder. Such a grant is
+    /// unnecessary, because the holder's next renewal reopens the lease. Each new epoch would also
+    /// make a slow director start over.
     fn can_be_renewed(&self, decision: &Decision, now: BootNanos) -> bool {
         let Decision::Grant { group, to, .. } = *decision else { return false };
         let Some(lease) = self.state.leases.get(&group) else { return false };
@@ -75,7 +78,7 @@ impl Leader {
             && self.grantor.over_at(group, lease.epoch).is_some_and(|over| now.since(over) < limit)
     }
 
-    /// Proposes to end the leases that a holder, or its guard, has stopped answering for.
+    /// Proposes to end the leases that a holder, or its guard, has released.
     pub(super) fn release(
         &mut self,
         request: Option<u64>,
@@ -106,7 +109,7 @@ impl Leader {
             if in_force.is_none() && !retiring.contains(&(group, epoch, from)) {
                 return None;
             }
-            // After a handover, record the handover's cause: the holder only obeyed.
+            // For a requested handover, record the cause of the handover instead of the holder's.
             let asked = in_force.filter(|one| one.handover.is_some());
             let cause = asked.map_or(cause, |one| one.cause);
             let next = in_force.and_then(|_| next.get(&group).copied());
@@ -120,7 +123,7 @@ impl Leader {
         self.propose(&changes, request);
     }
 
-    /// Frees retiring addresses whose old holder has applied the change, or whose lease is over.
+    /// Frees retiring addresses whose old holder has applied the change, or whose lease has ended.
     fn retire(&mut self, state: &State, now: BootNanos) {
         if state.retiring.is_empty() || self.in_flight.is_under_way(Subject::Retires) {
             return;
@@ -128,8 +131,9 @@ impl Leader {
         let programmed = self.reports.programmed();
         let done: BTreeSet<Retiring> =
             self.grantor.retired(state, &programmed, now).into_iter().collect();
-        // An expired lease can be confirmed again while its epoch is in force, and its holder may
-        // not know that it lost an address. So the epoch must end before the address is free.
+        // An expired lease can be confirmed again while its epoch is current, and its holder may
+        // not know that it lost an address. The epoch must therefore end before the address is
+        // free.
         let mut over = BTreeSet::new();
         for one in state.retiring.iter().filter(|one| !done.contains(one)) {
             let (group, epoch) = (one.group, one.epoch);
@@ -144,8 +148,8 @@ impl Leader {
         }
     }
 
-    /// Proposes these changes in as few entries as all members can read. `request` is answered when
-    /// the last is settled.
+    /// Proposes these changes, batched if all members can read batches. `request` gets its reply
+    /// when the outcome of the last entry is known.
     pub(super) fn propose(&mut self, changes: &[Change], request: Option<u64>) {
         let Some(term) = self.term else { return };
         for change in changes {
@@ -164,7 +168,8 @@ impl Leader {
     }
 }
 
-/// The change names the epoch that was judged, so it does nothing if another entry ends that first.
+/// Builds the change for a decision. The change carries the current epoch, so it has no effect if
+/// another entry ends that epoch first.
 fn change(state: &State, decision: Decision) -> Option<Change> {
     let epoch = state.leases.get(&decision.group())?.epoch;
     Some(match decision {
@@ -184,9 +189,11 @@ fn expired((group, epoch): (GroupId, Epoch)) -> Change {
     Change { subject: Subject::Ends(group), command }
 }
 
-/// Whether the lease has expired, and a director is barred because it failed to serve it before.
-/// That director backs off for as long as the log names a holder, so the log must stop naming one.
-/// An instance that yields keeps its holder: without one, its VIPs would leave the fence.
+/// Whether the lease has expired while some director reports that it failed to serve the group.
+///
+/// That director backs off as long as the log names a holder, so the leader must commit a release.
+/// Instances with `foreign_master = yield` are excluded: without a holder, their VIPs would be
+/// removed from the fence.
 fn is_orphaned(slot: &Slot<'_>, directors: &[Director<'_>]) -> bool {
     let heard = || directors.iter().filter_map(|one| one.report);
     slot.over

@@ -11,7 +11,7 @@ use crate::placement::Lag;
 #[derive(Clone, Debug)]
 pub struct Report {
     pub eligibility: Eligibility,
-    /// The state's index that the member's fence and addresses reflect.
+    /// The log index that the member's fence and addresses reflect.
     pub(super) programmed: u64,
     heard: BootNanos,
     pub(super) contact: Contact,
@@ -36,7 +36,8 @@ impl Reports {
             known.is_none_or(|one| one.eligibility != eligibility || one.contact != contact);
         // Renewals may arrive out of order: keep the highest index. Only a restart resets it to 0.
         let earlier = known.filter(|_| !is_news && programmed > 0).map_or(0, |one| one.programmed);
-        // A returning member often renews before it answers heartbeats: not worth a warning.
+        // A returning member often renews before it responds to heartbeats. Set its lag here, so
+        // that no warning is logged.
         let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
         let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |one| one.lag));
         self.0.insert(node, Report { eligibility, programmed, heard: now, contact, lag });
@@ -47,7 +48,8 @@ impl Reports {
         self.0.iter_mut()
     }
 
-    /// Whether `node` keeps up, and can talk both ways with every member that this leader hears.
+    /// Whether `node` is a suitable leader: a voter that keeps up with the log, and has two-way
+    /// contact with every member that reports to this leader.
     pub(super) fn can_lead(&self, node: NodeId) -> bool {
         let Some(own) = self.0.get(&node) else { return false };
         let is_cut = |(peer, report): (&NodeId, &Report)| {
@@ -65,14 +67,14 @@ impl Reports {
         self.0.remove(&node);
     }
 
-    /// Drops the reports of members that were silent for `limit`. True if there were any.
+    /// Drops reports that are older than `limit`. Returns whether any were dropped.
     pub(super) fn expire(&mut self, limit: Duration, now: BootNanos) -> bool {
         let before = self.0.len();
         self.0.retain(|_, report| now.since(report.heard) <= limit);
         self.0.len() != before
     }
 
-    /// The leader stalled: that time must not count as silence of the members.
+    /// Resets the age of all reports, so that a stall of the leader does not expire them.
     pub(super) fn handle_stall(&mut self, now: BootNanos) {
         for report in self.0.values_mut() {
             report.heard = now;

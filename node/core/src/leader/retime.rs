@@ -1,4 +1,4 @@
-//! Follows the cluster's timing, and ends the wait after a change to a shorter ttl.
+//! Applies changes of the cluster's timing, and completes a change to a shorter ttl.
 
 use leasehold_model::BootNanos;
 use leasehold_raft_core::state::{Command, Lease, Retimed};
@@ -13,7 +13,8 @@ impl Leader {
         self.progress.handle_ttl(self.timing.ttl);
     }
 
-    /// Proposes [`Command::Shortened`] once no holder can answer by the longer ttl any more.
+    /// Proposes [`Command::Shortened`] once every lease that was renewed with the longer ttl has
+    /// run out.
     pub(super) fn shorten_timing(&mut self, now: BootNanos) {
         let Some(Retimed { index, longer: Some(longer), .. }) = self.state.retimed else { return };
         let has_applied = |node| self.reports.get(node).is_some_and(|one| one.programmed >= index);

@@ -1,4 +1,4 @@
-//! The facts that placement decides by, gathered from the log and from what members report.
+//! Builds the input of placement from the replicated state and the members' reports.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub struct Situation<'a> {
 }
 
 impl<'a> Situation<'a> {
-    /// `is_over` says whether a held lease has certainly expired.
+    /// `is_over` returns whether a held lease has certainly expired.
     pub fn new(
         state: &'a State,
         reports: &'a Reports,
@@ -30,7 +30,7 @@ impl<'a> Situation<'a> {
         Self { state, reports, over, unix_ms: 0 }
     }
 
-    /// Sets the wall clock time, by which `explain` says how long ago a lease changed hands.
+    /// Sets the wall clock time, which `explain` needs to show how long ago a lease changed holder.
     pub(super) fn dated(self, unix_ms: u64) -> Self {
         Self { unix_ms, ..self }
     }

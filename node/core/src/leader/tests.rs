@@ -1,4 +1,4 @@
-//! What the leader does about directors that renew and can't serve.
+//! Tests of how the leader handles directors that keep renewing but can't serve.
 
 mod shares;
 mod site;
@@ -23,7 +23,7 @@ impl Site {
         self.directors.iter().find(|(_, one)| !one.confirmed.is_empty()).map(|(node, _)| *node)
     }
 
-    /// Runs on, and counts the ticks in which nobody was confirmed.
+    /// Runs `ticks` ticks, and counts the ticks in which no director had a confirmed lease.
     fn silence_in(&mut self, ticks: u32) -> u32 {
         let tick = |_| {
             self.run(1);
@@ -69,7 +69,7 @@ fn a_slow_director_serves_where_no_other_can() {
     site.commit(Command::Drain { node: DS3, drained: true });
     site.run(TTL);
     site.director(DS2).delay = TICK * TTL * 2;
-    // It never catches up.
+    // With constant writes, ds2 never catches up.
     let amid_writes = |site: &mut Site| -> u32 {
         let write = |_| {
             site.commit(Command::Unpin { group: GROUP });
@@ -137,7 +137,7 @@ fn a_leader_that_slept_takes_no_lease_away() {
     let mut site = Site::new(1);
     let before = site.state.leases.clone();
     site.now = site.now.after(TICK * TTL * 5);
-    // The others are heard first.
+    // The renewals of the other directors arrive before the holder's.
     let holder = site.directors.remove(&DS1).unwrap();
     site.run(2);
     site.directors.insert(DS1, holder);

@@ -12,7 +12,7 @@ use super::OpenLeases;
 /// The addresses, interfaces, routes and services that this node's kernel should have.
 #[derive(Clone, Debug, Default)]
 pub struct Desired {
-    /// Rises with each change. The kernel thread reports the last serial that it has carried out.
+    /// Increases with each change. The kernel thread reports the last serial that it has applied.
     pub serial: u64,
     /// The addresses of the leases that are open.
     pub bindings: Vec<Binding>,
@@ -20,13 +20,14 @@ pub struct Desired {
     pub macvlans: Vec<Macvlan>,
     /// The routes and rules of the open leases.
     pub routing: BTreeMap<GroupId, Routing>,
-    /// Every VIP that this node manages: it is unbound unless `bindings` has it.
+    /// Every VIP that this node manages. A VIP that is not in `bindings` must be unbound.
     pub owned: Arc<BTreeSet<Zoned>>,
     /// The groups whose leases are open, with their epochs.
     pub open: BTreeMap<GroupId, Epoch>,
     /// The replicated state, [as this node sees it](State::seen_by). It defines the virtual servers.
     pub state: Arc<State>,
-    /// The last serial that unbinds a lingering VIP. The kernel thread must not skip its pass.
+    /// The last serial that unbinds a VIP that left the configuration. The kernel thread must not
+    /// skip the reconcile pass for this serial.
     pub awaited: u64,
 }
 
@@ -36,8 +37,9 @@ pub struct Desired {
 pub(super) struct Lingering(BTreeMap<Zoned, u64>);
 
 impl Lingering {
-    /// Adds the `fenced` VIPs that the configuration (`wanted`) lacks, to be unbound by the serial
-    /// `next`. Drops VIPs that are wanted again, or were unbound by a serial up to `done`.
+    /// Adds the `fenced` VIPs that are missing from the configuration (`wanted`); the serial `next`
+    /// will unbind them. Drops VIPs that are configured again, or were unbound by a serial up to
+    /// `done`.
     pub(super) fn follow<'a, Of>(
         &mut self,
         fenced: impl Iterator<Item = &'a Zoned>,
@@ -86,7 +88,7 @@ impl Desired {
         wishes
     }
 
-    /// Whether both have the same addresses, interfaces and routes, for the same leases.
+    /// Whether `other` has the same addresses, interfaces and routes, for the same leases.
     pub fn binds_as(&self, other: &Desired) -> bool {
         self.bindings == other.bindings
             && (&self.macvlans, &self.routing) == (&other.macvlans, &other.routing)
@@ -106,13 +108,13 @@ pub fn is_left_to_others(instance: &Instance, lease: &Lease) -> bool {
     yields(instance) && lease.holder.is_none()
 }
 
-/// Whether the instance gives way to a router from outside the cluster.
+/// Whether the instance yields to a VRRP master outside the cluster (`foreign_master = yield`).
 pub fn yields(instance: &Instance) -> bool {
     instance.adverts.foreign_master == ForeignMaster::Yield
 }
 
 /// Where the director `name` may bind an instance's VIPs. With a virtual MAC address there are two
-/// places: the macvlan, and its parent interface for a trial bind.
+/// places: the macvlan, and its parent interface for a bind probe.
 pub fn places<'a>(instance: &'a Instance, name: &str) -> impl Iterator<Item = (&'a Vip, Zoned)> {
     let macvlan = Macvlan::of(instance, name);
     instance.vips().flat_map(move |vip| {
@@ -162,7 +164,7 @@ mod tests {
             lingering.0.get(&vip).copied()
         };
         assert_eq!(follow(8, 7), Some(8));
-        // Other changes come and go meanwhile.
+        // Later changes raise the serial, but the VIP keeps its original serial.
         assert_eq!(follow(10, 7), Some(8));
         assert_eq!(follow(10, 8), None);
     }

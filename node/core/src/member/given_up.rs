@@ -9,7 +9,8 @@ use leasehold_model::{Epoch, GroupId};
 pub(super) struct GivenUp(BTreeMap<(GroupId, Epoch), u64>);
 
 impl GivenUp {
-    /// A repeated release keeps its first serial: nothing of its epoch is bound again.
+    /// Queues a release. A repeated release keeps its first serial, because no address is bound
+    /// again in that epoch.
     pub(super) fn add(&mut self, group: GroupId, epoch: Epoch, serial: u64) {
         self.0.entry((group, epoch)).or_insert(serial);
     }
@@ -34,7 +35,7 @@ mod tests {
         assert_eq!(given_up.take(2), []);
         assert_eq!(given_up.take(3), [(group, epoch)]);
         assert_eq!(given_up.take(5), []);
-        // What the log has not heard by then is said again.
+        // A release that is still not committed is queued and sent again.
         given_up.add(group, epoch, 5);
         assert_eq!(given_up.take(6), [(group, epoch), (group, Epoch(9))]);
     }

@@ -1,4 +1,5 @@
-//! With connection sync, a release waits until the other directors were sent the connections.
+//! With connection sync, delays a release until the connections have been sent to the other
+//! directors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,19 +9,21 @@ use leasehold_raft_core::state::State;
 
 use crate::leader::Leases;
 
-/// The groups whose connections are to be sent. No packet of theirs passes any more.
+/// A request to send the connections of these groups. The groups' fences are already closed.
 #[derive(Clone, Debug, Default)]
 pub struct Handover {
-    /// Rises with each request.
+    /// Increases with each request.
     pub serial: u64,
-    /// Those of earlier requests are listed again while they wait: only the latest request is read.
+    /// Includes the groups of earlier requests that still wait, because only the latest request is
+    /// read.
     groups: BTreeMap<GroupId, Waiting>,
     pub state: Arc<State>,
 }
 
 impl Handover {
-    /// The groups that are left after the request `done`, each with the time at which it is released
-    /// anyway. The others may have a new holder, whose entries must not be overwritten.
+    /// The groups that still need to be sent after the request `done`, each with the deadline for
+    /// its release. The remaining groups may have a new holder, whose connection entries must not
+    /// be overwritten.
     #[must_use]
     pub fn left(&self, done: u64, now: BootNanos) -> BTreeMap<GroupId, BootNanos> {
         let left = self.groups.iter().filter(|(_, one)| !one.is_over(done, now));
@@ -31,7 +34,7 @@ impl Handover {
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     serial: u64,
-    /// The last request that was carried out.
+    /// The serial of the last completed request.
     done: u64,
     waiting: BTreeMap<(GroupId, Epoch), Waiting>,
 }
@@ -39,7 +42,8 @@ pub(super) struct Handovers {
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     until: BootNanos,
-    /// The first request that had it. `None` while its addresses may still answer.
+    /// The first request that included this lease. `None` while the lease's addresses may still
+    /// serve traffic.
     asked: Option<u64>,
 }
 
@@ -50,13 +54,14 @@ impl Waiting {
 }
 
 impl Handovers {
-    /// The release of this lease is to wait for its connections, but not beyond `until`.
+    /// Delays the release of this lease until its connections are sent, but not beyond `until`.
     pub(super) fn expect(&mut self, lease: (GroupId, Epoch), until: BootNanos) {
         self.waiting.insert(lease, Waiting { until, asked: None });
     }
 
-    /// Takes the leases that have to wait out of `silent`, whose addresses no longer answer.
-    /// Returns a request if any of them is new.
+    /// Removes the leases that must wait for their connections from `closed`, the leases whose
+    /// addresses have stopped serving. Returns a request if any removed lease was not requested
+    /// before.
     pub(super) fn hold_back(
         &mut self,
         silent: &mut Leases,
@@ -80,8 +85,8 @@ impl Handovers {
         self.done = serial;
     }
 
-    /// Ends the wait of the leases that were sent, or are out of time. Returns those that were held
-    /// back.
+    /// Ends the wait of the leases whose connections were sent or whose deadline has passed.
+    /// Returns the leases whose release was being delayed.
     pub(super) fn finish(&mut self, now: BootNanos) -> Leases {
         let over = self.waiting.extract_if(.., |_, one| one.is_over(self.done, now));
         over.filter(|(_, one)| one.asked.is_some()).map(|(lease, _)| lease).collect()

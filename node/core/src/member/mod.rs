@@ -1,9 +1,10 @@
-//! A member's decisions: which addresses are behind its fence, what is open, and what is bound.
+//! A member's state machine: decides which addresses are fenced, which leases are open, and which
+//! addresses are bound.
 //!
-//! Call the `handle_*` methods as events come. Then carry out every [`MemberCommand`] of
+//! Call the `handle_*` methods as events arrive. Then execute every [`MemberCommand`] of
 //! [`poll_command`](Member::poll_command) **in order, each finished before the next begins**, and
-//! sleep until [`poll_timeout`](Member::poll_timeout). The order is what keeps an address behind the
-//! fence before it is bound, and a fence closed before its release is sent.
+//! sleep until [`poll_timeout`](Member::poll_timeout). The order ensures that an address is fenced
+//! before it is bound, and that a fence is closed before its release is sent.
 
 mod desired;
 mod given_up;
@@ -27,18 +28,18 @@ use handover::Handovers;
 pub use desired::{Desired, bindings, instances_of, is_left_to_others, places, yields};
 pub use handover::Handover;
 
-/// The slot that never opens: for addresses that this node must not answer for yet.
+/// A fence slot that never opens, for addresses that this node must not serve yet.
 pub const CLOSED: GroupId = GroupId(0);
 
-/// In a burst of writes, threads that follow the configuration wake at most once in this time.
+/// During a burst of configuration changes, other threads are woken at most once in this time.
 pub const REST: Duration = Duration::from_millis(10);
 
-/// Packets for a VIP that was given up still come here until the next holder has announced it. For
-/// this time the fence drops them, and clients repeat them. If this machine routed them instead, ICMP
-/// errors or the untranslated replies of NAT could end their connections.
+/// How long the fence keeps dropping packets for a released VIP. Such packets arrive until the next
+/// holder has announced the VIP, and clients retransmit the dropped ones. If this machine routed
+/// them instead, ICMP errors or untranslated NAT replies could end the clients' connections.
 pub const ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
 
-/// The longest wait of a release for its connections, if half a ttl is longer.
+/// A release waits for its connections to be sent for at most this time, and at most half a ttl.
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
 /// Addresses behind the fence, each with the group whose deadline opens it.
@@ -52,14 +53,15 @@ pub struct OpenLease {
     pub until: BootNanos,
 }
 
-/// What stops this node's answers when a lease ends.
+/// The mechanism that stops this node from serving a VIP when its lease ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fencing {
     /// The BPF program's deadlines.
     Program,
-    /// The addresses' own lifetimes. A bound address answers, so it is unbound before its release.
+    /// The addresses' lifetimes. A bound address serves traffic, so it must be unbound before the
+    /// release.
     Lifetime,
-    /// A witness answers for nothing.
+    /// No mechanism is needed, because a witness serves no VIP.
     Nothing,
 }
 
@@ -69,29 +71,29 @@ pub struct Settings {
     /// This director's name in the configuration.
     pub name: String,
     pub incarnation: u64,
-    /// Until the log changes it.
+    /// The initial timing, used until the log sets another.
     pub timing: Timing,
     pub fencing: Fencing,
 }
 
-/// What the loop is to do.
+/// An action that the event loop must perform for the member.
 #[derive(Clone, Debug)]
 pub enum MemberCommand {
     Kernel(KernelCommand),
-    /// Ask the leader to confirm these leases; give `sent` back with its answer.
+    /// Ask the leader to confirm these leases. Pass `sent` back with the leader's reply.
     Renew {
         sent: BootNanos,
         leases: Leases,
         programmed: u64,
     },
-    /// Tell the leader that this node has stopped answering for these leases.
+    /// Notify the leader that this node has stopped serving these leases.
     Release {
         leases: Leases,
         cause: Cause,
     },
 }
 
-/// What is to change on this machine.
+/// A change to make on this machine.
 #[derive(Clone, Debug)]
 pub enum KernelCommand {
     /// Put these addresses, and no others, behind the fence.
@@ -105,7 +107,7 @@ pub enum KernelCommand {
         group: GroupId,
         why: Closed,
     },
-    /// Show the open leases to the other threads.
+    /// Publish the open leases to the other threads.
     Show(OpenLeases),
     /// Begin to bind and unbind; report the serial with [`Member::handle_programmed`] when done.
     Bind(Desired),
@@ -124,16 +126,16 @@ pub struct Member {
     /// The VIPs of `fenced` that left the configuration.
     lingering: Lingering,
     open: OpenLeases,
-    /// Why a surrendered group is given up.
+    /// The reason for giving up each surrendered lease.
     causes: BTreeMap<(GroupId, Epoch), Cause>,
     given_up: GivenUp,
     handovers: Handovers,
-    /// The last desired state that was sent out, and when.
+    /// The last desired state that was published, and when.
     desired: Desired,
     desired_at: BootNanos,
-    /// When to pass on a change of virtual servers that waits for [`REST`].
+    /// When to publish a change of virtual servers that is delayed by [`UPDATE_INTERVAL`].
     postponed: Option<BootNanos>,
-    /// The last serial that the kernel has carried out.
+    /// The last serial that the kernel thread has applied.
     done: u64,
     /// For each serial that is not in effect yet, the log index that it reflects.
     followed: BTreeMap<u64, u64>,
@@ -143,7 +145,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// `adopted`: the VIPs that an earlier start left behind the fence. They may still be bound.
+    /// `adopted` has the VIPs that an earlier run of the daemon left in the fence. They may still
+    /// be bound.
     #[must_use]
     pub fn new(settings: Settings, adopted: Fenced, now: BootNanos) -> Self {
         Self {
@@ -167,10 +170,11 @@ impl Member {
         }
     }
 
-    /// The log went on: leases came or went, addresses moved.
+    /// Handles a newly applied state, in which leases and addresses may have changed.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
         let (was_started, state) = (self.is_started(), state.seen_by(self.settings.node));
-        // Most entries move a lease, which changes the fence only for an instance that yields.
+        // Most entries only move a lease. That changes the fenced addresses only if an instance has
+        // `foreign_master = yield`.
         let same_addresses = Arc::ptr_eq(&self.state.config, &state.config)
             && self.state.shares == state.shares
             && self.state.retiring == state.retiring
@@ -181,7 +185,7 @@ impl Member {
         if !same_addresses || self.is_started() != was_started {
             self.fence_addresses();
         }
-        // Until the log knows of this start, leases recorded for this node are an earlier start's.
+        // Until this daemon's start is in the log, this node's leases belong to an earlier run.
         let held = if self.is_started() { self.state.held_by(self.settings.node) } else { vec![] };
         let leases: Leases = held.iter().map(|one| (one.group, one.epoch)).collect();
         self.holder.handle_applied(&leases, now);
@@ -195,21 +199,22 @@ impl Member {
         self.advance(true, now);
     }
 
-    /// The kernel has carried out the [`Desired`] of this serial.
+    /// Records that the kernel thread has applied the [`Desired`] with this serial.
     pub fn handle_programmed(&mut self, serial: u64, now: BootNanos) {
         self.done = serial;
-        // An address that leaves the fence is not ours to unbind any more.
+        // Once an address is removed from the fence, this node must not unbind it any more.
         let changed = self.lingering.vips().next().is_some() && self.fence_addresses();
         self.advance(changed, now);
     }
 
-    /// The connections of the [`Handover`] of this serial were sent, or could not be.
+    /// Records that the [`Handover`] with this serial is finished, whether or not it succeeded.
     pub fn handle_handed_over(&mut self, serial: u64, now: BootNanos) {
         self.handovers.handle_done(serial);
         self.advance(false, now);
     }
 
-    /// The leases that the leader confirmed of the renewal sent at `sent`, if it answered.
+    /// Handles the reply to the renewal sent at `sent`. `good` has the confirmed leases, or is
+    /// `None` if the renewal failed.
     pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
         match good {
             Some(good) => self.holder.handle_confirmed(sent, &good, now),
@@ -218,13 +223,14 @@ impl Member {
         self.advance(false, now);
     }
 
-    /// There is another leader, or this node has something new to report: it renews at once.
+    /// Renews at once. Call this when the leader has changed, or this node has something new to
+    /// report.
     pub fn handle_news(&mut self, now: BootNanos) {
         self.holder.handle_leader_changed(now);
         self.advance(false, now);
     }
 
-    /// This node is to give these groups up.
+    /// Gives up the leases of these groups.
     pub fn handle_surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
         for (group, cause) in groups {
             let lease = self.state.leases.get(group);
@@ -234,16 +240,16 @@ impl Member {
         self.advance(false, now);
     }
 
-    /// The daemon ends. Returns the serial by which every address is unbound.
+    /// Gives up all leases because the daemon stops. Returns the serial that unbinds every address.
     pub fn handle_stop(&mut self, now: BootNanos) -> u64 {
         let all: Vec<_> = self.open.keys().map(|group| (*group, Cause::Stopped)).collect();
         self.handle_surrender(&all, now);
-        // Nobody is left to wait for connections.
+        // The daemon is stopping, so the releases can't wait for connections to be sent.
         self.handle_handed_over(u64::MAX, now);
         self.desired.serial
     }
 
-    /// The machine was suspended: everything closes until it is confirmed again.
+    /// Handles a suspend of the machine: closes every lease until the leader confirms it again.
     pub fn handle_clock_jump(&mut self, now: BootNanos) {
         self.holder.handle_clock_jump(now);
         self.advance(false, now);
@@ -281,7 +287,7 @@ impl Member {
         &self.owned
     }
 
-    /// False on a witness.
+    /// Whether this node binds addresses. False on a witness.
     #[must_use]
     pub fn binds(&self) -> bool {
         self.settings.fencing != Fencing::Nothing
@@ -292,9 +298,9 @@ impl Member {
         own.is_some_and(|own| own.incarnation == self.settings.incarnation)
     }
 
-    /// Puts every configured address behind its group's deadline, and addresses that another
-    /// director may still answer for behind [`CLOSED`]. An address that left the configuration
-    /// stays fenced until the kernel has unbound it. True if the fence changed.
+    /// Assigns every configured address to its group's fence slot, or to [`CLOSED`] if another
+    /// director may still serve it. An address that left the configuration stays fenced until it is
+    /// unbound. Returns whether the fence changed.
     fn fence_addresses(&mut self) -> bool {
         if !self.binds() {
             return false;
@@ -312,8 +318,9 @@ impl Member {
                 );
             }
         }
-        // Until the log has this start, the configuration may be an old one that lacks VIPs. They
-        // stay fenced even when unbound: NAT entries and IPv6 sockets may still send from them.
+        // Until this daemon's start is in the log, the configuration may be outdated and lack VIPs.
+        // Keep such VIPs fenced even when unbound: NAT entries and IPv6 sockets may still send from
+        // them.
         let done = if self.is_started() { self.done } else { 0 };
         self.lingering.follow(self.fenced.keys(), &vips, self.desired.serial + 1, done);
         vips.extend(self.lingering.vips().map(|vip| (*vip, CLOSED)));
@@ -326,8 +333,8 @@ impl Member {
         differs
     }
 
-    /// Turns what the holder wants into commands: the fence first, then addresses, then messages.
-    /// `rebind`: the addresses may have changed though no lease opens or closes.
+    /// Turns the [`Holder`]'s output into commands: first the fence, then addresses, then messages.
+    /// Set `rebind` if the addresses may have changed even though no lease opens or closes.
     fn advance(&mut self, mut rebind: bool, now: BootNanos) {
         let (mut renewals, mut released) = (Vec::new(), Vec::new());
         let queued = self.commands.len();
@@ -352,7 +359,8 @@ impl Member {
                 HolderCommand::Release { group, epoch } => released.push((group, epoch)),
             }
         }
-        // Before `Bind`: the thread that binds takes the addresses' lifetimes from the deadlines.
+        // Publish the deadlines before `Bind`: the kernel thread derives address lifetimes from
+        // them.
         if self.commands.len() > queued {
             self.kernel(KernelCommand::Show(self.open.clone()));
         }
@@ -368,9 +376,9 @@ impl Member {
         self.commands.extend(renewals.into_iter().map(renew));
     }
 
-    /// The VIP is silent while its connections are sent, so the time for that is short, and ends
-    /// before the lease would have. A share has no successor, and a yielded lease has one that
-    /// serves already.
+    /// Delays the release until the connections are sent. The VIP is down meanwhile, so the wait is
+    /// short and ends by the lease's deadline. There is no wait for a share, which has no
+    /// successor, or for a yielded lease, whose successor already serves.
     fn expect_handover(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
         if self.state.config.global.lvs_sync_daemon.is_some()
             && self.state.owner(group).is_none()
@@ -381,8 +389,8 @@ impl Member {
         }
     }
 
-    /// Sends out a new desired state: at once if addresses changed, and at most once per [`REST`]
-    /// if only virtual servers did.
+    /// Publishes a new desired state: at once if addresses changed, and at most once per
+    /// [`UPDATE_INTERVAL`] if only virtual servers changed.
     fn bind(&mut self, now: BootNanos) {
         let director = (self.settings.node, self.settings.name.as_str());
         let next = Desired::of(&self.state, director, &self.open, &self.owned, &self.lingering);
@@ -399,7 +407,7 @@ impl Member {
         self.followed.insert(self.desired.serial, self.state.applied);
     }
 
-    /// Advances `reflected`, and releases the leases that this node has stopped answering for.
+    /// Advances `reflected`, and releases the leases that this node has stopped serving.
     fn follow_kernel(&mut self, now: BootNanos) {
         let in_effect = match self.settings.fencing {
             Fencing::Program | Fencing::Nothing => u64::MAX,
@@ -425,9 +433,10 @@ impl Member {
         }
     }
 
-    /// This node's own reason, or else that of the handover that it obeys: a follower can apply the
-    /// handover before the leader does. Only an own yield is passed on as such, since the leader
-    /// names no successor for it.
+    /// The cause to send with a release: this node's own reason, or else the cause of the requested
+    /// handover. The leader needs the latter because a follower can apply the handover before it
+    /// does. `Yielded` is sent only as this node's own reason, because the leader picks no
+    /// successor for that cause.
     fn cause_of_release(&self, (group, epoch): (GroupId, Epoch)) -> Cause {
         let asked = self.state.leases.get(&group).filter(|lease| {
             lease.epoch == epoch && lease.handover.is_some() && lease.cause != Cause::Yielded

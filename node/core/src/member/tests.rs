@@ -1,4 +1,4 @@
-//! The order of a member's commands.
+//! Tests of the order of a member's commands.
 
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::Profile;
@@ -16,7 +16,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// It was granted one VIP, and has opened it.
+    /// A member that was granted one VIP and has opened the lease.
     fn holding(fencing: Fencing) -> Self {
         let (name, timing) = ("ds1".to_owned(), Timing::profile(Profile::Relaxed));
         let settings = Settings { node: NODE, name: name.clone(), incarnation: 1, timing, fencing };
@@ -51,7 +51,7 @@ impl Bench {
         self.configure_with(vip, "")
     }
 
-    /// As [`holding`](Self::holding), with connection sync.
+    /// Like [`holding`](Self::holding), with connection sync.
     fn syncing(fencing: Fencing) -> Self {
         let mut bench = Self::holding(fencing);
         bench.configure_with("192.0.2.1", "[global]\nlvs_sync_daemon = { interface = \"eth0\" }");
@@ -99,7 +99,8 @@ impl Bench {
         self.commands()
     }
 
-    /// With the number of addresses after a colon, and the reported index after an @.
+    /// The pending commands as text. The number of addresses follows a colon, and the reported log
+    /// index follows an @.
     fn commands(&mut self) -> String {
         let word = |command| match command {
             MemberCommand::Kernel(KernelCommand::Fence(vips)) => format!("fence:{}", vips.len()),
@@ -172,7 +173,7 @@ fn no_connections_are_sent_to_a_router_that_serves_already() {
     assert_eq!(bench.commands(), "close show bind:0 release");
 }
 
-/// Another director may hold it by now, and knows the connections better.
+/// Another director may already hold the lease, and has newer connection entries.
 #[test]
 fn the_connections_of_an_expired_lease_are_not_sent() {
     let mut bench = Bench::syncing(Fencing::Program);
@@ -200,7 +201,7 @@ fn a_release_names_the_cause_of_the_handover_that_it_obeys() {
     assert!(commands.any(is_drained));
 }
 
-/// The leader names no successor for a lease that was yielded.
+/// A stale `Yielded` would do harm: the leader picks no successor for a yielded lease.
 #[test]
 fn the_cause_of_a_release_does_not_outlive_its_epoch() {
     let mut bench = Bench::holding(Fencing::Program);

@@ -14,7 +14,7 @@ use crate::placement::{Bar, Director, Lag, Slot, standing};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     pub units: Vec<UnitFacts>,
-    /// The daemon was told to stop.
+    /// The daemon is stopping.
     pub stopping: bool,
 }
 
@@ -56,7 +56,7 @@ impl UnitFacts {
         members.chain(self.group.iter().map(|one| (Kind::Group, one.name.as_str())))
     }
 
-    /// The members, and then the group.
+    /// The key and facts of each instance, followed by those of the sync group.
     pub(super) fn described(&self) -> Vec<((Kind, String), MemberFacts)> {
         let described = self.members.iter().chain(&self.group).cloned();
         let keys = self.keys().map(|(kind, name)| (kind, name.to_owned()));

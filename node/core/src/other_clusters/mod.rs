@@ -1,14 +1,14 @@
 //! Keeps a director from taking a VIP that another Leasehold cluster serves on the same link.
 //!
-//! Leases exclude only the directors of one cluster. So a VIP must be *cleared* before this director
-//! first binds it. Every director greets on its VIPs' links once a round. On a link where no other
-//! cluster greets, every VIP is cleared at once. Elsewhere the VIP is probed, and is in use if the
-//! answer comes from a machine that greets for another cluster. Any other answer, such as an ARP
-//! proxy's or a real server's, holds nothing back.
+//! Leases exclude only the directors of one cluster, so a VIP must be *cleared* before this
+//! director first binds it. Every director sends a hello on its VIPs' links once per round. On a
+//! link without hellos from another cluster, every VIP is cleared at once. On other links the VIP
+//! is probed. It is in use if the reply comes from a machine that sends hellos for another cluster.
+//! Any other reply, such as an ARP proxy's or a real server's, does not block the VIP.
 //!
 //! A cleared VIP that this cluster holds is not checked again, so later failovers do not wait. The
-//! exception is a VIP that was once seen in use: the other cluster may only have been out of reach,
-//! and gets the VIP back if it answers again.
+//! exception is a VIP that was once seen in use: the other cluster may only have been unreachable,
+//! and gets the VIP back if it replies again.
 
 #[cfg(test)]
 mod tests;
@@ -24,16 +24,19 @@ use leasehold_model::{Config, OtherClusters, Revision};
 use crate::hello::ROUNDS;
 use crate::member::yields;
 
-/// Rounds after the one in which a link was first seen up. They span two greetings of each director.
+/// The number of rounds to listen after a link comes up: enough for two hellos from each director.
 const LISTENING_ROUNDS: u32 = 2;
 
-/// Unanswered probes that clear a VIP. They outlast a failover of a cluster with default timing.
+/// A VIP is cleared after this many unanswered probes. They take longer than a failover in a
+/// cluster with default timing.
 const FIRST_PROBES: u32 = 3;
 
-/// The same for a VIP that was in use, while its cluster still greets: it may only be failing over.
+/// The number of unanswered probes that clear a VIP which was in use. It is higher because the
+/// other cluster still sends hellos, and may only be failing over.
 const LATER_PROBES: u32 = 25;
 
-/// More answers at once might not fit into the socket's buffer, and a lost one counts as silence.
+/// The maximum number of probes per round. More replies might overflow the socket's buffer, and a
+/// dropped reply would make a VIP look free.
 const PROBES_A_ROUND: usize = 128;
 
 /// A VIP, and the name of the interface on whose link it is served.
@@ -42,7 +45,7 @@ pub type LinkedVip = (String, IpAddr);
 /// What was received on a link in one round.
 #[derive(Clone, Debug, Default)]
 pub struct Heard {
-    /// The senders of greetings, and whether each is of this cluster.
+    /// The senders of hellos, and whether each belongs to this cluster.
     pub greeters: BTreeMap<Mac, bool>,
     pub answers: BTreeMap<IpAddr, BTreeSet<Mac>>,
 }
@@ -50,11 +53,11 @@ pub struct Heard {
 /// The VIPs that this director may bind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clearance {
-    /// The interfaces on which no other cluster greets.
+    /// The interfaces without hellos from another cluster.
     quiet: BTreeSet<String>,
     cleared: Arc<BTreeSet<LinkedVip>>,
     in_use: BTreeSet<LinkedVip>,
-    /// This director can't listen, and holds nothing back.
+    /// This director can't listen for hellos, so every VIP is allowed.
     is_unlimited: bool,
 }
 
@@ -81,24 +84,25 @@ impl Clearance {
 #[derive(Debug, Default)]
 pub struct Census {
     round: u32,
-    /// The links that are up and can carry greetings, by interface.
+    /// The links that are up and can carry hellos, by interface.
     links: BTreeMap<String, Link>,
     /// The VIPs that this cluster is not known to have served.
     unserved: BTreeMap<LinkedVip, Check>,
-    /// The served VIPs, and the unserved ones that are free.
+    /// The VIPs that this cluster has served, and the other VIPs that were found to be free.
     cleared: Arc<BTreeSet<LinkedVip>>,
     /// The probes of the last round.
     probed: Vec<LinkedVip>,
     config: Arc<Config>,
     revision: Revision,
-    /// The latest revision of which no VIP was undecided.
+    /// The latest revision whose VIPs have all been checked.
     checked: Revision,
 }
 
 #[derive(Debug, Default)]
 struct Link {
     rounds: u32,
-    /// Whether each greeter is of this cluster, and the round of its last greeting.
+    /// For each sender of hellos: whether it belongs to this cluster, and the round of its last
+    /// hello.
     greeters: BTreeMap<Mac, (bool, u32)>,
 }
 
@@ -106,10 +110,10 @@ struct Link {
 struct Check {
     instance: String,
     virtual_mac: Option<Mac>,
-    /// The other cluster's director that last answered for it.
+    /// The director of another cluster that last replied for this VIP.
     in_use_by: Option<Mac>,
     was_ever_in_use: bool,
-    /// Probes in a row that no other cluster answered.
+    /// The number of consecutive probes without a reply from another cluster.
     unanswered: u32,
     is_undecided: bool,
     probed_in: u32,
@@ -126,7 +130,7 @@ impl Link {
 }
 
 impl Census {
-    /// `director` is this director's name.
+    /// Loads the VIPs to check from `config`. `director` is this director's name.
     pub fn handle_config(&mut self, config: &Arc<Config>, revision: Revision, director: &str) {
         self.revision = revision;
         let before = std::mem::replace(&mut self.config, config.clone());
@@ -139,7 +143,8 @@ impl Census {
             for vip in instance.vips() {
                 let vip = (instance.interface_of(vip, director).to_owned(), vip.address);
                 let check = self.unserved.remove(&vip);
-                // Adverts decide between an instance that yields and any other router.
+                // An instance that yields needs no check: VRRP adverts decide which router serves
+                // it.
                 if yields(instance) || (check.is_none() && self.cleared.contains(&vip)) {
                     cleared.insert(vip);
                     continue;
@@ -152,8 +157,8 @@ impl Census {
         (self.unserved, self.cleared) = (unserved, Arc::new(cleared));
     }
 
-    /// Ends a round, and returns the VIPs to probe now. `heard` has every link that is up and can
-    /// carry greetings; `is_held` says whether the log names a holder for an instance.
+    /// Ends a round, and returns the VIPs to probe next. `received` has every link that is up and
+    /// can carry hellos. `is_held` returns whether the log names a holder for an instance.
     pub fn handle_round(
         &mut self,
         heard: &BTreeMap<String, Heard>,
@@ -190,7 +195,8 @@ impl Census {
         Clearance { quiet, in_use, cleared: self.cleared.clone(), is_unlimited: false }
     }
 
-    /// The report for the leader. `None` if this director has listened, and no other cluster greets.
+    /// The report for the leader. `None` if this director has listened long enough and receives no
+    /// hellos from another cluster.
     #[must_use]
     pub fn report(&self) -> Option<OtherClusters> {
         if self.round > LISTENING_ROUNDS && !self.links.values().any(Link::has_other_cluster) {
@@ -239,7 +245,8 @@ impl Census {
         let Some((check, link)) = self.unserved.get_mut(vip).zip(self.links.get(&vip.0)) else {
             return;
         };
-        // Nobody greets from the instance's virtual MAC address, which both clusters may have.
+        // No hellos come from a virtual MAC address, and both clusters may use the same one. It
+        // counts as ours while this cluster holds the instance.
         let is_own = |mac: &Mac| match link.greeters.get(mac) {
             Some((is_own, _)) => Some(*is_own),
             None => (check.virtual_mac == Some(*mac)).then(|| is_held(&check.instance)),
@@ -254,7 +261,7 @@ impl Census {
         }
     }
 
-    /// Clears the VIPs that are free, and stops checking those that this cluster holds.
+    /// Clears the VIPs that are free, and stops checking the free VIPs that this cluster holds.
     fn decide(&mut self, is_held: impl Fn(&str) -> bool) {
         self.unserved.retain(|vip, check| {
             let link = self.links.get(&vip.0);

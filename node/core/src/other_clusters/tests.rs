@@ -1,4 +1,4 @@
-//! One director's census of a link, round by round.
+//! Tests of how one director detects other clusters on a link.
 
 use leasehold_model::{ForeignMaster, Instance, Scope, Vip, Vmac};
 
@@ -26,12 +26,12 @@ fn instance(numbers: impl IntoIterator<Item = u8>) -> Instance {
     Instance { virtual_ipaddress, ..Instance::new(51, "eth0") }
 }
 
-/// A director, and what the other machines on its link do.
+/// A director, and the behaviour of the other machines on its link.
 #[derive(Default)]
 struct Site {
     census: Census,
     greeters: BTreeMap<Mac, bool>,
-    /// Who answers for each VIP, by its last number.
+    /// The MAC address that replies for each VIP, by the VIP's last octet.
     answerers: BTreeMap<u8, Mac>,
     is_held: bool,
     probes: Vec<LinkedVip>,

@@ -1,4 +1,4 @@
-//! Delays a move until the reports behind it are about the same configuration.
+//! Delays a move until the holder and its rival have both checked the same configuration.
 //!
 //! A new configuration often affects all directors alike: each fails the new script, or none can
 //! program the new service. Their reports arrive one by one, so for a moment one director looks
@@ -10,21 +10,22 @@ use leasehold_model::{BootNanos, Cause, Eligibility, NodeId, Revision};
 
 use super::Director;
 
-/// The longest wait. A check may hang, and the holder may really be the worse director.
+/// The maximum delay. It is limited because a check may hang while the holder really is the worse
+/// director.
 pub(super) const CHECKED_WITHIN: Duration = Duration::from_secs(3);
 
-/// A director looks better than a holder that still serves.
+/// A pending move: another director ranks above a holder that still serves.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contest {
     pub(super) rival: NodeId,
-    /// The revision when a rival was first seen. Later ones do not count, so that a stream of
-    /// changes can't put the move off.
+    /// The revision at which a rival was first seen. Later revisions are ignored, so that a stream
+    /// of changes can't postpone the move.
     revision: Revision,
     pub(super) until: BootNanos,
 }
 
 impl Contest {
-    /// Goes on with the group's contest of the round `before`, or begins one.
+    /// Continues the group's pending move from the previous round (`before`), or starts a new one.
     pub(super) fn new(
         before: Option<&Self>,
         rival: NodeId,
@@ -49,8 +50,8 @@ impl Contest {
     }
 }
 
-/// Whether the checks that bear on `cause` are done for `revision`. An older version does not say,
-/// and is not waited for.
+/// Whether the director has finished the checks relevant to `cause` for `revision`. Older versions
+/// do not report this, and count as finished.
 fn has_checked(report: &Eligibility, cause: Cause, revision: Revision) -> bool {
     let is_current = |checked: Option<Revision>| checked.is_none_or(|one| one >= revision);
     if cause != Cause::Unserviceable {

@@ -20,11 +20,12 @@ pub const BALANCE_AFTER: Duration = Duration::from_secs(10);
 const YIELD_SETTLES: Duration = Duration::from_secs(1);
 
 /// How long a new group waits for directors that have not finished their first checks. Without
-/// preemption the first holder keeps it; with tracking, a hasty choice would move again at once.
+/// preemption the first holder keeps the group. With tracking, an early choice might have to move
+/// again at once.
 const FIRST_RESULTS: Duration = Duration::from_secs(3);
 
-/// The same for a group that preempts: a hasty choice costs it only one move, and its VIPs may have
-/// been in service under another name.
+/// How long a new group with preemption waits for first checks. The wait is shorter because a wrong
+/// choice costs only one move, and the VIPs may have been in service under another name.
 const FIRST_RESULTS_PREEMPTING: Duration = Duration::from_secs(1);
 
 /// Decides placement, and remembers since when each director has been eligible for each group. A
@@ -32,22 +33,23 @@ const FIRST_RESULTS_PREEMPTING: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub struct Placer {
     tenure: BTreeMap<(GroupId, NodeId), Tenure>,
-    /// Groups that are free since they were yielded, and when that was first seen.
+    /// The groups that were yielded and have no holder, each with the time when that was first
+    /// seen.
     yielded: BTreeMap<GroupId, BootNanos>,
-    /// New groups that wait for first results, and when that was first seen.
+    /// The new groups that wait for first check results, each with the time when it was first seen.
     fresh: BTreeMap<GroupId, BootNanos>,
     /// Each pinned director's best condition since it was pinned. If its condition gets worse, the
-    /// group moves despite the pin. A pin to a director that was impaired already is respected.
+    /// group moves despite the pin. A pin to a director that was already impaired is respected.
     pinned_as: BTreeMap<(GroupId, NodeId), Condition>,
     /// The groups that the last round wanted to move from a holder that still serves.
     pub(super) contests: BTreeMap<GroupId, Contest>,
 }
 
-/// Whether a director can program all of a group, and how many lacks (of routes, say) it reports,
-/// without comparison to other directors. Greater is better.
+/// Whether a director can program all of a group, and how many connectivity faults it reports.
+/// Other directors are not considered. Greater is better.
 type Condition = (bool, Reverse<usize>);
 
-/// Since when a director has been eligible with at least its present fitness.
+/// Since when a director has been eligible with at least its current fitness.
 #[derive(Clone, Copy, Debug)]
 struct Tenure {
     fitness: (Soundness, u8),
@@ -60,7 +62,7 @@ impl Placer {
         Self::default()
     }
 
-    /// What to do now. `now` never goes back.
+    /// Runs one placement round, and returns its decisions. `now` must never decrease.
     pub fn place(
         &mut self,
         directors: &[Director<'_>],
@@ -77,7 +79,7 @@ impl Placer {
         placement
     }
 
-    /// Since when `node` has been eligible for `group` with at least its present fitness.
+    /// Since when `node` has been eligible for `group` with at least its current fitness.
     #[must_use]
     pub fn eligible_since(&self, group: GroupId, node: NodeId) -> Option<BootNanos> {
         self.tenure.get(&(group, node)).map(|tenure| tenure.since)
@@ -114,7 +116,7 @@ impl Placer {
     }
 }
 
-/// The groups for which `so` is true, each with the time when that was first seen.
+/// The groups that match `predicate`, each with the time when it first matched.
 fn seen(
     before: &BTreeMap<GroupId, BootNanos>,
     slots: &[Slot<'_>],
@@ -125,8 +127,8 @@ fn seen(
     those.map(|group| (group, before.get(&group).copied().unwrap_or(now))).collect()
 }
 
-/// Who gets each of `groups` when `not`, their holder, releases them right now. A group that nobody
-/// can hold is left out, as is a share.
+/// The next holder of each of `groups`, if their holder `not` releases them now. Shares, and groups
+/// that no other director can hold, are left out.
 #[must_use]
 pub fn successors(
     directors: &[Director<'_>],
@@ -158,9 +160,10 @@ pub(super) struct Board<'a> {
     pub(super) slots: &'a [Slot<'a>],
     leader: NodeId,
     reach: Reach<'a>,
-    /// By slot, then by director; made when they are first asked for.
+    /// Indexed by slot, then by director. Computed on first use.
     standings: Vec<OnceCell<Vec<Standing>>>,
-    /// How many groups each director holds, counting pending handovers as done, and no shares.
+    /// How many groups each director holds. Pending handovers count as done, and shares do not
+    /// count.
     load: BTreeMap<NodeId, usize>,
 }
 
@@ -181,7 +184,7 @@ impl<'a> Board<'a> {
         Self { directors, slots, leader, reach, standings, load }
     }
 
-    /// Each director's standing for the slot, in the order of `directors`.
+    /// Each director's eligibility and rank for the slot, in the order of `directors`.
     pub(super) fn standings(&self, slot: usize) -> &[Standing] {
         self.standings[slot].get_or_init(|| self.reach.standings(&self.slots[slot]))
     }
@@ -195,13 +198,14 @@ impl<'a> Board<'a> {
         self.standing(slot, node).is_some_and(Standing::eligible)
     }
 
-    /// Eligible, and quick enough to take a lease over from a holder that still serves.
+    /// Whether the director is eligible, and is up to date enough with the log to take a lease from
+    /// a holder that still serves.
     fn is_ready(&self, slot: usize, node: NodeId) -> bool {
         self.standing(slot, node)
             .is_some_and(|one| one.eligible() && one.soundness > Soundness::Behind)
     }
 
-    /// `None` while the director has no report, or has not checked its routes.
+    /// The director's [`Condition`]. `None` while it has no report, or has not checked its routes.
     fn condition(&self, slot: usize, node: NodeId) -> Option<Condition> {
         let director = Director::find(self.directors, node)?;
         let matters = |lack: &&ConnectivityFault| self.slots[slot].is_hit_by(lack, director.name);
@@ -222,7 +226,7 @@ impl<'a> Board<'a> {
         all.filter(|(_, standing)| standing.eligible())
     }
 
-    /// The best holder for the group, of the eligible directors that `among` accepts.
+    /// The best holder for the group among the eligible directors that `among` accepts.
     pub(super) fn best(
         &self,
         slot: usize,
@@ -251,7 +255,7 @@ impl<'a> Board<'a> {
     }
 }
 
-/// One call of [`Placer::place`].
+/// The state of one call of [`Placer::place`].
 struct Round<'a> {
     board: Board<'a>,
     placer: &'a Placer,
@@ -299,7 +303,7 @@ impl Round<'_> {
         }
     }
 
-    /// When a free group may be granted, if that is not yet.
+    /// The earliest time at which a free group may be granted, if that time is in the future.
     fn not_before(&self, slot: &Slot<'_>) -> Option<BootNanos> {
         // After a yield, wait: the foreign master is unknown here until a director reports it.
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
@@ -325,7 +329,7 @@ impl Round<'_> {
             return;
         }
         let Some(own) = self.board.standing(index, holder).cloned() else { return };
-        // A silent holder can't be asked. Its lease runs out by itself.
+        // An unreachable holder can't be asked to hand over. Its lease will expire.
         let Some((to, cause)) = (match why_not(&own) {
             Some(Unfit::Silent) => None,
             Some(Unfit::Because(cause)) => {
@@ -344,7 +348,7 @@ impl Round<'_> {
         self.placement.decisions.push(Decision::Handover { group: slot.group, to, cause });
     }
 
-    /// Whether the group may move to a director that looks better than its holder: see [`Contest`].
+    /// Whether the group may move to a director that ranks above its holder: see [`Contest`].
     fn is_decided(&mut self, slot: &Slot<'_>, holder: NodeId, to: NodeId, cause: Cause) -> bool {
         let before = self.placer.contests.get(&slot.group);
         let contest = Contest::new(before, to, slot.revision, self.now);
@@ -448,7 +452,7 @@ pub(super) enum Unfit {
     Because(Cause),
 }
 
-/// Why a holder should not go on, if it should not.
+/// Why a holder should give up its lease, or `None` if it is still eligible.
 pub(super) fn why_not(holder: &Standing) -> Option<Unfit> {
     let cause = |bar: &Bar| match bar {
         Bar::Unheard => Unfit::Silent,

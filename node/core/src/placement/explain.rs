@@ -1,4 +1,5 @@
-//! Why an instance is where it is, who else could hold it, and what would happen next.
+//! The output of `explain`: why a director holds an instance, which other directors could hold it,
+//! and what will happen next.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use super::decide::{Board, Placer, Unfit, why_not};
 use super::shares::{AGREES_WITHIN, Share, Step};
 use super::{Bar, Cause, Decision, Director, Slot, Soundness, Standing};
 
-/// Made for one instance at one instant; [`fmt::Display`] says it in plain words.
+/// The placement of one instance at one instant. [`fmt::Display`] formats it for the terminal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     pub instance: String,
@@ -21,9 +22,9 @@ pub struct Explanation {
     pub pin: Option<String>,
     pub preempt: bool,
     pub preempt_delay_ms: u32,
-    /// One for each member, ordered by node id.
+    /// One entry for each member, ordered by node id.
     pub parts: Vec<Part>,
-    /// What comes next, a sentence each.
+    /// The expected next steps, one sentence each.
     pub next: Vec<String>,
 }
 
@@ -31,7 +32,7 @@ pub struct Explanation {
 #[serde(rename_all = "snake_case")]
 pub enum Holding {
     Nobody,
-    /// The last holder, whose lease is over.
+    /// The last holder, whose lease has expired.
     Over(String),
     By(String),
     /// `from` is asked to hand over to `to`.
@@ -54,7 +55,8 @@ pub struct Part {
 }
 
 impl Placer {
-    /// Explains `group`; absent where there is no such group. Changes nothing.
+    /// Explains the placement of `group`, without changing any state. `None` if there is no such
+    /// group.
     #[must_use]
     pub fn explain(
         &self,
@@ -131,7 +133,8 @@ impl Teller<'_> {
         all.map(part).collect()
     }
 
-    /// For a shared instance, in which each director stands for its own share.
+    /// The holders, member lines and next steps of a shared instance. Each director is evaluated
+    /// for its own share.
     fn shared(&self) -> (Holding, Vec<Part>, Vec<String>) {
         let shares = self.board.shares(self.index);
         let since = |one: &Share<'_>| {
@@ -164,7 +167,8 @@ impl Teller<'_> {
         (Holding::Shared(holders.collect()), parts, shares.iter().filter_map(next).collect())
     }
 
-    /// `rival` looks better than the holder, though the decision may still be pending.
+    /// The expected next steps. `rival` is a director that ranks above the holder, though the move
+    /// may still be pending.
     fn next(&self, decision: Option<&Decision>, rival: Option<NodeId>) -> Vec<String> {
         match decision {
             Some(Decision::Grant { to, .. }) => return vec![format!("{} gets it", self.name(*to))],
@@ -225,7 +229,7 @@ impl Teller<'_> {
         next
     }
 
-    /// For each director that is fitter than the holder, why it does not hold the instance.
+    /// For each director that ranks above the holder, why it does not hold the instance.
     fn challenge(&self, held_with: (Soundness, u8), holder: NodeId) -> Vec<String> {
         let pinned = self.slot.pin == Some(holder);
         let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());
@@ -251,7 +255,7 @@ fn ms(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A length of time as people say it.
+/// Formats a duration in a suitable unit, such as `40 ms` or `3 min`.
 #[must_use]
 pub fn span(ms: u64) -> String {
     let seconds = ms / 1000;
@@ -312,7 +316,7 @@ impl Part {
     }
 }
 
-/// What follows the director's rank.
+/// Formats the part of a member's line that follows its priority.
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Standing { bars, foreign, impaired, remark, .. } = &self.standing;

@@ -1,14 +1,15 @@
-//! Who should hold what, decided from reports, and why, in plain words.
+//! Decides from the directors' reports which director should hold each group, and explains why.
 //!
-//! The leader asks a [`Placer`] whenever a report or the replicated state has changed, and when the
-//! last [`Placement::wake`] is due. Decisions become log entries, which do nothing if the lease has
-//! changed in the meantime.
+//! The leader runs the [`Placer`] whenever a report or the replicated state has changed, and when
+//! the last [`Placement::wake`] is due. Decisions become log entries, which have no effect if the
+//! lease has changed in the meantime.
 //!
-//! A director is eligible if it reports, is neither drained nor stopping, has every interface of
-//! the instance up, has not said that it can't serve the instance, follows the log ([`Lag`]), and
-//! is not cut off from clients that another director reaches ([`Reach`]). Eligible directors rank
-//! by: an operator's pin, [`Soundness`], priority, being the holder, fewest leases, not being the
-//! leader, lowest node id.
+//! A director is eligible if it sends reports, is neither drained nor stopping, has every interface
+//! of the instance up, has not reported that it can't serve the instance, keeps up with the log
+//! ([`Lag`]), and is not cut off from clients that another director reaches ([`Reach`]).
+//!
+//! Eligible directors rank by: an operator's pin, [`Soundness`], priority, being the holder, fewest
+//! leases, not being the leader, lowest node id.
 //!
 //! A shared instance has a group for each director, and rules of its own: see `shares.rs`.
 //!
@@ -48,7 +49,7 @@ pub struct Director<'a> {
     pub name: &'a str,
     pub role: Role,
     pub drained: bool,
-    /// Absent: not heard within the ttl.
+    /// `None` if no report arrived within the last ttl.
     pub report: Option<&'a Eligibility>,
     pub lag: Lag,
 }
@@ -83,7 +84,8 @@ pub struct Slot<'a> {
     pub members: Vec<(&'a str, &'a Instance)>,
     /// The revision of the configuration that `members` is from.
     pub revision: Revision,
-    /// Of a share: the only director that may hold it. An instance's shares are listed in a row.
+    /// For a share, the only director that may hold it. The shares of an instance are adjacent in
+    /// the list of slots.
     pub owner: Option<NodeId>,
     pub holder: Option<NodeId>,
     /// The group has no holder, or its lease has certainly expired: it may be granted.
@@ -92,15 +94,17 @@ pub struct Slot<'a> {
     pub handover: Option<NodeId>,
     /// The director that an operator moved the group to.
     pub pin: Option<NodeId>,
-    /// Why the lease last changed hands.
+    /// Why the lease last changed holder.
     pub cause: Cause,
-    /// How long ago that was.
+    /// How long ago the lease last changed holder.
     pub changed_ago: Duration,
-    /// Priority and address of a router outside the cluster to yield to, if any director hears one.
+    /// The priority and address of the router outside the cluster to yield to, if any director
+    /// receives its adverts.
     pub foreign: Option<(u8, IpAddr)>,
 }
 
-/// The foreign master of highest priority that any director hears for an instance that yields.
+/// The priority and address of the highest-priority foreign master that any director reports. Only
+/// instances with `foreign_master = yield` count.
 #[must_use]
 pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Option<(u8, IpAddr)> {
     let yields = |(_, one): &&(&str, &Instance)| one.adverts.foreign_master == ForeignMaster::Yield;
@@ -118,7 +122,7 @@ impl Slot<'_> {
         self.members.iter().all(|(_, one)| one.preempt)
     }
 
-    /// Whether the director's `lack` is on a network of this group's VIPs.
+    /// Whether the director's connectivity fault is on a network of this group's VIPs.
     pub(super) fn is_hit_by(&self, lack: &ConnectivityFault, director: &str) -> bool {
         let mut all = self.members.iter().flat_map(|(_, instance)| networks(instance, director));
         all.any(|(interface, network, _)| (interface, network) == (&lack.interface, lack.network))
@@ -143,18 +147,18 @@ impl Slot<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Decision {
-    /// Nobody holds the group: give it to `to`.
+    /// The group has no holder: grant it to `to`.
     Grant { group: GroupId, to: NodeId, cause: Cause },
-    /// Ask the holder to release it in favour of `to`.
+    /// Ask the holder to release the group in favour of `to`.
     Handover { group: GroupId, to: NodeId, cause: Cause },
 }
 
-/// What to do now, and when to ask again though nothing changed.
+/// The result of a placement round: the decisions, and when to run again even if nothing changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// At most one for each group.
+    /// At most one decision for each group.
     pub decisions: Vec<Decision>,
-    /// When the next delay is over.
+    /// When the next delay ends.
     pub wake: Option<BootNanos>,
 }
 

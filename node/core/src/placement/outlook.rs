@@ -1,4 +1,5 @@
-//! What only the leader can tell: who would take over each group, and what is wrong with each member.
+//! The failover preview, which only the leader can compute: the director that would take over each
+//! group, and the problems of each member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,25 +9,26 @@ use serde::{Deserialize, Serialize};
 use super::decide::Board;
 use super::{Director, Lag, Slot, complaints};
 
-/// The most lines for one member.
+/// The maximum number of problems listed for one member.
 const TROUBLES_MAX: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outlook {
-    /// Groups with the same prospect are listed together, so that thousands make a small message.
+    /// Groups with the same successor are listed together, which keeps the message small with
+    /// thousands of groups.
     pub prospects: Vec<(Prospect, Vec<GroupId>)>,
-    /// By the member's name.
+    /// The problems of each member, by name.
     pub troubles: BTreeMap<String, BTreeSet<String>>,
-    /// What endangers the one answerer: other clusters, and fences that can't stay first.
+    /// Risks that two machines serve one VIP: other clusters, and BPF programs ahead of the fence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// What would become of a group without its holder.
+/// What would happen to a group if its holder failed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Prospect {
-    /// This director would get it.
+    /// This director would take over.
     Next(String),
     /// No other director is eligible, for these reasons.
     Nobody(String),

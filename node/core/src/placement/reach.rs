@@ -1,9 +1,10 @@
 //! Finds the directors that clients can't reach, by comparing the directors' reports.
 //!
-//! Alone, a director can't tell a dead link from a quiet one, or a missing route from a needless
-//! one. So each reports which directors it hears and what it lacks. If only one director lacks a
-//! default route, say, that is a fault; if all do, the network was built that way. A director that
-//! is worse off than others holds an instance only if no better one is eligible.
+//! On its own, a director can't distinguish a dead link from an idle link, or a missing route from
+//! an unnecessary route. Each director therefore reports whose hellos it receives, and its
+//! connectivity faults. If only one director lacks a default route, that is a fault. If all
+//! directors lack it, the network was built that way. A director with worse connectivity holds an
+//! instance only if no better director is eligible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +20,11 @@ use super::{Director, Slot};
 enum Grade {
     #[default]
     Fine,
-    /// Something is odd, with no sign that clients notice: shown as a remark, and moves nothing.
+    /// An anomaly with no sign of an effect on clients. It is shown as a remark, and moves no VIP.
     Odd,
-    /// Some clients may get no answer.
+    /// Some clients may get no replies.
     Worse,
-    /// No client gets an answer.
+    /// No client gets replies.
     CutOff,
 }
 
@@ -33,10 +34,11 @@ type Trouble = (Grade, String);
 #[derive(Clone, Debug)]
 pub struct Reach<'a> {
     directors: &'a [Director<'a>],
-    /// All directors lack the same and none has lost another: there is nothing to compare.
+    /// All directors report the same faults and none has lost another, so there is nothing to
+    /// compare.
     alike: bool,
-    /// Each director's trouble on each link. The key is the link's interface name at each director.
-    /// Empty unless some director fails to hear another.
+    /// Each director's problem on each link. The key is the link's interface name at each director.
+    /// Empty unless some director misses the hellos of another.
     links: BTreeMap<Vec<&'a str>, Vec<Trouble>>,
 }
 
@@ -61,7 +63,7 @@ impl<'a> Reach<'a> {
         reach
     }
 
-    /// Each director's standing for `slot`, in the order of `directors`.
+    /// Each director's eligibility and rank for `slot`, in the order of `directors`.
     #[must_use]
     pub fn standings(&self, slot: &Slot<'_>) -> Vec<Standing> {
         let mut all: Vec<Standing> = self.directors.iter().map(|one| standing(one, slot)).collect();
@@ -86,7 +88,8 @@ impl<'a> Reach<'a> {
         all
     }
 
-    /// Each director's worst trouble with the slot's instances. `None` if it reports no [`Connectivity`].
+    /// Each director's worst connectivity problem for the slot's instances. `None` for a director
+    /// that reports no [`Connectivity`].
     fn troubles(&self, slot: &Slot<'_>) -> Vec<Option<Trouble>> {
         let members = &slot.members;
         let own = |one: &Director<'_>| {
@@ -117,8 +120,9 @@ impl<'a> Reach<'a> {
         all
     }
 
-    /// Whether every director has this lack. It is then ignored, so that it can't hide a lack that
-    /// only one has. A director that has not checked the same revision yet counts as having it.
+    /// Whether every director has this fault. A common fault is ignored, so that it can't hide a
+    /// fault of a single director. A director that has not checked the same revision yet counts as
+    /// having the fault.
     fn all_have(&self, lack: &ConnectivityFault) -> bool {
         let is_alike =
             |other: &ConnectivityFault| other.is_like(lack) && other.cut_off >= lack.cut_off;
@@ -142,8 +146,9 @@ impl<'a> Reach<'a> {
         links
     }
 
-    /// Each director's trouble on one link; `names` has its interface at each director. For
-    /// example, C is cut off if A and B hear each other, and C has lost them or they have lost C.
+    /// Each director's problem on one link. `names` has the link's interface at each director. For
+    /// example, C is cut off if A and B receive each other's hellos, but hellos between them and C
+    /// have stopped in either direction.
     fn apart(&self, names: &[&str]) -> Vec<Trouble> {
         let hearing =
             |(one, name): (&Director<'a>, &&str)| Some((one.node, ways(one)?.hearing.get(*name)));
@@ -172,7 +177,8 @@ impl<'a> Reach<'a> {
                 );
                 (Grade::CutOff, why)
             } else if says(one.node).is_some_and(|own| own.never) && !together.is_empty() {
-                // Not `CutOff`: it may be on a network of its own, to which the VIP is routed.
+                // Not `CutOff`: the director may be on a separate network, to which the VIP is
+                // routed.
                 let others = self.list(&together);
                 (Grade::Worse, format!("it has never heard {others} on {name}: check its VLAN"))
             } else if missed.is_subset(&alone) {
@@ -191,13 +197,14 @@ impl<'a> Reach<'a> {
     }
 }
 
-/// `None` for a silent director, a witness, or an older version: these are not compared.
+/// The director's connectivity report. `None` for an unreachable director, a witness or an older
+/// version, which are not compared.
 fn ways<'a>(director: &Director<'a>) -> Option<&'a Connectivity> {
     director.report?.ways.as_ref()
 }
 
-/// The instance's VIPs, each with the interface that it is on at `director` and the network that
-/// has to be reached there.
+/// The instance's VIPs, each with its interface on `director` and the network that must be
+/// reachable through that interface.
 pub fn networks<'a>(
     instance: &'a Instance,
     director: &'a str,
@@ -211,7 +218,8 @@ fn network(vip: &Vip) -> Network {
     Network::of(vip.address, if vip.prefix == alone { near } else { vip.prefix })
 }
 
-/// The problems in one director's own report, a sentence each. `name` gives a director's name.
+/// The problems in one director's connectivity report, one sentence each. `name` looks up a
+/// director's name.
 #[must_use]
 pub fn complaints(ways: &Connectivity, name: impl Fn(NodeId) -> String) -> BTreeSet<String> {
     let lost = |(interface, hearing): (&String, &HelloResults)| {

@@ -1,10 +1,12 @@
-//! Which directors serve a shared instance.
+//! Decides which directors serve a shared instance.
 //!
-//! Every eligible director does, whatever its priority. One that is impaired or lags serves only if
-//! no sound one can. As with any instance, a director is asked to leave only if another serves.
+//! Every eligible director serves, whatever its priority. A director that is impaired or lags
+//! serves only if no healthy director can. As with any instance, a director is asked to leave only
+//! if another director serves.
 //!
-//! IPVS picks the same real server on two directors only if the same ones are up there. A director
-//! that has just started has checked none, so it joins once it agrees with one that serves.
+//! IPVS picks the same real server on two directors only if both have the same real servers up. A
+//! director that has just started has checked none yet, so it joins only when its results match
+//! those of a serving director.
 
 use std::time::Duration;
 
@@ -13,33 +15,34 @@ use leasehold_model::{Cause, NodeId, RealName, Service};
 use super::decide::{Board, Unfit, why_not};
 use super::{Director, Lag, Soundness, Standing};
 
-/// How long a director waits to agree on the real servers. A difference that lasts is no longer a
-/// matter of timing, and the director may be the one that is right.
+/// How long a director waits for its real server checks to match those of a serving director. A
+/// longer difference is not caused by timing, and the joining director may be right.
 pub(super) const AGREES_WITHIN: Duration = Duration::from_secs(30);
 
-/// What is to become of one share.
+/// The next action for one share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Stay,
     Join,
-    /// It would join, but finds other real servers down than those who serve.
+    /// The director could join, but its real server checks differ from those of the serving
+    /// directors.
     Disagrees,
-    /// `to` serves the instance too, and goes on.
+    /// The director stops serving. `to` is another director that keeps serving the instance.
     Leave {
         to: NodeId,
         cause: Cause,
     },
 }
 
-/// A director, as it stands for its own share.
+/// A director's state and eligibility for its own share.
 #[derive(Clone, Copy)]
 pub(super) struct Share<'a> {
     pub(super) slot: usize,
     pub(super) node: NodeId,
     pub(super) standing: &'a Standing,
-    /// It has the lease, and has not been asked to give it up.
+    /// The director has the lease, and has not been asked to give it up.
     pub(super) serves: bool,
-    /// It follows the log, so it has learned of its grant.
+    /// The director keeps up with the log, so it has learned of its grant.
     follows: bool,
 }
 
@@ -50,7 +53,7 @@ impl Share<'_> {
 }
 
 impl Board<'_> {
-    /// All shares of the instance that `slot` is a share of.
+    /// All shares of the instance that `slot` belongs to.
     pub(super) fn shares(&self, slot: usize) -> Vec<Share<'_>> {
         let name = self.slots[slot].name;
         let is_alike =
@@ -77,7 +80,7 @@ impl Board<'_> {
                 None if !own.is_sound() => {
                     (serving().find(|one| one.is_sound()), Cause::Unserviceable)
                 }
-                // A silent holder can't be asked. Its lease runs out by itself.
+                // An unreachable holder can't be asked to leave. Its lease will expire.
                 Some(Unfit::Silent) | None => return Step::Stay,
             };
             return to.map_or(Step::Stay, |to| Step::Leave { to: to.node, cause });
@@ -91,8 +94,8 @@ impl Board<'_> {
         if agrees { Step::Join } else { Step::Disagrees }
     }
 
-    /// The real servers that may be the instance's and that the director finds down, and how many
-    /// more it does not name. `None` until it has said.
+    /// The failed real servers that may belong to the instance, according to this director, and the
+    /// number of further failures that did not fit in its report. `None` until it has reported.
     fn down(&self, share: &Share<'_>) -> Option<(Vec<&RealName>, u32)> {
         let director = Director::find(self.directors, share.node)?;
         let down = director.report?.down.as_ref()?;

@@ -1,4 +1,4 @@
-//! A director's standing for a group: whether it may hold the lease, and with what priority.
+//! A director's eligibility for a group: whether it may hold the lease, and with what priority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Director, Slot};
 
-/// What keeps a director from holding an instance.
+/// A reason why a director is not eligible for an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bar {
@@ -21,7 +21,7 @@ pub enum Bar {
     Neighbours(String),
     /// A tracked script, file, process or interface puts the instance into the fault state.
     Fault(String),
-    /// A router from outside the cluster has the addresses.
+    /// A router outside the cluster serves the addresses.
     Yields(String),
     /// The director can't bind or fence the instance's addresses.
     Unable(String),
@@ -31,32 +31,36 @@ pub enum Bar {
     Lags(String),
 }
 
-/// How a member keeps up with the log, as the leader sees it.
+/// How well a member keeps up with the log, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lag {
     None,
-    /// Caught up after it missed a grant. It gets a lease only if no sounder director can.
+    /// The member caught up after missing a grant. It gets a lease only if no healthier director
+    /// can.
     Probation,
-    /// It has not applied its own start yet, and can take up no lease.
+    /// The member has not applied the log entry of its own start yet, so it can't take a lease.
     Starting,
-    /// More than a ttl behind. It keeps its leases, and gets more only if nobody else is eligible.
+    /// The member is more than a ttl behind. It keeps its leases, and gets more only if no other
+    /// director is eligible.
     Behind,
-    /// Behind, with no progress for several ttls. Its leases move if another director is ready.
+    /// The member is behind, with no progress for several ttls. Its leases move if another director
+    /// is ready.
     Stuck,
-    /// It renews, and does not answer the leader. Treated like `Stuck`.
+    /// The member renews, but does not respond to the leader's messages. Treated like `Stuck`.
     Unreached,
 }
 
-/// How well an eligible director would serve; the best comes last. It counts before priority.
+/// How well an eligible director would serve, from worst to best. This outranks priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Soundness {
-    /// It would learn of a grant only after that has run out.
+    /// The director would learn of a grant only after the grant has expired.
     Behind,
-    /// It missed a grant lately.
+    /// The director recently missed a grant.
     Probation,
-    /// It can't serve all of the instance, or has not tried yet.
+    /// The director can't serve all of the instance, or has not run its bind probe yet.
     Impaired,
-    /// It lacks something that another director has. Clients may not notice.
+    /// The director has a connectivity fault that another director lacks. Clients may not be
+    /// affected.
     Suspect,
     #[default]
     Whole,
@@ -64,7 +68,7 @@ pub enum Soundness {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// Empty if the director may hold the instance.
+    /// The reasons why the director is not eligible. Empty if it may hold the instance.
     pub bars: Vec<Bar>,
     /// The configured priority; 0 for a spare.
     pub configured: u8,
@@ -72,7 +76,7 @@ pub struct Standing {
     pub delta: i16,
     /// The priority that placement uses.
     pub effective: u8,
-    /// A router outside the cluster whose adverts for the instance this director hears.
+    /// A router outside the cluster whose adverts for the instance this director receives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign: Option<String>,
     /// Why `soundness` is less than `Whole`.
@@ -80,7 +84,7 @@ pub struct Standing {
     pub impaired: Option<String>,
     #[serde(skip)]
     pub soundness: Soundness,
-    /// An oddity in tracking or on a link, which does not affect placement.
+    /// A warning about tracking or a link. It does not affect placement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
 }
@@ -91,20 +95,21 @@ impl Standing {
         self.bars.is_empty()
     }
 
-    /// What directors are compared by.
+    /// The key by which eligible directors are ranked: soundness first, then effective priority.
     #[must_use]
     pub fn fitness(&self) -> (Soundness, u8) {
         (self.soundness, self.effective)
     }
 
-    /// Lowers the soundness. The worst reason is shown; of equally bad ones, the first.
+    /// Lowers the soundness. The worst reason is kept, or the first of equally bad reasons.
     pub(super) fn impair(&mut self, soundness: Soundness, why: String) {
         if soundness < self.soundness {
             (self.soundness, self.impaired) = (soundness, Some(why));
         }
     }
 
-    /// `serves`: the director holds the lease, which has not expired.
+    /// Applies the effect of `lag`. `serves` is true if the director holds the lease and it has not
+    /// expired.
     fn with_lag(mut self, lag: Lag, serves: bool) -> Self {
         match lag {
             Lag::None => {}
@@ -147,7 +152,8 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
             };
             let (faults, unable) = (of(&report.faults), of(&report.unable));
             bars.extend(faults.into_iter().map(Bar::Fault));
-            // A director with no entry does not know the instance yet, and counts as listening.
+            // A director with no entry does not know the instance yet. It counts as still listening
+            // for a foreign master.
             let listens = |(name, one): &&(&str, &Instance)| {
                 one.adverts.foreign_master == ForeignMaster::Yield
                     && report.foreigners.get(*name).is_none_or(|one| one.listens)
@@ -183,7 +189,7 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
         .with_lag(director.lag, slot.holder == Some(director.node) && !slot.over)
 }
 
-/// An interface of the instance's VIPs that is up at the director, and has neighbours there.
+/// The first interface of the instance's VIPs that is up on the director and has neighbours there.
 #[must_use]
 pub fn wire_of<'a>(
     instance: &'a Instance,
@@ -196,7 +202,7 @@ pub fn wire_of<'a>(
 }
 
 /// The effective priority, configured priority and tracking delta of the instance with the lowest
-/// effective priority: a sync group is as fit as its weakest member.
+/// effective priority. A sync group has the priority of its lowest member.
 fn priority(director: &Director<'_>, slot: &Slot<'_>) -> (u8, u8, i16) {
     let of = |(name, instance): &(&str, &Instance)| {
         let configured = instance.priority_of(director.name);

@@ -1,4 +1,4 @@
-//! The rules of placement, one sentence each.
+//! The placement rules, one per test.
 
 mod contest;
 mod one_answerer;
@@ -64,7 +64,7 @@ fn tracking_changes_the_priority_and_never_makes_a_spare() {
     assert_eq!(world.decisions(), grant(2, Cause::Created));
 }
 
-/// Instances `web` and `inside`, held by ds1.
+/// A sync group of the instances `web` and `inside`, held by ds1.
 fn synced() -> World {
     let mut world = World::of(&[100, 90]);
     let mut inside = world.groups[0].instance.clone();

@@ -188,7 +188,7 @@ fn collect(all: &mut Vec<Setting>, within: &str, old: &Table, new: &Table) {
     }
 }
 
-/// Reports added and removed items singly, or the whole list if the other items were reordered.
+/// Reports each added and removed item, or the whole list if the remaining items were reordered.
 fn list(all: &mut Vec<Setting>, name: &str, was: &[Value], is: &[Value]) {
     let gone = was.iter().filter(|one| !is.contains(one));
     let came = is.iter().filter(|one| !was.contains(one));

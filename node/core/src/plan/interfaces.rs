@@ -1,4 +1,4 @@
-//! Interfaces that a configuration names and the directors lack, as when a name is mistyped.
+//! Finds interfaces that a configuration names but no director has, as when a name is mistyped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use leasehold_model::{Config, Instance, Weight};
 
 use crate::placement::interfaces;
 
-/// One warning for each such interface. `directors` has the name of each running director and its
-/// interfaces that are up.
+/// One warning for each configured interface that is down or missing on the directors. `directors`
+/// has the name of each running director, and its interfaces that are up.
 #[must_use]
 pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>)]) -> Vec<String> {
     let is_nowhere =
@@ -52,7 +52,7 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
     for interface in reals.flat_map(|real| &real.checks).flat_map(|check| &check.source.bind_if) {
         named(interface, "a check's bind_if");
     }
-    // Directors make these themselves.
+    // The directors create the macvlan interfaces themselves.
     for instance in config.instances.values() {
         if let Some(vmac) = &instance.use_vmac {
             others.remove(&vmac.name.clone().unwrap_or_else(|| instance.default_vmac_name()));

@@ -10,11 +10,11 @@ use super::{Move, Subject};
 use crate::placement::{Decision, Director, Placer, Slot, standing};
 use crate::tracking::foresee;
 
-/// The most placement rounds to simulate. One or two are usual, but balancing moves one instance
-/// per round and can reach this limit.
+/// The maximum number of placement rounds to simulate. One or two are usual, but balancing moves
+/// one instance per round and can reach this limit.
 pub(super) const ROUNDS: usize = 64;
 
-/// Stands for the holders of a shared instance, where they are not named.
+/// The text for the holders of a shared instance, when they are not listed by name.
 const SHARERS: &str = "its directors";
 
 /// The leader's view of the cluster, from which the prediction starts.
@@ -87,7 +87,7 @@ pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Mov
     (all, more)
 }
 
-/// The change of holders of an instance that is shared, or was.
+/// The change of holders for an instance that is shared before or after the change.
 fn shared(
     outlook: &Outlook<'_>,
     rests: &BTreeMap<GroupId, Rest>,
@@ -121,7 +121,7 @@ fn shared(
     Some(Move { subject: Subject::Instance, name: instance.to_owned(), from, to, why })
 }
 
-/// Who holds the group once it has gone to `to`. A share that is handed over just ends.
+/// The holder of the group after a move to `to`. A share that is handed over has no holder.
 fn holder_after(slot: &Slot<'_>, to: NodeId) -> Option<NodeId> {
     slot.owner.is_none_or(|owner| owner == to).then_some(to)
 }
@@ -133,7 +133,7 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
         |node: NodeId| outlook.directors.iter().any(|one| one.node == node && one.report.is_some());
     let mut slots = outlook.slots.to_vec();
     for slot in &mut slots {
-        // Regardless of the change, pending handovers complete and silent holders lose their
+        // Regardless of the change, pending handovers complete and unreachable holders lose their
         // leases.
         slot.holder = slot.handover.take().map_or(slot.holder, |to| holder_after(slot, to));
         slot.over |= slot.holder.is_none_or(|holder| !heard(holder));
@@ -210,7 +210,7 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: 
     }
 }
 
-/// The VIPs that move to another instance, and thereby to another director.
+/// The VIPs that move to another instance, and therefore to another director.
 fn vips(
     before: &Config,
     after: &Config,

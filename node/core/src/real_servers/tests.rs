@@ -1,4 +1,4 @@
-//! Directors whose checks of a real server disagree.
+//! Tests with directors whose checks of a real server disagree.
 
 use std::sync::Arc;
 

@@ -71,7 +71,7 @@ pub struct Quorum {
 struct Known {
     well: bool,
     level: Level,
-    /// When `well` flips, unless the count goes back first.
+    /// When `is_healthy` changes, unless the count returns to its previous range first.
     due: Option<BootNanos>,
 }
 

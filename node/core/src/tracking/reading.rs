@@ -75,7 +75,8 @@ impl ProcessName {
         self.full
     }
 
-    /// `comm` is the kernel's name; `command` is the command line, each word ended by a NUL.
+    /// Whether a process matches. `comm` is its name in the kernel, and `command` is its command
+    /// line, with a NUL after each argument.
     #[must_use]
     pub fn matches(&self, comm: &[u8], command: &[u8]) -> bool {
         if !self.full {

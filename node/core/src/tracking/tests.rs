@@ -228,7 +228,7 @@ fn a_sync_groups_tracking_is_that_of_each_member() {
     config.sync_groups = one("G", SyncGroup { members, tracking, ..SyncGroup::default() });
     let facts = Facts { scripts: one("chk", not_well()), ..Facts::default() };
     let found = judge(&config, "ds1", &facts, &BTreeMap::new());
-    // The group's weight applies, and only once.
+    // The group's weight replaces the instance's weight instead of adding to it.
     assert_eq!(found["VI_1"].priority_delta, -9);
     assert_eq!(found["VI_2"].priority_delta, -9);
     assert!(found["VI_1"].fault.is_some() && found["VI_2"].fault.is_some());

@@ -1,4 +1,4 @@
-//! How other tasks speak to the governor.
+//! The handle through which other tasks send requests to the governor.
 
 use std::sync::Arc;
 
@@ -26,25 +26,26 @@ impl Handle {
         self.reports.borrow().clone()
     }
 
-    /// What this node has to add to the journal while it leads.
+    /// Subscribes to the journal events that this node produces while it leads.
     #[must_use]
     pub fn news(&self) -> broadcast::Receiver<News> {
         self.news.subscribe()
     }
 
-    /// Why a group is where it is. Absent where this node does not lead.
+    /// Explains the placement of a group. `None` if this node does not lead.
     pub async fn explain(&self, group: GroupId) -> Option<Explanation> {
         let _turn = self.explaining.lock().await;
         self.ask(|answer| Event::Explain(group, answer)).await?
     }
 
-    /// No leader before `term` was acknowledged after `latest`. A wrong instant breaks exclusivity:
-    /// only the simulation calls this, to plant that fault.
+    /// Declares that no leader before `term` was acknowledged after `latest`. A wrong value lets
+    /// two directors hold one lease. Only the simulation calls this, to inject that fault.
     pub async fn takeover_bound(&self, term: u64, latest: BootNanos) {
         self.tell(Event::TakeoverBound(Some(Takeover { term, latest, earliest: latest }))).await;
     }
 
-    /// The leases that are still good. Absent where this node can't tell.
+    /// Renews leases, and returns those that are still valid. `None` if this node can't confirm
+    /// that it leads.
     pub(crate) async fn renew(&self, from: NodeId, renewal: Renewal) -> Option<Leases> {
         let reply = self.ask(|answer| Event::Renew(from, renewal, answer)).await?;
         if let Reply::Confirmed(good) = reply { Some(good) } else { None }
@@ -55,7 +56,7 @@ impl Handle {
         reply.unwrap_or(Reply::AskAgain)
     }
 
-    /// A guard has ended its daemon and closed the fence.
+    /// Reports that the daemon of `node` is dead and its guard has closed the fence.
     pub(crate) async fn died(&self, node: NodeId, leases: Leases) {
         self.tell(Event::Died(node, leases)).await;
     }
@@ -67,7 +68,7 @@ impl Handle {
     }
 
     async fn tell(&self, event: Event) {
-        // A closed queue means that the daemon is ending.
+        // A closed queue means that the daemon is shutting down.
         let _ = self.events.send(event).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Which directors the leader lets serve a shared instance.
+//! Tests of which directors serve a shared instance.
 
 use leasehold_model::{Down, Protocol, RealName, Revision, Service};
 use leasehold_node_config::document::parse_toml;
@@ -7,7 +7,7 @@ use super::*;
 
 const ALL: [NodeId; 3] = [DS1, DS2, DS3];
 
-/// V0 is shared, on an interface that lacks neighbours at these directors.
+/// A site in which V0 is shared. Its interface has no neighbours on the directors in `routed`.
 fn sharing(routed: &[NodeId]) -> Site {
     let mut site = Site::new(1);
     for node in routed {
@@ -21,7 +21,8 @@ fn sharing(routed: &[NodeId]) -> Site {
 }
 
 impl Site {
-    /// The directors that are confirmed a little later. The log names the same, and is at rest.
+    /// Runs until placement is stable, and returns the directors with a confirmed lease. Asserts
+    /// that the log names the same holders and gets no further entries.
     fn servers(&mut self) -> Vec<NodeId> {
         self.run(2 * TTL);
         let applied = self.state.applied;

@@ -1,5 +1,5 @@
-//! A [`Leader`] with three directors, a log that commits at once, and a clock that is turned by hand.
-//! The benchmark uses it too.
+//! A test cluster: a [`Leader`] with three directors, a log that commits at once, and a manual
+//! clock. The benchmark uses it too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,11 +20,11 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(crate) struct Director {
     pub(crate) eligibility: Eligibility,
-    /// It applies each entry so much later than the leader.
+    /// How much later than the leader this director applies each entry.
     pub(crate) delay: Duration,
     applied: Arc<State>,
     pending: VecDeque<(BootNanos, Arc<State>)>,
-    /// The answer to its last renewal.
+    /// The leases that the leader confirmed in reply to this director's last renewal.
     pub(crate) confirmed: Leases,
 }
 
@@ -32,15 +32,16 @@ pub(crate) struct Director {
 pub(crate) struct Site {
     pub(crate) leader: Leader,
     pub(crate) state: Arc<State>,
-    /// Those that run.
+    /// The directors that are running.
     pub(crate) directors: BTreeMap<NodeId, Director>,
     pub(crate) now: BootNanos,
-    /// Who was offered the leadership.
+    /// The targets of the leadership transfers so far.
     pub(crate) transfers: Vec<NodeId>,
 }
 
 impl Site {
-    /// ds3 leads. The first instance prefers ds1, then ds2, then ds3; the others take turns.
+    /// ds3 leads. The first instance prefers ds1, then ds2, then ds3. The order rotates for each
+    /// further instance.
     pub(crate) fn new(instances: usize) -> Self {
         let member = |node| Member {
             name: format!("ds{node}"),
@@ -84,7 +85,8 @@ impl Site {
         }
     }
 
-    /// In each tick every director renews, and releases what it is asked to hand over.
+    /// Advances the clock. In each tick every director renews, and releases the leases that it is
+    /// asked to hand over.
     pub(crate) fn run(&mut self, ticks: u32) {
         for _ in 0..ticks {
             self.now = self.now.after(TICK);
@@ -124,7 +126,7 @@ impl Site {
         );
     }
 
-    /// Lets the leader decide, and carries out its commands.
+    /// Runs the leader's timers and placement, and executes its commands.
     pub(crate) fn settle(&mut self) {
         self.leader.handle_timeout(self.now);
         while let Some(command) = self.leader.poll_command() {
@@ -151,7 +153,7 @@ impl Site {
         self.leader.handle_idle(self.now);
     }
 
-    /// Its guard releases all that it held.
+    /// Kills the daemon of `node`. Its guard releases all its leases.
     pub(crate) fn kill(&mut self, node: NodeId) {
         let dead = self.directors.remove(&node).expect("it runs");
         self.leader.handle_died(node, dead.confirmed);

@@ -1,4 +1,4 @@
-//! What the leader does while the timing changes, and what it saves while idle.
+//! Tests of timing changes, and of the quorum rounds that an idle leader skips.
 
 use leasehold_raft_core::lease::Profile;
 use leasehold_raft_core::state::Choice;

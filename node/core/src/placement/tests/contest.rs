@@ -5,7 +5,7 @@ use leasehold_model::{Connectivity, Revision};
 use super::super::contest::CHECKED_WITHIN;
 use super::*;
 
-/// ds1 holds the group, and nobody has checked the new revision.
+/// ds1 holds the group, and no director has checked the new revision.
 fn changed() -> World {
     let mut world = World::of(&[150, 100]);
     world.held_by(1);

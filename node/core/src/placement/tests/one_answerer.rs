@@ -1,4 +1,4 @@
-//! Reports that bear on the one answerer: of other clusters, and of a fence that can't stay first.
+//! Tests of reports that two machines might serve one VIP: another cluster, or a displaced fence.
 
 use leasehold_model::OtherClusters;
 

@@ -1,4 +1,5 @@
-//! Who lacks a way to clients that others have does not hold; where all lack it, nothing changes.
+//! Tests of connectivity faults. A fault of one director moves the VIP, and a fault of all
+//! directors does not.
 
 use leasehold_model::{Connectivity, ConnectivityFault, HelloResults, Network, Revision};
 
@@ -8,7 +9,7 @@ fn ways(world: &mut World, node: u64) -> &mut Connectivity {
     world.report(node).ways.get_or_insert_default()
 }
 
-/// This one hears `some` on eth0, and lost `lost` there.
+/// Sets the hello results of `node` on eth0: it receives hellos from `some`, and has lost `lost`.
 fn hears(world: &mut World, node: u64, some: &[u64], lost: &[u64]) {
     let [directors, lost] = [some, lost].map(|all| all.iter().copied().map(NodeId).collect());
     ways(world, node)
@@ -16,7 +17,7 @@ fn hears(world: &mut World, node: u64, some: &[u64], lost: &[u64]) {
         .insert("eth0".to_owned(), HelloResults { directors, lost, never: false });
 }
 
-/// Three directors, the first of which holds the instance and is cut off from the others.
+/// Three directors. ds1 holds the instance, and is cut off from the other two.
 fn cut() -> World {
     let mut world = World::of(&[100, 90, 80]);
     world.held_by(1);
@@ -61,7 +62,7 @@ fn one_that_is_not_heard_is_cut_off_too_and_so_is_one_that_has_just_started() {
 
 #[test]
 fn while_the_others_are_in_doubt_of_each_other_nobody_is_judged() {
-    // The switch dies, and these two are sure of it last; or it is back, and they are first.
+    // The switch fails and ds2 and ds3 notice last. Or it recovers and they notice first.
     let mut world = cut();
     hears(&mut world, 2, &[], &[1]);
     hears(&mut world, 3, &[], &[1]);
@@ -177,7 +178,8 @@ fn one_that_has_just_started_gets_nothing_before_it_knows_its_ways() {
     assert_eq!(world.decisions(), handover(1, Cause::Preempted));
 }
 
-/// In a new cluster the first that looked would take everything from those that were faster.
+/// Otherwise, in a new cluster, the first director to finish its checks would take every group from
+/// the directors that started earlier.
 #[test]
 fn one_that_has_just_started_keeps_what_it_was_given() {
     let mut world = World::of(&[100, 100]);

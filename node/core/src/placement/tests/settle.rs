@@ -1,4 +1,4 @@
-//! Whatever is reported: decisions are sound, and they come to an end.
+//! Property tests: for any reports, placement makes valid decisions and converges.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::super::*;
 use super::world::{LEADER, World};
 
-/// Anything that reports can say, and any state that a lease can be in.
+/// Generates arbitrary reports and lease states.
 fn any_world() -> impl Strategy<Value = World> {
     let member = (any::<bool>(), 0..8u8, 0..8u8, 0..8u8, -30..30i16, 0..4u8);
     let group = (
@@ -60,9 +60,8 @@ fn any_world() -> impl Strategy<Value = World> {
 }
 
 proptest! {
-    /// With reports that do not change, decisions that are carried out come to an end: within
-    /// what the delays and a few moves of each group need, and then none is made, however long
-    /// one waits.
+    /// With constant reports, placement converges within a few moves per group plus the delays.
+    /// After that it makes no further decision, however much time passes.
     #[test]
     fn it_settles(mut world in any_world()) {
         let bound = 4 * world.groups.len() + 8;
@@ -89,7 +88,7 @@ proptest! {
         prop_assert_eq!(world.place(), Placement::default());
     }
 
-    /// Whoever gets a group may hold it, and is not who has it.
+    /// A group goes only to an eligible director, and is never handed over to its own holder.
     #[test]
     fn only_the_eligible_are_chosen(mut world in any_world()) {
         world.place();
@@ -110,7 +109,7 @@ proptest! {
         });
     }
 
-    /// The explanation's next step is the decision, and asking for it changes nothing.
+    /// In any state, the explanation has a line for every member and a next step.
     #[test]
     fn an_explanation_never_fails(mut world in any_world()) {
         world.place();

@@ -1,4 +1,4 @@
-//! A cluster small enough to be changed by hand.
+//! A small cluster model for the placement tests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::super::*;
 
 pub(super) const LEADER: NodeId = NodeId(1);
 
-/// A small cluster that the tests change by hand.
+/// A small cluster whose fields the tests set directly.
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) members: Vec<(NodeId, String, Role, bool, Option<Eligibility>)>,
@@ -25,7 +25,7 @@ pub(super) struct World {
 pub(super) struct Group {
     pub(super) name: String,
     pub(super) instance: Instance,
-    /// The others of its sync group.
+    /// The other instances of the same sync group.
     pub(super) partners: Vec<(String, Instance)>,
     pub(super) holder: Option<NodeId>,
     pub(super) over: bool,
@@ -42,7 +42,8 @@ impl Group {
 }
 
 impl World {
-    /// Directors ds1, ds2, ... of these priorities for the one instance `web`, free.
+    /// Directors ds1, ds2, ... with these priorities for a single instance `web`, which has no
+    /// holder.
     pub(super) fn of(priorities: &[u8]) -> Self {
         let mut world = Self::empty(priorities.len());
         world.add("web", priorities);
@@ -181,7 +182,7 @@ impl World {
         self.now = self.now.after(span);
     }
 
-    /// As the log and the holders would carry it out, at once.
+    /// Applies the decisions at once, as the log and the holders would.
     pub(super) fn carry_out(&mut self, decisions: &[Decision]) {
         for decision in decisions {
             let index = usize::try_from(decision.group().0).unwrap();
