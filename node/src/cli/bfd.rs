@@ -57,7 +57,9 @@ fn ask(program: &str, (option, path): (&str, &Option<PathBuf>), words: &[&str]) 
         command.arg(option).arg(path);
     }
     let output = command.args(words).stdin(Stdio::null()).output();
-    output.map(|one| String::from_utf8_lossy(&one.stdout).into_owned()).unwrap_or_default()
+    output
+        .map(|finished| String::from_utf8_lossy(&finished.stdout).into_owned())
+        .unwrap_or_default()
 }
 
 /// Parses BIRD's table of address, interface and state. The neighbour is up if any of its sessions
@@ -72,7 +74,8 @@ fn in_bird(table: &str, neighbour: IpAddr) -> Option<State> {
 
 fn in_frr(json: &str, neighbour: IpAddr) -> Option<State> {
     let peers: Vec<Value> = serde_json::from_str(json).ok()?;
-    let state = |one: &Value| state_of(neighbour, one["peer"].as_str()?, one["status"].as_str()?);
+    let state =
+        |peer: &Value| state_of(neighbour, peer["peer"].as_str()?, peer["status"].as_str()?);
     peers.iter().filter_map(state).max()
 }
 

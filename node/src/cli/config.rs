@@ -22,7 +22,7 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let text = read(&args.file)?;
     let name = args.file.display().to_string();
     let sources = [keepalived::Source { node: None, file: &name, text: &text }];
-    let extension = args.file.extension().map(|one| one.to_string_lossy().to_lowercase());
+    let extension = args.file.extension().map(|suffix| suffix.to_string_lossy().to_lowercase());
     let extension = extension.as_deref();
     let (config, diagnostics) = match extension {
         Some("conf") => keepalived::to_config(&sources, &Disk),
@@ -87,7 +87,7 @@ pub(super) fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
     let request = ExportRequest::default();
     let answer = target.call(async |mut client| client.export(request).await)?.into_inner();
     let (config, faults) = document::parse_toml("the current configuration", &answer.toml);
-    match (config, faults.iter().find(|one| one.is_error())) {
+    match (config, faults.iter().find(|fault| fault.is_error())) {
         (Some(config), None) => Ok((config, answer.revision)),
         (_, Some(fault)) => bail!("{fault}"),
         (None, None) => bail!("the cluster has no configuration"),
@@ -125,8 +125,8 @@ pub(super) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
     }
     let answer = fetch(target, args)?;
     if args.json {
-        let said = serde_json::json!({"revision": answer.revision, "toml": answer.toml});
-        return out::data(&said.to_string());
+        let output = serde_json::json!({"revision": answer.revision, "toml": answer.toml});
+        return out::data(&output.to_string());
     }
     out::data(&answer.toml)
 }
@@ -156,15 +156,15 @@ fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Resu
         ));
     }
     let written = keepalived::to_keepalived(&config, node)?;
-    for one in &written.left_out {
-        out::note(&format!("left out of this keepalived.conf: {one}"));
+    for setting in &written.left_out {
+        out::note(&format!("left out of this keepalived.conf: {setting}"));
     }
     out::data(&written.text)
 }
 
 /// Every director that a configuration names.
 fn directors(config: &Config) -> BTreeSet<&str> {
-    let of_instances = config.instances.values().flat_map(|one| one.directors.keys());
+    let of_instances = config.instances.values().flat_map(|instance| instance.directors.keys());
     of_instances.chain(config.global.router_id.keys()).map(String::as_str).collect()
 }
 
@@ -175,12 +175,13 @@ fn accept(
     diagnostics: &[Diagnostic],
     texts: &[(&str, &str)],
 ) -> anyhow::Result<Config> {
-    let (errors, warnings): (Vec<_>, Vec<_>) = diagnostics.iter().partition(|one| one.is_error());
+    let (errors, warnings): (Vec<_>, Vec<_>) =
+        diagnostics.iter().partition(|diagnostic| diagnostic.is_error());
     let mut errors = marked(&errors, texts);
     // The last error becomes the command's error message.
     let last = errors.pop();
-    for one in marked(&warnings, texts).iter().chain(&errors) {
-        out::note(one);
+    for line in marked(&warnings, texts).iter().chain(&errors) {
+        out::note(line);
     }
     match (last, config) {
         (Some(error), _) => bail!("{error}"),

@@ -108,8 +108,8 @@ fn configuration() -> String {
 
 /// Sends `times` requests, and lists which real server answered each.
 fn answers(cluster: &Cluster, vip: IpAddr, times: usize) -> String {
-    let one = |_| web::ask(&cluster.client, vip).unwrap_or_else(|| "nobody".to_owned());
-    (0..times).map(one).collect::<Vec<_>>().join(" ")
+    let request = |_| web::ask(&cluster.client, vip).unwrap_or_else(|| "nobody".to_owned());
+    (0..times).map(request).collect::<Vec<_>>().join(" ")
 }
 
 fn shown(trial: &Trial, answers: &str) -> String {

@@ -25,15 +25,15 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
     match command {
-        Vs::Add(said) => edit(target, said),
-        Vs::Set(said) => edit(target, said),
-        Vs::Rm(said) => edit(target, said),
+        Vs::Add(args) => edit(target, args),
+        Vs::Set(args) => edit(target, args),
+        Vs::Rm(args) => edit(target, args),
         Vs::List { name, json } => {
             let (mut config, _) = config::in_force(target)?;
             if !name.is_empty() {
                 let asked = name.join(" ");
-                let one = servers::virtual_server_named(&config, &asked)?.clone();
-                config.virtual_servers = vec![one].into();
+                let server = servers::virtual_server_named(&config, &asked)?.clone();
+                config.virtual_servers = vec![server].into();
             }
             if *json {
                 return out::data(&serde_json::to_string(&config.virtual_servers)?);
@@ -45,15 +45,15 @@ pub(super) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
 
 pub(super) fn instance(target: &Target, command: &Instance) -> anyhow::Result<()> {
     match command {
-        Instance::Add(said) => edit(target, said),
-        Instance::Set(said) => edit(target, said),
-        Instance::Rm(said) => edit(target, said),
+        Instance::Add(args) => edit(target, args),
+        Instance::Set(args) => edit(target, args),
+        Instance::Rm(args) => edit(target, args),
         Instance::List { name, json } => {
             let (mut config, _) = config::in_force(target)?;
             if let Some(name) = name {
                 let known: Vec<&str> = config.instances.keys().map(String::as_str).collect();
                 let known = known.join(", ");
-                config.instances.retain(|one, _| one == name);
+                config.instances.retain(|key, _| key == name);
                 if config.instances.is_empty() {
                     bail!("no instance is called {name}; configured: {known}");
                 }
@@ -68,7 +68,7 @@ pub(super) fn instance(target: &Target, command: &Instance) -> anyhow::Result<()
 
 pub(super) fn global(target: &Target, command: &Global) -> anyhow::Result<()> {
     match command {
-        Global::Set(said) => edit(target, said),
+        Global::Set(args) => edit(target, args),
         Global::List { json } => {
             let (config, _) = config::in_force(target)?;
             if *json {
@@ -80,7 +80,7 @@ pub(super) fn global(target: &Target, command: &Global) -> anyhow::Result<()> {
 }
 
 fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
-    let lines: Vec<String> = list(config, noun).iter().map(|one| one.to_text()).collect();
+    let lines: Vec<String> = list(config, noun).iter().map(|item| item.to_text()).collect();
     if lines.is_empty() {
         out::note("none configured");
         return Ok(());
@@ -89,17 +89,17 @@ fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
 }
 
 /// Applies one edit to the current configuration. Concurrent changes by other clients are kept.
-pub(super) fn edit<K: Kind>(target: &Target, said: &Said<K>) -> anyhow::Result<()> {
+pub(super) fn edit<K: Kind>(target: &Target, args: &Said<K>) -> anyhow::Result<()> {
     let word = |word| match word {
         Word::Flag { long, value } => edit_request::Word { option: Some(long), value },
         Word::Plain(text) => edit_request::Word { option: None, value: Some(text) },
     };
     let request = EditRequest {
         command: K::NAME.join(" "),
-        words: said.words.iter().cloned().map(word).collect(),
-        message: said.message.clone(),
-        dry_run: said.dry_run,
-        allow_empty: said.allow_empty,
+        words: args.words.iter().cloned().map(word).collect(),
+        message: args.message.clone(),
+        dry_run: args.dry_run,
+        allow_empty: args.allow_empty,
         author: String::new(),
     };
     if let Err(why) = read(&request) {
@@ -113,14 +113,14 @@ pub(super) fn edit<K: Kind>(target: &Target, said: &Said<K>) -> anyhow::Result<(
     for warning in &answer.warnings {
         out::note(warning);
     }
-    let message = told(said.dry_run, &answer);
-    if !said.json {
+    let message = told(args.dry_run, &answer);
+    if !args.json {
         return out::data(&message);
     }
     let ApplyResponse { revision, changed, warnings, .. } = answer;
     let done = serde_json::json!({
         "message": message, "revision": revision, "changed": changed, "warnings": warnings,
-        "dry_run": said.dry_run,
+        "dry_run": args.dry_run,
     });
     out::data(&done.to_string())
 }

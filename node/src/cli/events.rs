@@ -31,7 +31,7 @@ pub(super) fn events(target: &Target, args: &Events) -> anyhow::Result<()> {
         Err(error)
             if error
                 .downcast_ref()
-                .is_some_and(|Answer(one)| one.code() == Code::Unimplemented) =>
+                .is_some_and(|Answer(status)| status.code() == Code::Unimplemented) =>
         {
             anyhow::bail!("the daemon's version is too old to record events; upgrade it")
         }

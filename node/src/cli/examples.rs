@@ -12,9 +12,9 @@ pub(super) struct Example {
 /// The examples of the command with this path, such as `leasehold member list`.
 pub(super) fn of(path: &str) -> impl Iterator<Item = Example> {
     let paragraphs = include_str!("examples.txt").trim_end().split("\n\n");
-    let all = paragraphs.filter_map(|one| one.split_once('\n'));
-    all.map(|(caption, line)| Example { caption, line }).filter(move |one| {
-        one.line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+    let all = paragraphs.filter_map(|paragraph| paragraph.split_once('\n'));
+    all.map(|(caption, line)| Example { caption, line }).filter(move |example| {
+        example.line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     })
 }
 
@@ -26,14 +26,14 @@ pub(super) fn add_to_help(command: Command) -> Command {
 
 fn add(command: Command, path: &str) -> Command {
     if command.has_subcommands() {
-        return command.mut_subcommands(|one| {
-            let path = format!("{path} {}", one.get_name());
-            add(one, &path)
+        return command.mut_subcommands(|subcommand| {
+            let path = format!("{path} {}", subcommand.get_name());
+            add(subcommand, &path)
         });
     }
     let mut help = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
     help.push_str("Examples:");
-    help.extend(of(path).map(|one| format!("\n  {}\n    {}", one.caption, one.line)));
+    help.extend(of(path).map(|example| format!("\n  {}\n    {}", example.caption, example.line)));
     command.after_help(help)
 }
 
@@ -45,14 +45,14 @@ mod tests {
     use crate::cli::args::Arguments;
 
     fn undocumented(command: &Command, path: &str) -> Vec<String> {
-        let silent = command.get_arguments().filter(|one| one.get_help().is_none());
+        let without_help = command.get_arguments().filter(|arg| arg.get_help().is_none());
         let mut faults: Vec<_> =
-            silent.map(|one| format!("{path}: no help for {}", one.get_id())).collect();
+            without_help.map(|arg| format!("{path}: no help for {}", arg.get_id())).collect();
         if of(path).next().is_none() {
             faults.push(format!("{path}: no example in examples.txt"));
         }
-        for one in command.get_subcommands().filter(|one| !one.is_hide_set()) {
-            faults.extend(undocumented(one, &format!("{path} {}", one.get_name())));
+        for subcommand in command.get_subcommands().filter(|child| !child.is_hide_set()) {
+            faults.extend(undocumented(subcommand, &format!("{path} {}", subcommand.get_name())));
         }
         faults
     }

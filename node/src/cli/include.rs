@@ -236,7 +236,7 @@ mod tests {
         let all = found(folder.path(), "conf.d/*");
         assert_eq!(names(&all.files), ["a.conf", "b.conf", "same.conf"]);
         assert_eq!(all.files[0].1, "a.conf");
-        let skipped: Vec<&str> = all.skipped.iter().map(|one| one.1.as_str()).collect();
+        let skipped: Vec<&str> = all.skipped.iter().map(|entry| entry.1.as_str()).collect();
         assert_eq!(
             names(&all.skipped),
             ["link.conf", "pipe.conf", "run.conf", "socket.conf", "sub"]
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_end_is_not_read() {
+    fn oversized_files_and_devices_are_not_read() {
         let folder = tempfile::tempdir().unwrap();
         let of = |pattern: &str| {
             let from = folder.path().join("keepalived.conf").display().to_string();
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn two_stars_are_one() {
+    fn a_double_star_matches_like_a_single_star() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir_all(folder.path().join("a/b")).unwrap();
         file(&folder.path().join("a"), "one.conf", 0o644);
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_of_the_file_is_no_pattern() {
+    fn the_including_files_directory_is_taken_literally() {
         let folder = tempfile::tempdir().unwrap();
         for name in ["site[1]", "site1", "new*", "newer"] {
             fs::create_dir(folder.path().join(name)).unwrap();
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_no_utf_8_does_no_harm() {
+    fn a_file_with_a_non_utf_8_name_is_included() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join(std::ffi::OsStr::from_bytes(b"gr\xfcn.conf")), "a").unwrap();
         let all = found(folder.path(), "*.conf");
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_a_pattern_means_what_it_means_to_glob_3() {
+    fn pattern_components_follow_glob_3() {
         let of = |pattern: &str| translated(pattern).unwrap();
         assert_eq!(of("*.conf"), "*.conf");
         assert_eq!(of("a***b?"), "a*b?");

@@ -44,7 +44,7 @@ fn text(table: &Value, numbers: Numbers) -> String {
         ),
     };
     let mut services: Vec<&Value> = table["services"].as_array().into_iter().flatten().collect();
-    services.sort_by_key(|one| (word(&one["protocol"]), word(&one["address"])));
+    services.sort_by_key(|service| (word(&service["protocol"]), word(&service["address"])));
     for service in services {
         let (protocol, address) = (prot(service), word(&service["address"]));
         let _ = match numbers {
@@ -55,13 +55,13 @@ fn text(table: &Value, numbers: Numbers) -> String {
         };
         let mut real: Vec<&Value> =
             service["real_servers"].as_array().into_iter().flatten().collect();
-        real.sort_by_key(|one| word(&one["address"]));
-        for one in real {
-            let address = word(&one["address"]);
+        real.sort_by_key(|server| word(&server["address"]));
+        for server in real {
+            let address = word(&server["address"]);
             let _ = match numbers {
                 Numbers::Connections => {
-                    let (forward, weight) = (word(&one["forward"]), &one["weight"]);
-                    let (active, inactive) = (&one["active"], &one["inactive"]);
+                    let (forward, weight) = (word(&server["forward"]), &server["weight"]);
+                    let (active, inactive) = (&server["active"], &server["inactive"]);
                     let (weight, active) = (weight.to_string(), active.to_string());
                     let line = format!(
                         "  -> {address:<28} {forward:<7} {weight:<6} {active:<10} {inactive}"
@@ -69,7 +69,7 @@ fn text(table: &Value, numbers: Numbers) -> String {
                     writeln!(text, "{line}")
                 }
                 Numbers::Totals | Numbers::Rates => {
-                    writeln!(text, "  -> {address:<27}{}", stats(one, numbers))
+                    writeln!(text, "  -> {address:<27}{}", stats(server, numbers))
                 }
             };
         }
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_looks_like_ipvsadm() {
+    fn the_table_has_the_layout_of_ipvsadm() {
         let real = |address: &str, active: u64| {
             json!({"address": address, "forward": "Tunnel", "weight": 1, "active": active,
                    "inactive": 4, "stats": {"connections": 7}})

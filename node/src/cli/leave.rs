@@ -93,7 +93,7 @@ fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
         return Ok(Standing::Removed);
     }
     let nodes: Vec<_> = status["nodes"].as_array().into_iter().flatten().collect();
-    if !nodes.iter().any(|one| one["name"] == name) {
+    if !nodes.iter().any(|node| node["name"] == name) {
         bail!(
             "{name} has not received the member list yet; run `leasehold member remove {name}` on \
              another member, then stop the daemon here and run `leasehold close --all`"
@@ -122,7 +122,7 @@ fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
 /// Stops the daemon, and locks the data directory before a service manager starts a new one.
 fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
     let until = Instant::now() + STOPPED_WITHIN;
-    let mut told = None;
+    let mut signalled = None;
     let directory = loop {
         let pid = match Directory::open(data_dir) {
             Err(Error::InUse { pid, .. }) => pid,
@@ -132,17 +132,17 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
             bail!("process {pid} is still using {} after {STOPPED_WITHIN:?}", data_dir.display());
         }
         if let Ok(pid) = pid.parse()
-            && told != Some(pid)
+            && signalled != Some(pid)
             && is_daemon(pid)
         {
             // The process may have exited already.
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-            told = Some(pid);
+            signalled = Some(pid);
         }
         std::thread::sleep(LOOK_AGAIN);
     };
     // The daemon unlocks the directory before it closes its log.
-    while told.is_some_and(is_daemon) && Instant::now() < until {
+    while signalled.is_some_and(is_daemon) && Instant::now() < until {
         std::thread::sleep(LOOK_AGAIN);
     }
     Ok(directory)

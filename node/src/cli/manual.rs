@@ -46,8 +46,8 @@ pub(super) fn pages(directory: &Path) -> anyhow::Result<()> {
 fn write(command: &Command, directory: &Path) -> anyhow::Result<()> {
     let file = directory.join(format!("{}.{SECTION}", path(command).replace(' ', "-")));
     fs::write(&file, page(command)?).with_context(|| file.display().to_string())?;
-    let mut visible = command.get_subcommands().filter(|one| !one.is_hide_set());
-    visible.try_for_each(|one| write(one, directory))
+    let mut visible = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+    visible.try_for_each(|subcommand| write(subcommand, directory))
 }
 
 fn path(command: &Command) -> &str {

@@ -31,11 +31,11 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
     match target.call(async |mut client| client.change_member(request).await) {
         Ok(answer) => Ok(answer.into_inner().message),
         Err(refusal) if refusal.is::<Answer>() => Err(refusal),
-        Err(silence) if target.is_remote() => Err(silence),
+        Err(error) if target.is_remote() => Err(error),
         // The daemon is not running. This node's own address can still be changed on disk.
-        Err(silence) => match Identity::read(target.data_dir()) {
+        Err(error) => match Identity::read(target.data_dir()) {
             Ok((settings, _)) if settings.name == node => note(target.data_dir(), node, address),
-            Ok(_) | Err(_) => Err(silence),
+            Ok(_) | Err(_) => Err(error),
         },
     }
 }
@@ -86,7 +86,7 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
     for (name, address) in addresses {
         check_address(address)?;
         let Some((id, member)) = state.node_named(name) else {
-            let known: Vec<_> = state.members.values().map(|one| one.name.as_str()).collect();
+            let known: Vec<_> = state.members.values().map(|peer| peer.name.as_str()).collect();
             bail!("no node is called {name}; the members are {}", known.join(", "));
         };
         if id == own {
@@ -95,10 +95,10 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
             moved.push(Moved { id, from: member.address.clone(), to: address.clone() });
         }
     }
-    if let Some(gone) = own_address::lacks(&listen) {
+    if let Some(missing) = own_address::lacks(&listen) {
         let name = &directory.settings().name;
         bail!(
-            "this machine does not have the address {gone}; add {name}=HOST:PORT with its new \
+            "this machine does not have the address {missing}; add {name}=HOST:PORT with its new \
              address"
         );
     }

@@ -109,8 +109,8 @@ fn instances(sheet: &mut Sheet, status: &Value) {
     for instance in each(&status["instances"]) {
         let left = instance["lease_ms_left"].as_u64();
         let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
-        let holders = each(&instance["holders"]).map(|one| word(one).to_owned());
-        let holders = holders.reduce(|all, one| format!("{all},{one}"));
+        let holders = each(&instance["holders"]).map(|holder| word(holder).to_owned());
+        let holders = holders.reduce(|all, holder| format!("{all},{holder}"));
         rows.push([
             plain(word(&instance["name"])),
             plain(holders.unwrap_or_else(|| word(&instance["holder"]).to_owned())),
@@ -200,10 +200,10 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
 /// health.
 fn note(real: &Value) -> String {
     let mut notes = Vec::from_iter(real["why"].as_str().map(str::to_owned));
-    if let Some(said) = real["override"].as_str() {
-        notes.push(format!("override: {said}"));
+    if let Some(setting) = real["override"].as_str() {
+        notes.push(format!("override: {setting}"));
     }
-    let down: Vec<_> = each(&real["down_for"]).map(|one| word(&one["director"])).collect();
+    let down: Vec<_> = each(&real["down_for"]).map(|report| word(&report["director"])).collect();
     let up: Vec<_> = each(&real["up_for"]).map(word).collect();
     if !down.is_empty() && !up.is_empty() {
         notes.push(format!("down for {}, up for {}", down.join(" "), up.join(" ")));
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_fell_silent_is_shown_as_the_last_one() {
+    fn an_unreachable_leader_is_shown_as_the_last_leader() {
         let shown = |leader: Value, last: Value, ago: Value| {
             let cluster =
                 json!({"leader": leader, "last_leader": last, "leader_heard_ms_ago": ago});
@@ -259,10 +259,10 @@ mod tests {
     }
 
     #[test]
-    fn a_real_server_is_shown_with_what_is_said_of_it_and_who_sees_it_otherwise() {
-        let real = |address: &str, said: Value, down: Value, up: Value| {
+    fn a_real_server_is_shown_with_its_override_and_disagreeing_directors() {
+        let real = |address: &str, setting: Value, down: Value, up: Value| {
             json!({"address": address, "forward": "DR", "weight": 1, "state": "up",
-                   "active": 0, "inactive": null, "override": said, "down_for": down, "up_for": up})
+                   "active": 0, "inactive": null, "override": setting, "down_for": down, "up_for": up})
         };
         let refused = json!([{"director": "ds1", "why": "refused"}]);
         let real_servers = [

@@ -43,7 +43,7 @@ async fn show(mut node: ControlClient<Channel>) -> Infallible {
     loop {
         tokio::time::sleep(EVERY).await;
         let answer = node.history(HistoryRequest { local: true, limit: 1 }).await;
-        if let Some(percent) = answer.ok().and_then(|one| one.get_ref().incoming_percent) {
+        if let Some(percent) = answer.ok().and_then(|history| history.get_ref().incoming_percent) {
             step = format!("replicating: {percent} %");
         }
         line.show(&format!("{step} ({} s)", begun.elapsed().as_secs()));

@@ -45,11 +45,11 @@ fn up(
     }
     need_root()?;
     let mut servers = RealServers::open(directory(options))?;
-    let mut told = Vec::new();
+    let mut changes = Vec::new();
     for vip in &options.vip {
-        told.extend(servers.up(*vip, of)?);
+        changes.extend(servers.up(*vip, of)?);
     }
-    tell(&told)?;
+    tell(&changes)?;
     if let (Mode::Nat, None, Some(vip)) = (mode, gateway, options.vip.first()) {
         let routes = default_routes(*vip)?;
         let routes = if routes.is_empty() { "none".to_owned() } else { routes };
@@ -74,11 +74,11 @@ fn down(options: &RealServerOptions) -> anyhow::Result<()> {
     }
     need_root()?;
     let mut servers = RealServers::open(directory(options))?;
-    let mut told = Vec::new();
+    let mut changes = Vec::new();
     for vip in &options.vip {
-        told.extend(servers.down(*vip)?);
+        changes.extend(servers.down(*vip)?);
     }
-    tell(&told)
+    tell(&changes)
 }
 
 fn directory(options: &RealServerOptions) -> &Path {
@@ -102,9 +102,9 @@ fn need_root() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tell(told: &[String]) -> anyhow::Result<()> {
-    if told.is_empty() {
+fn tell(changes: &[String]) -> anyhow::Result<()> {
+    if changes.is_empty() {
         return out::data("nothing to do");
     }
-    told.iter().try_for_each(|line| out::data(line))
+    changes.iter().try_for_each(|line| out::data(line))
 }

@@ -91,7 +91,9 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
 pub(super) fn is_mount_point(data_dir: &Path) -> anyhow::Result<bool> {
     let parent = data_dir.parent().context("the data directory can't be the root directory")?;
     let device = |path: &Path| {
-        std::fs::metadata(path).map(|one| one.dev()).with_context(|| path.display().to_string())
+        std::fs::metadata(path)
+            .map(|metadata| metadata.dev())
+            .with_context(|| path.display().to_string())
     };
     Ok(device(data_dir)? != device(parent)?)
 }
@@ -112,8 +114,12 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a
              joining"
         );
     }
-    let others: Others<'a> =
-        state.members.iter().filter(|(id, _)| *id != node).map(|(id, one)| (*id, one)).collect();
+    let others: Others<'a> = state
+        .members
+        .iter()
+        .filter(|(id, _)| *id != node)
+        .map(|(id, member)| (*id, member))
+        .collect();
     if others.is_empty() {
         bail!(
             "{name} is the cluster's only member, so there is nothing to recover; start it with \
@@ -143,7 +149,7 @@ async fn refuse_living(identity: &Arc<Identity>, others: &Others<'_>) -> anyhow:
 fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
     let Survey { state, last, committed } = survey;
     let list: Vec<_> =
-        others.iter().map(|(_, one)| format!("{} ({})", one.name, one.address)).collect();
+        others.iter().map(|(_, member)| format!("{} ({})", member.name, member.address)).collect();
     out::note(&format!(
         "{} has the log of cluster {} up to entry {}; entries up to {committed} are known to be \
          committed.\nConfiguration: revision {}, instances: {}.\nMembers to be removed \
@@ -160,11 +166,11 @@ fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
 
 /// If this machine lacks its listen address, notes that the site may only have been renumbered.
 fn explain_place(listen: &str, state: &State) {
-    if let Some(gone) = own_address::lacks(listen) {
+    if let Some(missing) = own_address::lacks(listen) {
         let all: Vec<_> =
-            state.members.values().map(|one| format!("{}=HOST:PORT", one.name)).collect();
+            state.members.values().map(|member| format!("{}=HOST:PORT", member.name)).collect();
         out::note(&format!(
-            "This machine does not have its listen address {gone}. Pass --listen HOST:PORT to set \
+            "This machine does not have its listen address {missing}. Pass --listen HOST:PORT to set \
              a new address.\nIf the other members still exist and only their addresses changed, \
              keep the cluster instead: run `leasehold recover --address {}` on each member.",
             all.join(" ")
@@ -174,7 +180,7 @@ fn explain_place(listen: &str, state: &State) {
 
 /// Asks the operator to type the names of the lost members, and fails if they do not match.
 fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
-    let names: Vec<_> = others.iter().map(|(_, one)| one.name.as_str()).collect();
+    let names: Vec<_> = others.iter().map(|(_, member)| member.name.as_str()).collect();
     let expected = names.join(" ");
     out::note(&format!("To continue, type the names of the permanently lost nodes: {expected}"));
     let mut typed = String::new();

@@ -81,8 +81,8 @@ pub(super) fn history(target: &Target, args: &History) -> anyhow::Result<()> {
     let answer = target.call(async |mut client| client.history(request).await)?.into_inner();
     if args.json {
         let mut revisions: Vec<Value> = answer.revisions.iter().map(described).collect();
-        for (nth, one) in revisions.iter_mut().enumerate() {
-            one["in_force"] = json!(nth == 0);
+        for (nth, revision) in revisions.iter_mut().enumerate() {
+            revision["in_force"] = json!(nth == 0);
         }
         return out::data(&json!({"revisions": revisions, "dropped": answer.dropped}).to_string());
     }
@@ -103,14 +103,14 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
             let line = match event.what {
                 Some(What::Dropped(to)) if args.json => json!({"dropped": to}).to_string(),
                 Some(What::Dropped(to)) => format!("revisions up to {to} are no longer stored"),
-                Some(What::Revision(one)) if args.json => {
-                    let mut one = described(&one);
-                    one["changed"] = event.changed.as_ref().map_or(Value::Null, items);
-                    one.to_string()
+                Some(What::Revision(revision)) if args.json => {
+                    let mut object = described(&revision);
+                    object["changed"] = event.changed.as_ref().map_or(Value::Null, items);
+                    object.to_string()
                 }
-                Some(What::Revision(one)) => {
+                Some(What::Revision(revision)) => {
                     let changed = event.changed.as_ref().map(summary);
-                    let [number, time, author, message] = row(&one);
+                    let [number, time, author, message] = row(&revision);
                     let changed = changed.map_or_else(String::new, |text| format!("  [{text}]"));
                     format!("{number}  {time}  {author}{changed}  {message}").trim_end().to_owned()
                 }
@@ -141,8 +141,8 @@ pub(super) fn diff(target: &Target, args: &Diff) -> anyhow::Result<()> {
 }
 
 fn unified(a: &ExportResponse, b: &ExportResponse) -> String {
-    let heading = |one: &ExportResponse| {
-        let Some(origin) = &one.origin else { return format!("revision {}", one.revision) };
+    let heading = |export: &ExportResponse| {
+        let Some(origin) = &export.origin else { return format!("revision {}", export.revision) };
         let [number, time, author, message] = row(origin);
         format!("revision {number}\t{time}\t{author}\t{message}").trim_end().to_owned()
     };
@@ -170,11 +170,11 @@ pub(super) fn applied(
 ) -> anyhow::Result<()> {
     let ApplyResponse { revision, changed, warnings, plan_json, plan_text, .. } = answer;
     if json {
-        let mut said = json!({"revision": revision, "changed": changed, "warnings": warnings});
+        let mut output = json!({"revision": revision, "changed": changed, "warnings": warnings});
         if dry_run {
-            said["plan"] = serde_json::from_str(plan_json)?;
+            output["plan"] = serde_json::from_str(plan_json)?;
         }
-        return out::data(&said.to_string());
+        return out::data(&output.to_string());
     }
     for warning in warnings {
         out::note(warning);
@@ -187,42 +187,42 @@ pub(super) fn applied(
     })
 }
 
-fn described(one: &control::Revision) -> Value {
+fn described(revision: &control::Revision) -> Value {
     json!({
-        "revision": one.number, "author": one.author, "at_unix_ms": one.at_unix_ms,
-        "at": utc(one.at_unix_ms), "message": one.message, "bytes": one.bytes,
+        "revision": revision.number, "author": revision.author, "at_unix_ms": revision.at_unix_ms,
+        "at": utc(revision.at_unix_ms), "message": revision.message, "bytes": revision.bytes,
     })
 }
 
 /// A revision as a table row, with only the first line of its message.
-fn row(one: &control::Revision) -> [String; 4] {
-    let author = if one.author.is_empty() { "-" } else { &one.author };
-    let message = one.message.lines().next().unwrap_or_default();
-    [one.number.to_string(), utc(one.at_unix_ms), author.to_owned(), message.to_owned()]
+fn row(revision: &control::Revision) -> [String; 4] {
+    let author = if revision.author.is_empty() { "-" } else { &revision.author };
+    let message = revision.message.lines().next().unwrap_or_default();
+    [revision.number.to_string(), utc(revision.at_unix_ms), author.to_owned(), message.to_owned()]
 }
 
 fn items(changed: &Changed) -> Value {
-    let what = |one: &changed::Item| match one.what() {
+    let what = |item: &changed::Item| match item.what() {
         changed::What::Added => "added",
         changed::What::Removed => "removed",
         changed::What::Changed => "changed",
         changed::What::Unspecified => "unknown",
     };
     let all = changed.items.iter();
-    all.map(|one| json!({"kind": one.kind, "name": one.name, "what": what(one)})).collect()
+    all.map(|item| json!({"kind": item.kind, "name": item.name, "what": what(item)})).collect()
 }
 
 /// Lists the first few changed items, followed by the number of the remaining items.
 fn summary(changed: &Changed) -> String {
     const NAMED: usize = 4;
-    let sign = |one: &changed::Item| match one.what() {
+    let sign = |item: &changed::Item| match item.what() {
         changed::What::Added => "+",
         changed::What::Removed => "-",
         changed::What::Changed => "~",
         changed::What::Unspecified => "?",
     };
-    let named = changed.items.iter().take(NAMED).map(|one| {
-        let named = format!("{}{} {}", sign(one), one.kind.replace('_', " "), one.name);
+    let named = changed.items.iter().take(NAMED).map(|item| {
+        let named = format!("{}{} {}", sign(item), item.kind.replace('_', " "), item.name);
         named.trim_end().to_owned()
     });
     let mut named: Vec<String> = named.collect();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_changes_a_few_are_named() {
+    fn a_summary_names_only_the_first_changes() {
         let item = |nth: usize| changed::Item {
             kind: "virtual_server".to_owned(),
             name: nth.to_string(),

@@ -9,9 +9,9 @@ use super::{edit, members, show, words};
 
 pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
     let (words, word, weight, output) = match command {
-        Rs::Add(said) => return edit::edit(target, said),
-        Rs::Set(said) => return edit::edit(target, said),
-        Rs::Rm(said) => return edit::edit(target, said),
+        Rs::Add(args) => return edit::edit(target, args),
+        Rs::Set(args) => return edit::edit(target, args),
+        Rs::Rm(args) => return edit::edit(target, args),
         Rs::List { name, json } => return show::real_servers(target, &name.join(" "), *json),
         Rs::Drain(named) => (&named.words[..], Word::Drain, 0, named.output),
         Rs::Disable(named) => (&named.words[..], Word::Disable, 0, named.output),
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_words_are_usage() {
+    fn too_few_arguments_are_a_usage_error() {
         for line in ["drain 192.168.1.100:80", "weight 192.168.1.100:80 10.0.0.9:80"] {
             assert!(parsed(line).is_err(), "{line}");
         }

@@ -34,9 +34,9 @@ pub(super) fn heading<const N: usize>(titles: [&str; N]) -> [Cell; N] {
 impl Sheet {
     pub(super) fn for_stdout() -> Self {
         let is_terminal = std::io::stdout().is_terminal();
-        let declines = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
+        let no_colour = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
             || std::env::var_os("TERM").is_some_and(|value| value == "dumb");
-        Self { text: String::new(), has_colour: is_terminal && !declines, wraps: is_terminal }
+        Self { text: String::new(), has_colour: is_terminal && !no_colour, wraps: is_terminal }
     }
 
     /// Adds an empty line, except at the start or after another empty line.
@@ -52,9 +52,9 @@ impl Sheet {
 
     /// Adds `margin` followed by `text`. Continuation lines are indented by the width of `margin`.
     pub(super) fn after(&mut self, margin: &str, tone: Tone, text: &str) {
-        let room = if self.wraps { COLUMNS - width(margin) } else { usize::MAX };
+        let max_width = if self.wraps { COLUMNS - width(margin) } else { usize::MAX };
         let blank = " ".repeat(width(margin));
-        for (nth, line) in wrapped(text, room).into_iter().enumerate() {
+        for (nth, line) in wrapped(text, max_width).into_iter().enumerate() {
             self.paint(Tone::Dim, if nth == 0 { margin } else { &blank });
             self.paint(tone, &line);
             self.text.push('\n');
@@ -67,9 +67,9 @@ impl Sheet {
         let widths: Vec<usize> = (0..N - 1).filter_map(widest).collect();
         let used: usize = widths.iter().map(|width| width + 2).sum();
         for row in rows {
-            for ((tone, text), room) in row.iter().zip(&widths) {
+            for ((tone, text), max_width) in row.iter().zip(&widths) {
                 self.paint(*tone, text);
-                self.text.push_str(&" ".repeat(room + 2 - width(text)));
+                self.text.push_str(&" ".repeat(max_width + 2 - width(text)));
             }
             let (tone, last) = &row[N - 1];
             let fits = last.is_empty() || used + width(last) <= COLUMNS;
@@ -106,11 +106,11 @@ fn width(text: &str) -> usize {
     text.chars().count()
 }
 
-fn wrapped(text: &str, room: usize) -> Vec<String> {
+fn wrapped(text: &str, max_width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {
         match lines.last_mut() {
-            Some(line) if width(line) + width(word) < room => *line += &format!(" {word}"),
+            Some(line) if width(line) + width(word) < max_width => *line += &format!(" {word}"),
             Some(_) | None => lines.push(word.to_owned()),
         }
     }

@@ -66,7 +66,8 @@ pub(super) fn members(target: &Target, json: bool) -> anyhow::Result<()> {
 pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::Result<()> {
     let status = fetch(target)?;
     let all = overview::each(&status["virtual_servers"]);
-    let servers: Vec<&Value> = all.filter(|one| name.is_empty() || one["name"] == name).collect();
+    let servers: Vec<&Value> =
+        all.filter(|server| name.is_empty() || server["name"] == name).collect();
     ensure!(
         name.is_empty() || !servers.is_empty(),
         "no virtual server is called {name}; `leasehold rs list` shows their names"

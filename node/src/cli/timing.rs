@@ -60,14 +60,19 @@ fn describe(timing: &Value) -> String {
 fn table(survey: &Survey) -> String {
     let ms = |micros: u64| format!("{}.{} ms", micros / 1000, micros % 1000 / 100);
     let row = |(name, conditions): (&String, &Option<Conditions>)| {
-        let Some(one) = conditions else {
+        let Some(measured) = conditions else {
             return [name.as_str(), "-", "-", "no answer"].map(str::to_owned);
         };
-        let round_trips = one
+        let round_trips = measured
             .round_trips_us
             .iter()
             .map(|(to, time)| format!("{to} {}", time.map_or_else(|| "no answer".to_owned(), ms)));
-        [name.clone(), ms(one.sync_us), ms(one.late_us), round_trips.collect::<Vec<_>>().join(", ")]
+        [
+            name.clone(),
+            ms(measured.sync_us),
+            ms(measured.late_us),
+            round_trips.collect::<Vec<_>>().join(", "),
+        ]
     };
     let heading = ["NODE", "SYNC", "LATE", "ROUND TRIPS"].map(str::to_owned);
     let rows: Vec<_> = [heading].into_iter().chain(survey.members.iter().map(row)).collect();

@@ -127,9 +127,9 @@ fn option(flag: &'static Flag) -> Arg {
 
 impl<K: Kind> clap::FromArgMatches for Said<K> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let said = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         let mut words = Vec::new();
-        for flag in flags(K::NOUN, K::VERB).filter(|flag| said(flag.long)) {
+        for flag in flags(K::NOUN, K::VERB).filter(|flag| is_given(flag.long)) {
             let long = flag.long.to_owned();
             let places = matches.indices_of(flag.long).into_iter().flatten();
             if flag.value.is_none() {
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn options_names_and_settings_keep_their_order() {
-        let Command::Vs { command: Vs::Add(said) } =
+        let Command::Vs { command: Vs::Add(args) } =
             parsed("vs add -t 10.0.0.1:80 quorum=2 -s wrr -o alpha=true --dry-run --message why")
         else {
             panic!("it is `vs add`")
@@ -205,14 +205,14 @@ mod tests {
             flag("ops", None),
             plain("alpha=true"),
         ];
-        assert_eq!(said.words, expected);
-        assert!(said.dry_run);
-        assert_eq!(said.message.as_deref(), Some("why"));
+        assert_eq!(args.words, expected);
+        assert!(args.dry_run);
+        assert_eq!(args.message.as_deref(), Some("why"));
     }
 
     #[test]
-    fn persistence_needs_no_time() {
-        let Command::Vs { command: Vs::Add(said) } = parsed("vs add -f 7 -6 -p -M 24") else {
+    fn the_persistence_timeout_is_optional() {
+        let Command::Vs { command: Vs::Add(args) } = parsed("vs add -f 7 -6 -p -M 24") else {
             panic!("it is `vs add`")
         };
         let expected = [
@@ -221,15 +221,15 @@ mod tests {
             flag("persistent", Some("300")),
             flag("netmask", Some("24")),
         ];
-        assert_eq!(said.words, expected);
+        assert_eq!(args.words, expected);
     }
 
     #[test]
     fn options_of_a_real_server_are_those_of_ipvsadm() {
         let line = "rs add -t 10.0.0.1:80 -r 10.0.0.8:80 -i -w 3 -x 100 -y 50 --tun-type gue";
-        let Command::Rs { command: Rs::Add(said) } = parsed(line) else { panic!("it is `rs add`") };
-        assert_eq!(said.words.len(), 7);
-        assert_eq!(said.words[2], flag("ipip", None));
+        let Command::Rs { command: Rs::Add(args) } = parsed(line) else { panic!("it is `rs add`") };
+        assert_eq!(args.words.len(), 7);
+        assert_eq!(args.words[2], flag("ipip", None));
         let misspelt = Arguments::try_parse_from("leasehold vs add --shceduler rr".split(' '));
         let error = misspelt.expect_err("it is no option").to_string();
         assert!(error.contains("--scheduler"), "{error}");

@@ -36,9 +36,9 @@ pub(crate) fn terminal_rows() -> Option<usize> {
 
 /// Redraws the terminal with as many lines of `text` as fit without scrolling.
 pub(crate) fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
-    let (lines, room) = (text.lines().count(), rows.saturating_sub(2));
-    let more = (lines > room).then(|| format!("(lines not shown: {})", lines - room));
-    let shown = text.lines().take(room).chain(more.as_deref());
+    let (lines, max_lines) = (text.lines().count(), rows.saturating_sub(2));
+    let more = (lines > max_lines).then(|| format!("(lines not shown: {})", lines - max_lines));
+    let shown = text.lines().take(max_lines).chain(more.as_deref());
     let shown: String = shown.map(|line| format!("{line}\x1b[K\n")).collect();
     let mut stdout = std::io::stdout().lock();
     write!(stdout, "\x1b[H{shown}\x1b[J")?;
@@ -74,8 +74,8 @@ impl Drop for StatusLine {
 /// Prints the error and its causes on one line: what failed, why, and if known, what to do.
 pub(crate) fn fail(error: &anyhow::Error) -> ExitCode {
     let mut line = String::new();
-    for one in error.chain() {
-        let text = one.to_string();
+    for cause in error.chain() {
+        let text = cause.to_string();
         // Many errors already include their cause in their own message.
         if !line.contains(&text) {
             line.push_str(if line.is_empty() { "leasehold: " } else { ": " });

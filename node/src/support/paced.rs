@@ -21,11 +21,11 @@ pub(crate) fn paced<T>(source: watch::Receiver<T>) -> Paced<T>
 where
     T: Send + Sync + 'static,
 {
-    let (passed_on, wake) = watch::channel(());
+    let (waker, wake) = watch::channel(());
     let newest = source.clone();
     let mut followed = source;
     tokio::spawn(async move {
-        while followed.changed().await.is_ok() && passed_on.send(()).is_ok() {
+        while followed.changed().await.is_ok() && waker.send(()).is_ok() {
             tokio::time::sleep(REST).await;
         }
     });
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_wakes_at_once_and_a_burst_once_with_its_last() {
+    async fn the_first_change_wakes_at_once_and_a_burst_wakes_once() {
         let (sender, source) = watch::channel(0);
         let mut paced = paced(source);
         let begun = Instant::now();
@@ -80,7 +80,7 @@ mod tests {
             sender.send_replace(number);
         }
         assert!(paced.is_outdated());
-        assert_eq!(*paced.borrow(), 100, "what is read does not wait");
+        assert_eq!(*paced.borrow(), 100, "reads are not delayed");
         paced.changed().await.unwrap();
         assert_eq!(*paced.borrow_and_update(), 100);
         assert!(begun.elapsed() >= REST, "{:?}", begun.elapsed());
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_there_before_wakes_too() {
+    async fn an_unseen_initial_value_wakes_the_reader() {
         let (sender, source) = watch::channel(0);
         sender.send_replace(1);
         let mut paced = paced(source);

@@ -28,14 +28,14 @@ pub(crate) fn end_the_process() {
     }));
 }
 
-fn end_after(end: fn() -> !, say: impl FnOnce()) -> ! {
+fn end_after(end: fn() -> !, print: impl FnOnce()) -> ! {
     let deadline = std::thread::Builder::new().spawn(move || {
         std::thread::sleep(SAID_WITHIN);
         end()
     });
     // If the timer thread could not be started, print the message anyway.
     drop(deadline);
-    say();
+    print();
     end()
 }
 
@@ -80,16 +80,16 @@ mod tests {
         let (ended, end) = std::sync::mpsc::sync_channel(1);
         std::thread::spawn(move || ended.send(child.wait().unwrap()));
         let status = end.recv_timeout(Duration::from_secs(60)).expect("the child ends");
-        let mut said = String::new();
-        stderr.read_to_string(&mut said).unwrap();
-        (status, said)
+        let mut printed = String::new();
+        stderr.read_to_string(&mut printed).unwrap();
+        (status, printed)
     }
 
     #[test]
     fn a_panic_on_any_thread_aborts_the_process() {
-        let (status, said) = in_a_child(|| panic!("a bug"));
-        assert_eq!(status.signal(), Some(libc::SIGABRT), "{said}");
-        assert!(said.contains("a bug") && !said.contains("damaged"), "{said}");
+        let (status, printed) = in_a_child(|| panic!("a bug"));
+        assert_eq!(status.signal(), Some(libc::SIGABRT), "{printed}");
+        assert!(printed.contains("a bug") && !printed.contains("damaged"), "{printed}");
     }
 
     #[test]
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_log_that_is_damaged_while_it_is_open_ends_the_process_with_advice() {
-        let (status, said) = in_a_child(|| {
+        let (status, printed) = in_a_child(|| {
             let path = Path::new("./log.redb");
             let mut engine = RedbEngine::create(path).unwrap();
             // Write more data than the engine's cache holds.
@@ -113,8 +113,8 @@ mod tests {
             }
             drop(engine.read(0, 8000));
         });
-        assert_eq!((status.code(), said.lines().count()), (Some(1), 1), "{said}");
-        assert!(said.starts_with("leasehold: ./log.redb: the store is damaged"), "{said}");
-        assert!(said.contains("leasehold member remove NAME"), "{said}");
+        assert_eq!((status.code(), printed.lines().count()), (Some(1), 1), "{printed}");
+        assert!(printed.starts_with("leasehold: ./log.redb: the store is damaged"), "{printed}");
+        assert!(printed.contains("leasehold member remove NAME"), "{printed}");
     }
 }

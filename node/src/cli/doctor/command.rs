@@ -20,13 +20,13 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
     if let Some(path) = &args.remove_fence {
         return remove(target, path);
     }
-    let told = target.call(async |mut client| {
+    let report = target.call(async |mut client| {
         let status = client.status(StatusRequest::default()).await?.into_inner().json;
         let toml =
             client.export(ExportRequest { local: true, revision: None }).await?.into_inner().toml;
         Ok((status, toml))
     });
-    let told = match told {
+    let report = match report {
         Ok((status, toml)) => {
             // Older daemons do not support the timing measurement, so ignore a failure.
             let survey =
@@ -36,16 +36,17 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
         Err(error) => Err(error.to_string()),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let found = runtime.block_on(doctor::examine(target.data_dir(), told));
+    let found = runtime.block_on(doctor::examine(target.data_dir(), report));
     if args.json {
         out::data(&serde_json::to_string(&found)?)?;
     } else {
         let lines: Vec<_> = found.iter().map(ToString::to_string).collect();
         out::data(&lines.join("\n"))?;
     }
-    match found.iter().filter(|one| one.is_failure()).collect::<Vec<&Finding>>().as_slice() {
+    match found.iter().filter(|finding| finding.is_failure()).collect::<Vec<&Finding>>().as_slice()
+    {
         [] => Ok(()),
-        [one] => bail!("a check failed: {}", one.text()),
+        [failure] => bail!("a check failed: {}", failure.text()),
         [first, others @ ..] => bail!("{} checks failed: {}, ...", others.len() + 1, first.text()),
     }
 }

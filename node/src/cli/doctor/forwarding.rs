@@ -39,10 +39,12 @@ pub(super) async fn examine(settings: &Settings, config: &Config, status: &Value
 /// The VIP and real server pairs of all TCP virtual servers that use NAT, except fwmark services.
 fn pairs(config: &Config) -> BTreeSet<Pair> {
     let mut pairs = BTreeSet::new();
-    for server in config.virtual_servers.iter().filter(|one| one.protocol == Protocol::Tcp) {
+    for server in
+        config.virtual_servers.iter().filter(|candidate| candidate.protocol == Protocol::Tcp)
+    {
         let entrances = config.entrances(server).into_iter();
         let vips: Vec<IpAddr> = entrances
-            .filter_map(|one| match one {
+            .filter_map(|service| match service {
                 ServiceMatch::Address { address, .. } => Some(address),
                 ServiceMatch::Fwmark { .. } => None,
             })
@@ -50,7 +52,7 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
         let nat = server
             .real_servers
             .iter()
-            .filter(|one| one.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat);
+            .filter(|backend| backend.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat);
         for real in nat {
             let same = vips.iter().filter(|vip| vip.is_ipv4() == real.address.is_ipv4());
             pairs.extend(same.map(|vip| (*vip, real.address)));
@@ -61,8 +63,8 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
 
 fn held(settings: &Settings, status: &Value) -> BTreeSet<IpAddr> {
     let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let ours = instances.iter().filter(|one| one["holder"] == settings.name);
-    let vips = ours.filter_map(|one| one["vips"].as_array()).flatten();
+    let ours = instances.iter().filter(|instance| instance["holder"] == settings.name);
+    let vips = ours.filter_map(|instance| instance["vips"].as_array()).flatten();
     vips.filter_map(|vip| vip.as_str()?.split('/').next()?.parse().ok()).collect()
 }
 
@@ -78,7 +80,7 @@ fn firewalls() -> Vec<Finding> {
             )];
         }
     };
-    let tell = |chain: &firewall::Dropping| {
+    let to_finding = |chain: &firewall::Dropping| {
         if chain.all {
             let text = format!(
                 "{chain} drops all forwarded packets (policy drop, no rules), but NAT needs \
@@ -95,42 +97,42 @@ fn firewalls() -> Vec<Finding> {
     if chains.is_empty() {
         return vec![Finding::ok("firewall", "no nftables forward chain has policy drop")];
     }
-    chains.iter().map(tell).collect()
+    chains.iter().map(to_finding).collect()
 }
 
 /// Connects to each real server from this machine's own address, and then from the VIP. If only the
 /// first attempt succeeds, the server does not route its replies through this director.
 async fn ways_back(pairs: Vec<Pair>) -> Vec<Finding> {
-    let mut asked = JoinSet::new();
+    let mut probes = JoinSet::new();
     let count = pairs.len();
     for (vip, real) in pairs {
-        asked.spawn(async move {
+        probes.spawn(async move {
             let plain = timeout(ANSWERS_WITHIN, TcpStream::connect(real)).await;
             let answers = matches!(plain, Ok(Ok(_)));
             (vip, real, answers && !answers_to(vip, real).await)
         });
     }
-    let mut lost: BTreeMap<IpAddr, BTreeSet<SocketAddr>> = BTreeMap::new();
-    while let Some(done) = asked.join_next().await {
+    let mut misrouted: BTreeMap<IpAddr, BTreeSet<SocketAddr>> = BTreeMap::new();
+    while let Some(done) = probes.join_next().await {
         if let Ok((vip, real, true)) = done {
-            lost.entry(vip).or_default().insert(real);
+            misrouted.entry(vip).or_default().insert(real);
         }
     }
-    if lost.is_empty() && count > 0 {
+    if misrouted.is_empty() && count > 0 {
         return vec![Finding::ok("way back", "the NAT real servers reply through this director")];
     }
-    let tell = |(vip, some): (IpAddr, BTreeSet<SocketAddr>)| {
-        let some: Vec<_> = some.iter().map(ToString::to_string).collect();
+    let to_finding = |(vip, servers): (IpAddr, BTreeSet<SocketAddr>)| {
+        let servers: Vec<_> = servers.iter().map(ToString::to_string).collect();
         let text = format!(
             "connections to {} work from this machine's own address but not from {vip}, so NAT \
              clients get no reply; on the real server, route traffic to clients through a VIP \
              that is on its network and in the same instance as {vip}",
-            some.join(" and ")
+            servers.join(" and ")
         );
         // Only a warning: the real server's firewall may admit only this machine's own address.
         Finding::warning("way back", text)
     };
-    lost.into_iter().map(tell).collect()
+    misrouted.into_iter().map(to_finding).collect()
 }
 
 async fn answers_to(vip: IpAddr, real: SocketAddr) -> bool {

@@ -17,11 +17,11 @@ pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
     let notice = match status {
         Some(status) => status["node"]["notice"].as_str().map(str::to_owned),
         None => {
-            let peers = peers.iter().filter(|one| one.id != *node);
+            let peers = peers.iter().filter(|peer| peer.id != *node);
             own_address::notice(
                 name,
                 listen,
-                peers.map(|one| one.address.as_str()),
+                peers.map(|peer| peer.address.as_str()),
                 &BTreeSet::new(),
             )
         }

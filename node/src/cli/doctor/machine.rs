@@ -56,7 +56,7 @@ pub(super) fn other_fences(pin_dir: &Path, vips: &BTreeSet<IpAddr>) -> Vec<Findi
     match Fence::obstructing(pin_dir, |vip| vips.contains(&vip.address)) {
         Err(error) => vec![Finding::warning("fence", error.to_string())],
         Ok(others) => {
-            let told = others.into_iter().map(|(other, guarded)| {
+            let findings = others.into_iter().map(|(other, guarded)| {
                 let other = other.display();
                 Finding::failure(
                     "fence",
@@ -67,7 +67,7 @@ pub(super) fn other_fences(pin_dir: &Path, vips: &BTreeSet<IpAddr>) -> Vec<Findi
                     ),
                 )
             });
-            told.collect()
+            findings.collect()
         }
     }
 }
@@ -79,7 +79,7 @@ fn clocksource() -> Finding {
     let source = source.trim();
     let resolution = clock_getres(ClockId::CLOCK_BOOTTIME).map(Duration::from);
     let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default();
-    if source == "jiffies" || resolution.is_ok_and(|one| one > COARSE) {
+    if source == "jiffies" || resolution.is_ok_and(|tick| tick > COARSE) {
         let text = format!(
             "CLOCK_BOOTTIME has a low resolution (clocksource {source}), so leases expire late"
         );
@@ -163,7 +163,7 @@ pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
     let is_routed = leasehold_dataplane::links::without_neighbours().contains(interface);
     let mut findings = sysctl::check(if is_routed { "all" } else { interface });
     // For a routed VIP, only the source address of the uplink's ARP requests matters.
-    findings.retain(|one| !is_routed || one.name.ends_with("arp_announce"));
+    findings.retain(|finding| !is_routed || finding.name.ends_with("arp_announce"));
     if findings.is_empty() {
         let state = match is_routed {
             true => "does not use ARP, so its VIPs need a route to this machine",
@@ -171,8 +171,8 @@ pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
         };
         return vec![Finding::ok("sysctl", format!("{interface} {state}"))];
     }
-    let findings = findings.into_iter().map(|one| {
-        let sysctl::Finding { name, is, should_be, why } = one;
+    let findings = findings.into_iter().map(|finding| {
+        let sysctl::Finding { name, is, should_be, why } = finding;
         Finding::warning("sysctl", format!("{name} is {is}, but should be {should_be}: {why}"))
     });
     findings.collect()

@@ -88,7 +88,7 @@ pub(crate) struct Told {
 }
 
 /// Runs all checks. `report` is an error if the daemon could not be reached.
-pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<Finding> {
+pub(crate) async fn examine(data_dir: &Path, report: Result<Told, String>) -> Vec<Finding> {
     let mut found = machine::examine();
     let node = match Identity::read(data_dir) {
         Ok(node) => node,
@@ -99,34 +99,38 @@ pub(crate) async fn examine(data_dir: &Path, told: Result<Told, String>) -> Vec<
     };
     let (settings, identity) = &node;
     found.push(Finding::ok("node", describe(settings)));
-    found.push(identity::address(settings, told.as_ref().ok().map(|told| &told.status)));
+    found.push(identity::address(settings, report.as_ref().ok().map(|report| &report.status)));
     found.push(identity::certificate(identity, SystemTime::now()));
     found.extend(disk::examine(data_dir, settings));
-    let told = match told {
-        Ok(told) => told,
+    let report = match report {
+        Ok(report) => report,
         Err(error) => {
             found.push(Finding::warning("daemon", error));
             found.extend(neighbours::reach(settings, identity, None).await);
             return found;
         }
     };
-    let (config, _) = document::parse_toml("export", &told.toml);
+    let (config, _) = document::parse_toml("export", &report.toml);
     let config = config.unwrap_or_default();
-    found.push(daemon(&told.status));
-    found.extend(neighbours::reach(settings, identity, Some(&told.status)).await);
-    found.extend(told.survey.and_then(|survey| timing::examine(&survey, settings)));
+    found.push(daemon(&report.status));
+    found.extend(neighbours::reach(settings, identity, Some(&report.status)).await);
+    found.extend(report.survey.and_then(|survey| timing::examine(&survey, settings)));
     if settings.role == Role::Witness {
         return found;
     }
-    found.extend(interfaces(settings, &config).into_iter().flat_map(|one| machine::sysctls(&one)));
+    found.extend(
+        interfaces(settings, &config)
+            .into_iter()
+            .flat_map(|interface| machine::sysctls(&interface)),
+    );
     let all = config.instances.values().flat_map(Instance::vips);
     let vips: BTreeSet<_> = all.map(|vip| vip.address).collect();
     found.extend(machine::other_fences(&pin_dir(identity), &vips));
-    found.extend(neighbours::answerers(settings, &config, &told.status));
-    found.extend(ways(&told.status));
-    let warnings = told.status["cluster"]["warnings"].as_array().into_iter().flatten();
+    found.extend(neighbours::answerers(settings, &config, &report.status));
+    found.extend(ways(&report.status));
+    let warnings = report.status["cluster"]["warnings"].as_array().into_iter().flatten();
     found.extend(warnings.filter_map(Value::as_str).map(|line| Finding::failure("vips", line)));
-    found.extend(forwarding::examine(settings, &config, &told.status).await);
+    found.extend(forwarding::examine(settings, &config, &report.status).await);
     found
 }
 
@@ -179,5 +183,5 @@ fn ways(status: &Value) -> Vec<Finding> {
             "the links, addresses and routes to clients are present",
         )];
     }
-    lacks.iter().filter_map(Value::as_str).map(|one| Finding::warning("clients", one)).collect()
+    lacks.iter().filter_map(Value::as_str).map(|fault| Finding::warning("clients", fault)).collect()
 }

@@ -52,13 +52,13 @@ pub(super) async fn reach(
 /// saved when it joined.
 fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, String)> {
     let Some(status) = status else {
-        let known = settings.peers.iter().filter(|one| one.id != settings.node);
-        return known.map(|one| (one.id, one.name.clone(), one.address.clone())).collect();
+        let known = settings.peers.iter().filter(|peer| peer.id != settings.node);
+        return known.map(|peer| (peer.id, peer.name.clone(), peer.address.clone())).collect();
     };
     let nodes = status["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let others = nodes.iter().filter_map(|one| {
-        let id = NodeId(one["id"].as_u64()?);
-        let word = |key: &str| one[key].as_str().map(str::to_owned);
+    let others = nodes.iter().filter_map(|member| {
+        let id = NodeId(member["id"].as_u64()?);
+        let word = |key: &str| member[key].as_str().map(str::to_owned);
         (id != settings.node).then_some((id, word("name")?, word("address")?))
     });
     others.collect()
@@ -71,8 +71,8 @@ pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) ->
     let mut held_here: Vec<IpAddr> = Vec::new();
     let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
     for (name, instance) in &config.instances {
-        let holder = instances.iter().find(|one| one["name"] == **name);
-        let ours = holder.is_some_and(|one| one["holder"] == settings.name);
+        let holder = instances.iter().find(|entry| entry["name"] == **name);
+        let ours = holder.is_some_and(|entry| entry["holder"] == settings.name);
         for vip in instance.vips() {
             let address = vip.address;
             // On a node that is not the holder, the fence drops solicitations for an IPv6 VIP.

@@ -10,11 +10,11 @@ const CHECK: &str = "timing";
 
 pub(super) fn examine(survey: &Survey, settings: &Settings) -> Option<Finding> {
     let timing: Timing = serde_json::from_value(settings.timing.clone()).ok()?;
-    let ([round_trip, sync, late], bears) = (survey.worst(), survey.bears());
+    let ([round_trip, sync, late], recommended) = (survey.worst(), survey.bears());
     let gap = survey.gap().map(|gap| format!(" ({gap})")).unwrap_or_default();
     let measured = format!(
         "worst round trip {round_trip:.1?}, disk sync {sync:.1?}, scheduling delay \
-         {late:.1?}{gap}; the recommended profile is {bears}, the current profile is {timing}"
+         {late:.1?}{gap}; the recommended profile is {recommended}, the current profile is {timing}"
     );
     Some(if survey.slack_needed() <= timing.slack {
         Finding::ok(CHECK, measured)

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_spares_the_libraries_and_a_filter_is_taken_as_it_is() {
+    fn a_bare_level_excludes_libraries_and_a_filter_is_unchanged() {
         let of = |level, rust_log: &str| directives(level, Some(rust_log.to_owned()));
         assert_eq!(of(None, ""), "info,leasehold=info,openraft=off");
         assert_eq!(of(None, "debug"), "info,leasehold=debug,openraft=off");

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_nobody_takes_are_counted_and_hold_nobody_up() {
+    fn a_full_queue_drops_and_counts_lines_without_blocking() {
         let (writer, received) = sync_channel(2);
         let lost = AtomicU64::new(0);
         for number in 0..5 {
@@ -141,11 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_ends_nothing() {
+    fn a_closed_pipe_does_not_stop_the_writer() {
         let (writer, received) = sync_channel(8);
         let (answer, written) = sync_channel(1);
         hand_on(&writer, b"a line\n", &LOST);
-        writer.try_send(Message::Flush(answer)).expect("there is room");
+        writer.try_send(Message::Flush(answer)).expect("the queue is not full");
         drop(writer);
         let lost = AtomicU64::new(0);
         write(&received, &mut Closed, &lost);
