@@ -64,13 +64,13 @@ const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
 pub enum StartError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    #[error("the log in the data directory cannot be read: {0}")]
+    #[error("cannot read the Raft log: {0}")]
     Store(std::io::Error),
-    #[error("consensus did not start on the data directory: {0}")]
+    #[error("cannot start Raft: {0}")]
     Start(String),
-    #[error("this data directory belongs to a cluster already")]
+    #[error("this data directory already belongs to a cluster")]
     Founded,
-    #[error("the new cluster did not elect its only member within {0:?}")]
+    #[error("the first node of the new cluster did not become leader within {0:?}")]
     NoLeader(Duration),
 }
 
@@ -78,19 +78,19 @@ pub enum StartError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotLeader {
     /// This node is a follower. `leader` is its leader, if known.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     Follows { leader: Option<NodeId> },
-    #[error("this node cannot prove that it leads: {0}")]
+    #[error("this node cannot confirm that it is the leader: {0}")]
     Unproven(String),
 }
 
 impl NotLeader {
     pub(crate) fn stopped() -> Self {
-        Self::Unproven("consensus has stopped on this node".to_owned())
+        Self::Unproven("Raft has stopped on this node".to_owned())
     }
 
     pub(crate) fn no_quorum(limit: Duration) -> Self {
-        Self::Unproven(format!("no quorum answered within {} ms", limit.as_millis()))
+        Self::Unproven(format!("no quorum replied within {} ms", limit.as_millis()))
     }
 }
 
@@ -102,7 +102,9 @@ pub struct RaftNode {
 
 impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Group").field("settings", &self.engine().settings).finish_non_exhaustive()
+        f.debug_struct("RaftNode")
+            .field("settings", &self.engine().settings)
+            .finish_non_exhaustive()
     }
 }
 

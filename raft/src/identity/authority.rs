@@ -56,19 +56,19 @@ impl Authority {
         key_pem: &str,
     ) -> Result<Self, String> {
         let certificates = pem::certificates(certificate_pem)
-            .map_err(|error| format!("the CA's certificate cannot be read: {error}"))?;
+            .map_err(|error| format!("the CA certificate cannot be parsed: {error}"))?;
         // Discard the parser's error message, which could quote the key.
-        let key = KeyPair::from_pem(key_pem).map_err(|_| "it is no private key in PEM")?;
+        let key = KeyPair::from_pem(key_pem).map_err(|_| "it is not a PEM private key")?;
         let is_its_key = |der: &CertificateDer<'_>| {
             super::tls::public_key(der).as_deref() == Some(key.der_bytes())
         };
         let Some((certificate_pem, der)) =
             certificates.into_iter().find(|(_, der)| is_its_key(der))
         else {
-            return Err("it is not the key of the CA's certificate, ca.pem".to_owned());
+            return Err("it does not match the CA certificate in ca.pem".to_owned());
         };
         let issuer = Issuer::from_ca_cert_der(&der, key)
-            .map_err(|error| format!("the CA's certificate cannot be read: {error}"))?;
+            .map_err(|error| format!("the CA certificate cannot be parsed: {error}"))?;
         Ok(Self {
             cluster: cluster.to_owned(),
             certificate_pem,
@@ -141,7 +141,7 @@ impl SigningRequest {
     pub fn parse(der: &[u8]) -> Result<Self, Error> {
         let der = CertificateSigningRequestDer::from(der);
         let request = CertificateSigningRequestParams::from_der(&der)
-            .map_err(|_| Error::SigningRequest("it cannot be read, or its signature is wrong"))?;
+            .map_err(|_| Error::SigningRequest("it is malformed or has a bad signature"))?;
         let key = request.public_key;
         // The signature algorithm does not identify the curve, but the length of the uncompressed
         // point does. This version generates P-256 keys; builds with a later rcgen generated P-384
@@ -151,7 +151,7 @@ impl SigningRequest {
         if curves.contains(&drawn) {
             Ok(Self(key))
         } else {
-            Err(Error::SigningRequest("its key is neither on P-256 nor on P-384"))
+            Err(Error::SigningRequest("its key is not a P-256 or P-384 key"))
         }
     }
 }
@@ -175,10 +175,10 @@ impl ClientCertificate {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let (mut certificates, keys) = pem::certificates_and_keys(text);
         let Ok([key_pem]) = <[String; 1]>::try_from(keys) else {
-            return Err(Error::ClientBundle("it must hold one key"));
+            return Err(Error::ClientBundle("it must contain exactly one private key"));
         };
         if certificates.len() < 2 {
-            let why = "it must hold a certificate, its key and the CA's certificate";
+            let why = "it must contain a certificate, its key and the CA certificate";
             return Err(Error::ClientBundle(why));
         }
         let certificate_pem = certificates.remove(0);

@@ -33,7 +33,7 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
     let chain = request.peer_certs().unwrap_or_default();
     let Some(first) = chain.first() else {
         return Err(Status::unauthenticated(format!(
-            "show a certificate of cluster {cluster}: a node's, or a client's"
+            "a node or client certificate of cluster {cluster} is required"
         )));
     };
     match names::of_certificate(first) {
@@ -42,7 +42,7 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
             Who::Client(name, rights) => Caller::Client(name, rights),
         }),
         Some(_) | None => Err(Status::unauthenticated(format!(
-            "the certificate names neither a node nor a client of cluster {cluster}"
+            "the certificate is not for a node or client of cluster {cluster}"
         ))),
     }
 }

@@ -214,7 +214,7 @@ fn require_node(dir: &Path) -> Result<(), Error> {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => match first_remainder(dir) {
             Some(name) => {
-                Err(Error::damaged(&path, format!("it is missing, while {name} is there")))
+                Err(Error::damaged(&path, format!("it is missing, although `{name}` exists")))
             }
             None => Err(Error::NoNode { dir: dir.to_owned() }),
         },
@@ -242,7 +242,7 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
     let path = dir.join(CERTIFICATE);
     let certificate_pem = files::read(&path)?;
     let key = rcgen::KeyPair::from_pem(&key_pem)
-        .map_err(|_| Error::damaged(&key_path, "it is no private key in PEM"))?;
+        .map_err(|_| Error::damaged(&key_path, "it is not a PEM private key"))?;
     let ca = tls::check_certificate(&certificate_pem, &key, &ca_pem, &cluster, node)
         .map_err(|why| Error::damaged(&path, why))?;
 

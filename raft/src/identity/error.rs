@@ -12,12 +12,13 @@ pub enum Error {
     NoNode { dir: PathBuf },
     #[error(
         "{} already holds node {name} of cluster {cluster}; choose another --data-dir, or remove \
-         it to start anew under a new id; `leasehold member address {name} HOST:PORT` changes \
-         where it is reached", .dir.display()
+         the directory to create a new node; to change only the address, run `leasehold member \
+         address {name} HOST:PORT`", .dir.display()
     )]
     Occupied { dir: PathBuf, name: String, cluster: String },
     #[error(
-        "{} is not empty and is no node's (it holds {entry}); choose another --data-dir",
+        "{} is not empty (it contains {entry}) and is not a leasehold data directory; choose \
+         another --data-dir",
         .dir.display()
     )]
     Foreign { dir: PathBuf, entry: String },
@@ -29,51 +30,50 @@ pub enum Error {
     )]
     Damaged { path: PathBuf, why: String },
     #[error(
-        "{} has format {found}, and this leasehold knows format {known}: install the version that \
-         wrote it, or a newer one", .path.display()
+        "{} has format {found}, but this version supports only format {known}; install the \
+         version that wrote it, or a newer one", .path.display()
     )]
     FutureFormat { path: PathBuf, found: u64, known: u64 },
     #[error(
-        "{} can be read by other users (mode {mode:04o}): chmod 600 it, and start anew if it may \
-         have been read", .path.display()
+        "{} can be read by other users (mode {mode:04o}); chmod 600 it, and replace the key if \
+         someone may have read it", .path.display()
     )]
     Exposed { path: PathBuf, mode: u32 },
     #[error("cannot {action} {}: {source}{}", .path.display(), hint(.source))]
     Io { action: &'static str, path: PathBuf, source: io::Error },
-    #[error("`{name}` cannot name a {what}: {rule}")]
+    #[error("`{name}` is not a valid {what} name; use {rule}")]
     Name { what: &'static str, name: String, rule: &'static str },
-    #[error(
-        "`{address}` is no address that other nodes can reach: {why}; give IP:PORT or HOST:PORT"
-    )]
+    #[error("`{address}` is not a valid node address: {why}; use IP:PORT or HOST:PORT")]
     Address { address: String, why: &'static str },
     #[error(
-        "the path {} is longer than a unix socket's may be ({limit} bytes): choose a shorter \
-         --data-dir", .path.display()
+        "the socket path {} is longer than the limit of {limit} bytes; choose a shorter --data-dir",
+        .path.display()
     )]
     SocketPath { path: PathBuf, limit: usize },
-    #[error("this node holds no CA key, so it cannot sign certificates: ask a director")]
+    #[error("this node has no CA key, so it cannot sign certificates; use a director")]
     NoAuthority,
-    #[error("the certificate signing request is refused: {0}")]
+    #[error("the certificate signing request is invalid: {0}")]
     SigningRequest(&'static str),
-    #[error("the new certificate for this node is refused: {0}")]
+    #[error("the new certificate for this node was rejected: {0}")]
     Renewal(String),
-    #[error("{} is no CA that this node can take over to: {why}", .path.display())]
+    #[error("{} cannot be used as the new CA: {why}", .path.display())]
     Successor { path: PathBuf, why: String },
     #[error(
-        "this node does not go by the new CA yet: first `leasehold ca adopt` on every member, and a \
-         restart of each"
+        "this node does not use the new CA yet; first run `leasehold ca adopt` on every member, \
+         and restart each member"
     )]
     Adoption,
-    #[error("the join was answered with something unusable: {0}")]
+    #[error("the cluster's reply to the join request is invalid: {0}")]
     JoinAnswer(String),
     #[error(
-        "the cluster has admitted this machine as node {node}, but it could not be written down: \
-         {source}; then `leasehold member remove {name}` on a member, and join with a new token"
+        "the cluster admitted this machine as node {node}, but its identity could not be saved: \
+         {source}; then run `leasehold member remove {name}` on a member, and join again with a \
+         new token"
     )]
     Unrecorded { node: NodeId, name: String, source: Box<Error> },
-    #[error("the client certificate file is unusable: {0}")]
+    #[error("the client certificate file is invalid: {0}")]
     ClientBundle(&'static str),
-    #[error("cannot make a key or certificate: {0}")]
+    #[error("cannot generate a key or certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     #[error("cannot set up TLS: {0}")]
     Tls(#[from] tonic::transport::Error),

@@ -65,8 +65,9 @@ fn sync_directory(dir: &Path) -> Result<(), Error> {
 
 pub(super) fn read(path: &Path) -> Result<String, Error> {
     match fs::read(path) {
-        Ok(bytes) => String::from_utf8(bytes)
-            .map_err(|error| Error::damaged(path, format!("not text: {}", error.utf8_error()))),
+        Ok(bytes) => String::from_utf8(bytes).map_err(|error| {
+            Error::damaged(path, format!("it is not UTF-8: {}", error.utf8_error()))
+        }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err(Error::damaged(path, "it is missing"))
         }

@@ -131,24 +131,24 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
     let PendingJoin { claim, name, listen, token, key, .. } = pending;
     let (node, cluster) = (NodeId(answer.node), answer.cluster);
     if !names::is_cluster(&cluster) || node == NodeId(0) {
-        return Err(unusable("it names no cluster or no node"));
+        return Err(unusable("its cluster id or node id is malformed"));
     }
     let trusted = pem::certificates(&answer.ca_pem)
-        .map_err(|_| unusable("its CA's certificate cannot be read"))?;
+        .map_err(|_| unusable("its CA certificate cannot be parsed"))?;
     if !trusted.iter().any(|(_, ca)| Fingerprint::of(ca) == token.ca()) {
-        return Err(unusable("its CA is not the one that the token names"));
+        return Err(unusable("its CA does not match the token"));
     }
     tls::check_certificate(&answer.certificate_pem, &key, &answer.ca_pem, &cluster, node)
-        .map_err(|why| Error::JoinAnswer(format!("of the certificate for this node: {why}")))?;
+        .map_err(|why| Error::JoinAnswer(format!("bad node certificate: {why}")))?;
     let role = match answer.role.as_str() {
         "director" => Role::Director,
         "witness" => Role::Witness,
-        other => return Err(Error::JoinAnswer(format!("it gives an unknown role, `{other}`"))),
+        other => return Err(Error::JoinAnswer(format!("unknown role `{other}`"))),
     };
     let peers: Vec<KnownPeer> = serde_json::from_slice(&answer.members)
-        .map_err(|error| Error::JoinAnswer(format!("its list of members: {error}")))?;
+        .map_err(|error| Error::JoinAnswer(format!("bad member list: {error}")))?;
     let timing = serde_json::from_slice(&answer.timing)
-        .map_err(|error| Error::JoinAnswer(format!("its timing: {error}")))?;
+        .map_err(|error| Error::JoinAnswer(format!("bad timing: {error}")))?;
 
     let ca_key = match role {
         Role::Director => answer.ca_key_pem,
@@ -156,7 +156,7 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
     };
     if let Some(key) = &ca_key {
         Authority::load(&cluster, &answer.ca_pem, key)
-            .map_err(|why| Error::JoinAnswer(format!("of the CA's key: {why}")))?;
+            .map_err(|why| Error::JoinAnswer(format!("bad CA key: {why}")))?;
     }
 
     let unrecorded =

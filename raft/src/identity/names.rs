@@ -66,7 +66,7 @@ pub(super) fn check_client(name: &str) -> Result<(), Error> {
     if fits {
         return Ok(());
     }
-    let rule = "1 to 56 lower-case letters, digits or `-`, none of them first or last";
+    let rule = "1 to 56 lower-case letters, digits or `-`, with no `-` at the start or end";
     Err(Error::Name { what: "client", name: name.to_owned(), rule })
 }
 

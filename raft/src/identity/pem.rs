@@ -33,5 +33,5 @@ pub(super) fn certificates(text: &str) -> Result<Vec<(String, CertificateDer<'st
         certificate.map(|read| (section, read)).map_err(|error| error.to_string())
     });
     let read: Vec<_> = read.collect::<Result<_, _>>()?;
-    if read.is_empty() { Err("it holds no certificate in PEM".to_owned()) } else { Ok(read) }
+    if read.is_empty() { Err("it contains no PEM certificate".to_owned()) } else { Ok(read) }
 }

@@ -63,7 +63,7 @@ impl Directory {
             .map_err(Error::Renewal)?;
         // This can happen if the signer's clock is wrong.
         if end_of(pem) <= identity.ends().node {
-            return Err(Error::Renewal("it ends no later than the one that there is".to_owned()));
+            return Err(Error::Renewal("it expires no later than the current one".to_owned()));
         }
         self.write(CERTIFICATE, pem)
     }
@@ -99,7 +99,7 @@ mod tests {
 
         let mut refused = |pem: &str| directory.take_certificate(pem).unwrap_err().to_string();
         let same = refused(&identity.certificate_pem);
-        assert!(same.contains("it ends no later"), "{same}");
+        assert!(same.contains("it expires no later"), "{same}");
         let key = KeyPair::from_pem(&identity.key_pem).unwrap();
         let other = identity.authority().unwrap().node_certificate(&key, NodeId(7)).unwrap();
         assert!(refused(&other).contains("not for node 1"), "{}", refused(&other));

@@ -70,10 +70,10 @@ impl Settings {
     /// Checks the values, beyond what parsing checks.
     pub(super) fn check(&self) -> Result<(), String> {
         if !names::is_cluster(&self.cluster) {
-            return Err(format!("`{}` names no cluster", self.cluster));
+            return Err(format!("`{}` is not a valid cluster id", self.cluster));
         }
         if self.node == NodeId(0) {
-            return Err("there is no node 0".to_owned());
+            return Err("0 is not a valid node id".to_owned());
         }
         check_name(&self.name).map_err(|error| error.to_string())?;
         check_address(&self.listen).map_err(|error| error.to_string())
@@ -96,7 +96,7 @@ pub fn check_name(name: &str) -> Result<(), Error> {
     if fits {
         return Ok(());
     }
-    let rule = "1 to 63 letters, digits, `-`, `_` or `.`, the first a letter or digit";
+    let rule = "1 to 63 letters, digits, `-`, `_` or `.`, starting with a letter or digit";
     Err(Error::Name { what: "node", name: name.to_owned(), rule })
 }
 
@@ -111,14 +111,18 @@ pub fn check_address(address: &str) -> Result<(), Error> {
     }
     let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     if bare.is_none() && host.contains(':') {
-        return refuse("an IPv6 address stands in brackets");
+        return refuse("an IPv6 address must be in brackets");
     }
     if let Ok(ip) = bare.unwrap_or(host).parse::<IpAddr>() {
-        return if ip.is_unspecified() { refuse("it means every interface") } else { Ok(()) };
+        return if ip.is_unspecified() {
+            refuse("other nodes cannot connect to a wildcard address")
+        } else {
+            Ok(())
+        };
     }
     let word = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if bare.is_some() || host.is_empty() || !host.chars().all(word) {
-        return refuse("its host is neither an IP address nor a name");
+        return refuse("its host is neither an IP address nor a host name");
     }
     Ok(())
 }

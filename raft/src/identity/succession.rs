@@ -33,11 +33,11 @@ impl Authority {
             (certificates, keys) if certificates.len() == 1 && keys.len() == 1 => {
                 Self::load(identity.cluster(), &certificates[0], &keys[0])
             }
-            _ => Err("it must hold one certificate, a CA's, and its key".to_owned()),
+            _ => Err("it must contain exactly one CA certificate and its key".to_owned()),
         };
         let new = new.and_then(|new| match pem::certificates(new.certificate_pem())?.first() {
             Some((_, der)) if is_ca(der) => Ok(new),
-            _ => Err("its certificate is no CA's".to_owned()),
+            _ => Err("its certificate is not a CA certificate".to_owned()),
         });
         new.map_err(|why| Error::Successor { path: file.to_owned(), why })
     }
@@ -74,8 +74,8 @@ impl Directory {
         let identity = self.identity();
         let new = Authority::read_successor(&identity, file)?;
         if !identity.trusted().contains(&new.fingerprint()) {
-            let why = "this node does not trust it yet: first `leasehold ca trust` on every member, \
-                       and a restart of each";
+            let why = "this node does not trust it yet; first run `leasehold ca trust` on every \
+                       member, and restart each member";
             return Err(Error::Successor { path: file.to_owned(), why: why.to_owned() });
         }
         if identity.authority.is_some() {

@@ -65,7 +65,7 @@ impl ClientCertificate {
     /// An endpoint for `address` that accepts any node of this certificate's cluster.
     pub fn endpoint(&self, address: &str) -> Result<Endpoint, Error> {
         let trusted = pem::certificates(&self.ca_pem)
-            .map_err(|_| Error::ClientBundle("the CA's certificate in it cannot be read"))?;
+            .map_err(|_| Error::ClientBundle("its CA certificate cannot be parsed"))?;
         let trusted = trusted.iter().map(|(_, certificate)| Fingerprint::of(certificate)).collect();
         any_node_endpoint(address, trusted, Some(self))
     }
@@ -116,7 +116,7 @@ impl ServerCertVerifier for AnyNode {
             roots.add(ca.clone().into_owned())?;
         }
         if roots.is_empty() {
-            let why = "the server is not of the cluster that was meant: it shows another CA";
+            let why = "the server belongs to another cluster: it presented a different CA";
             return Err(refuse(why));
         }
         let parsed = ParsedCertificate::try_from(end_entity)?;
@@ -124,7 +124,7 @@ impl ServerCertVerifier for AnyNode {
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
         match names::of_certificate(end_entity).map(|subject| subject.who) {
             Some(Who::Node(_)) => Ok(ServerCertVerified::assertion()),
-            Some(Who::Client(..)) | None => Err(refuse("the server's certificate is no node's")),
+            Some(Who::Client(..)) | None => Err(refuse("the server has no node certificate")),
         }
     }
 
@@ -161,11 +161,11 @@ pub(super) fn check_certificate(
     node: NodeId,
 ) -> Result<CertificateDer<'static>, String> {
     let der = CertificateDer::from_pem_slice(text.as_bytes())
-        .map_err(|error| format!("it is no certificate in PEM: {error}"))?;
-    let unreadable = |_| "it cannot be read as a certificate".to_owned();
+        .map_err(|error| format!("it is not a PEM certificate: {error}"))?;
+    let unreadable = |_| "it cannot be parsed as a certificate".to_owned();
     let (_, certificate) = X509Certificate::from_der(&der).map_err(unreadable)?;
     let trusted = pem::certificates(trusted)
-        .map_err(|why| format!("the CA's certificate, ca.pem, cannot be read: {why}"))?;
+        .map_err(|why| format!("the CA certificate in ca.pem cannot be parsed: {why}"))?;
     let signed_it = |ca: &CertificateDer<'_>| {
         X509Certificate::from_der(ca)
             .is_ok_and(|(_, ca)| certificate.verify_signature(Some(ca.public_key())).is_ok())
@@ -181,10 +181,10 @@ pub(super) fn check_certificate(
                 "it is for {who} of cluster {theirs}, not for node {node} of cluster {cluster}"
             ));
         }
-        None => return Err("it names no node".to_owned()),
+        None => return Err("it is not a node certificate".to_owned()),
     }
     if certificate.public_key().subject_public_key.data != key.der_bytes() {
-        return Err("it is not for the key in node-key.pem".to_owned());
+        return Err("it does not match the key in node-key.pem".to_owned());
     }
     Ok(ca)
 }

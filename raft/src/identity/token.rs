@@ -25,14 +25,16 @@ pub struct Fingerprint([u8; 32]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error(
-        "this is no join token: one begins with `{VERSION}.`; make one with `leasehold token create`"
+        "this is not a join token, which begins with `{VERSION}.`; create one with `leasehold \
+         token create`"
     )]
     NoToken,
     #[error(
-        "the token was made by another version of leasehold: install the version that the cluster runs"
+        "the token was created by another version of leasehold; install the version that the \
+         cluster runs"
     )]
     OtherVersion,
-    #[error("the token is damaged: copy it again")]
+    #[error("the token is damaged; copy it again")]
     Damaged,
 }
 
@@ -174,7 +176,7 @@ mod unit {
         assert_eq!("K10abcdef::server".parse::<Token>(), Err(TokenError::NoToken));
         assert_eq!(text.replace("lh1", "lh2").parse::<Token>(), Err(TokenError::OtherVersion));
         assert_eq!(text[..40].parse::<Token>(), Err(TokenError::Damaged));
-        assert_eq!(TokenError::Damaged.to_string(), "the token is damaged: copy it again");
+        assert_eq!(TokenError::Damaged.to_string(), "the token is damaged; copy it again");
     }
 
     #[test]

@@ -86,12 +86,12 @@ impl Served {
     fn read<T: DeserializeOwned>(&self, message: &RaftMessage) -> Result<T, Status> {
         if message.to != self.me.0 {
             return Err(Status::failed_precondition(format!(
-                "this is node {}, not node {}: the address belongs to another node now",
+                "this is node {}, not node {}: the address has been reassigned",
                 self.me, message.to
             )));
         }
         wire::decode(&message.payload).map_err(|error| {
-            Status::invalid_argument(format!("a message that openraft's JSON is not: {error}"))
+            Status::invalid_argument(format!("cannot parse the Raft message: {error}"))
         })
     }
 
@@ -103,7 +103,7 @@ impl Served {
             Ok(())
         } else {
             Err(Status::permission_denied(format!(
-                "node {node} spoke as node {}",
+                "node {node} sent a message that claims to be from node {}",
                 vote.leader_id.voted_for
             )))
         }
@@ -113,7 +113,7 @@ impl Served {
         if Instant::now() >= self.engine().votes_from {
             Ok(())
         } else {
-            Err(Status::unavailable("started a moment ago: no vote yet"))
+            Err(Status::unavailable("this node has just started and does not vote yet"))
         }
     }
 
@@ -123,7 +123,7 @@ impl Served {
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("consensus has stopped on this node: {error}"))
+    Status::unavailable(format!("Raft has stopped on this node: {error}"))
 }
 
 #[tonic::async_trait]
@@ -194,23 +194,23 @@ impl RaftRpc for Served {
     ) -> Result<Response<RaftMessage>, Status> {
         let (_, extensions, mut pieces) = request.into_parts();
         let Some(first) = pieces.message().await? else {
-            return Err(Status::invalid_argument("a snapshot without a head"));
+            return Err(Status::invalid_argument("the snapshot has no header"));
         };
         let head: SnapshotHead = self.read(&first)?;
         self.check(&extensions, &head.vote)?;
         if head.length > SNAPSHOT_LIMIT {
-            return Err(Status::resource_exhausted("a snapshot beyond any size of ours"));
+            return Err(Status::resource_exhausted("the snapshot is larger than the 4 GiB limit"));
         }
         let mut bytes = Vec::new();
         while let Some(mut piece) = pieces.message().await? {
             self.unwrap_parcel(&mut piece).await?;
             bytes.extend_from_slice(&piece.payload);
             if bytes.len() as u64 > head.length {
-                return Err(Status::invalid_argument("a snapshot longer than its head says"));
+                return Err(Status::invalid_argument("the snapshot is longer than announced"));
             }
         }
         if bytes.len() as u64 != head.length {
-            return Err(Status::data_loss("a snapshot shorter than its head says"));
+            return Err(Status::data_loss("the snapshot is shorter than announced"));
         }
         let snapshot = Snapshot { meta: head.meta, snapshot: bytes };
         let term = head.vote.leader_id.term;

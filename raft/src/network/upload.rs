@@ -105,7 +105,7 @@ impl ChunkedUpload {
                 Ok(Ok(answer)) => answer.into_inner().bytes,
                 Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(None),
                 Ok(Err(status)) => return Err(status),
-                Err(_) => return Err(Status::deadline_exceeded("an upload stalled")),
+                Err(_) => return Err(Status::deadline_exceeded("the upload timed out")),
             };
             pace.handle_round_trip(sent.elapsed());
             offset = usize::try_from(received).unwrap_or(usize::MAX);
@@ -126,7 +126,7 @@ impl Inbox {
         all.retain(|_, (_, at)| now < *at + KEPT_FOR);
         let (bytes, at) = all.entry(piece.parcel).or_insert((Vec::new(), now));
         if bytes.len() + piece.bytes.len() > LIMIT {
-            return Err(Status::resource_exhausted("the parcel is larger than 1 GiB"));
+            return Err(Status::resource_exhausted("the upload is larger than the 1 GiB limit"));
         }
         if piece.offset == bytes.len() as u64 {
             bytes.extend(&piece.bytes);
@@ -137,7 +137,7 @@ impl Inbox {
 
     /// Removes an upload, and returns the decompressed message.
     pub(crate) async fn collect(&self, parcel: u64) -> Result<Vec<u8>, Status> {
-        let missing = || Status::unavailable("an upload did not arrive whole: try again");
+        let missing = || Status::unavailable("the upload is missing or incomplete; try again");
         let (bytes, _) = self.lock().remove(&parcel).ok_or_else(missing)?;
         let unpack = move || Ok(decompress_to_vec_zlib_with_limit(&bytes, LIMIT).ok());
         blocking(unpack).await?.ok_or_else(missing)

@@ -22,9 +22,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(5);
 /// Why a voter cannot report when it last acknowledged an older leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LastAcknowledgedError {
-    #[error("this node has not seen term {asked} yet and could acknowledge an older leader still")]
+    #[error("this node has not seen term {asked} yet and may still acknowledge an older leader")]
     NotYet { asked: u64 },
-    #[error("the vote of the new leader is not one: {0}")]
+    #[error("cannot parse the new leader's vote: {0}")]
     Malformed(String),
 }
 
@@ -136,7 +136,9 @@ impl RaftNode {
                 Ok(ago) => {
                     return Acknowledgement { node, asked_at, received_at: boot_now(), ago };
                 }
-                Err(error) => tracing::debug!(%node, error, "no last acknowledgement yet"),
+                Err(error) => {
+                    tracing::debug!(%node, error, "cannot get the last acknowledgement; retrying");
+                }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -156,7 +158,7 @@ impl RaftNode {
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(response)) => Ok(Duration::from_nanos(response.into_inner().ago_nanos)),
             Ok(Err(status)) => Err(status.to_string()),
-            Err(_) => Err(format!("no answer within {limit:?}")),
+            Err(_) => Err(format!("no reply within {limit:?}")),
         }
     }
 }

@@ -45,15 +45,15 @@ impl Leadership {
 /// Why leadership did not move.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ElectionError {
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     #[error("node {0} is not a voter")]
     NotVoter(NodeId),
-    #[error("nobody was elected within {0:?}")]
+    #[error("no leader was elected within {0:?}")]
     Undecided(Duration),
-    #[error("this node may not stand: {0}")]
+    #[error("this node cannot start an election: {0}")]
     Refused(String),
-    #[error("consensus has stopped on this node")]
+    #[error("Raft has stopped on this node")]
     Stopped,
 }
 

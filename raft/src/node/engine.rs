@@ -63,7 +63,7 @@ impl Engine {
     pub(super) async fn stop(&self) {
         self.end_tasks();
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "consensus did not end as it should");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
     }
 }
@@ -151,7 +151,7 @@ impl Frame {
             if timing == running {
                 continue;
             }
-            tracing::info!("restarting consensus with the timing {timing}");
+            tracing::info!("restarting Raft with the timing {timing}");
             old.is_replaced.store(true, Ordering::SeqCst);
             old.stop().await;
             if old.raft.metrics().borrow_watched().running_state != Err(Fatal::Stopped) {
@@ -204,7 +204,7 @@ impl RaftNode {
         if let Some(to) = self.successor()
             && let Err(error) = self.transfer_leadership(to).await
         {
-            tracing::info!(%error, "leadership was not handed over");
+            tracing::info!(%error, "cannot transfer the leadership before restarting Raft");
         }
     }
 }

@@ -96,8 +96,8 @@ pub(super) fn watch(
     async move {
         asker.run().await;
         tracing::error!(
-            "this node was removed from the cluster: it holds nothing and has no vote; stop it, and \
-             wipe its data directory, which holds keys of the cluster"
+            "this node was removed from the cluster, and holds no VIP and no vote; stop it and \
+             wipe its data directory, which contains the cluster's keys"
         );
         removed.send_replace(true);
     }
@@ -178,7 +178,7 @@ impl Asker {
         }
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let name = members.membership().get_node(&leader.0).map(|one| one.name.as_str());
-        tracing::info!(leader = name, "another member told this one who leads");
+        tracing::info!(leader = name, "found the leader by asking another member");
         let heartbeat = AppendEntriesRequest {
             vote,
             prev_log_id: None,

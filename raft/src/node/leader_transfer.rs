@@ -49,8 +49,8 @@ impl RaftNode {
             if let Some(to) = hearing.look(leader.term, &sets, &contacts, now) {
                 tracing::error!(
                     to = %self.state().borrow().name_of(to),
-                    "members are up and do not reach this leader: does this machine's firewall \
-                     let them in? Another leads from now on"
+                    "transferring the leadership, because running members cannot reach this \
+                     leader; check that this machine's firewall accepts their connections"
                 );
                 let until = now.after(AVOIDS_LEADING);
                 self.inner.reach.avoids_leading_until.store(until.0, Ordering::Relaxed);
@@ -67,7 +67,10 @@ impl RaftNode {
             match tokio::time::timeout(pause, &mut moved).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => {
-                    return tracing::warn!(%error, "the others elect a leader by themselves");
+                    return tracing::warn!(
+                        %error,
+                        "the leadership transfer failed; the other members will elect a leader"
+                    );
                 }
                 Err(_) => self.inner.reach.ask(),
             }

@@ -34,13 +34,13 @@ pub struct Members {
 /// Why the membership did not change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    #[error("this node does not lead the cluster")]
+    #[error("this node is not the leader")]
     NotLeader { leader: Option<NodeId> },
-    #[error("node {0} leads the cluster: move the leadership first")]
+    #[error("node {0} is the leader; transfer the leadership first")]
     Leads(NodeId),
-    #[error("the change of members was refused: {0}")]
+    #[error("the membership change was refused: {0}")]
     Refused(String),
-    #[error("the change of members has no outcome yet: look before you retry ({0})")]
+    #[error("the outcome is unknown, and the membership change may still take effect: {0}")]
     Unknown(String),
 }
 
@@ -152,13 +152,14 @@ impl RaftNode {
                     return Ok(());
                 }
                 if metrics.changed().await.is_err() {
-                    return Err(MembershipError::Unknown("consensus has stopped".to_owned()));
+                    return Err(MembershipError::Unknown("Raft has stopped".to_owned()));
                 }
             }
         };
         tokio::time::timeout(CATCH_UP_LIMIT, wait).await.unwrap_or_else(|_| {
             Err(MembershipError::Refused(format!(
-                "node {node} did not receive the log within {CATCH_UP_LIMIT:?}: does it run?"
+                "node {node} did not catch up with the log within {CATCH_UP_LIMIT:?}; check that \
+                 it is running"
             )))
         })
     }
@@ -195,7 +196,7 @@ impl RaftNode {
                 Err(MembershipError::Unknown(error.to_string()))
             }
             Ok(Err(RaftError::Fatal(error))) => Err(MembershipError::Unknown(error.to_string())),
-            Err(_) => Err(MembershipError::Unknown(format!("not done within {CHANGE_LIMIT:?}"))),
+            Err(_) => Err(MembershipError::Unknown(format!("timed out after {CHANGE_LIMIT:?}"))),
         }
     }
 }

@@ -17,11 +17,11 @@ use super::{Raft, RaftSettings};
 /// What the oldest pending entry is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Stall {
-    #[error("its disk has not written an entry in time")]
+    #[error("the leader's disk has not written a log entry in time")]
     Disk,
-    #[error("no majority has stored an entry in time: look at the links and at the other members")]
+    #[error("no majority has stored a log entry in time; check the network and the other members")]
     Peers,
-    #[error("it has not applied a committed entry in time: is the machine overloaded?")]
+    #[error("the leader has not applied a committed entry in time; check its machine's load")]
     Applying,
 }
 
@@ -148,13 +148,13 @@ async fn step_down(raft: &Raft, recent: Duration, why: Stall) {
         .max_by_key(|(_, matched)| matched.as_ref().map(|id| id.index));
     match target {
         Some((to, _)) if heard => {
-            tracing::error!(to, "the log of this leader is stalled, so it steps down: {why}");
+            tracing::error!(to, "stepping down as leader, because the Raft log is stalled: {why}");
             if let Err(error) = raft.trigger().transfer_leader(*to).await {
-                tracing::error!(%error, "could not step down");
+                tracing::error!(%error, "cannot step down as leader");
             }
         }
         Some(_) | None => {
-            tracing::error!("the log of this leader is stalled, and no quorum answers it");
+            tracing::error!("the log of this leader is stalled, and no quorum responds");
         }
     }
 }

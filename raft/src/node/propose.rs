@@ -21,6 +21,7 @@ use crate::{CommittedLeaderId, TypeConfig, latency};
 /// The pause between attempts while no leader responds.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const MESSAGE_LIMIT: usize = 64 << 20;
+const OUTCOME_UNKNOWN: &str = "the outcome is unknown, and the change may still take effect: ";
 
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
@@ -36,16 +37,13 @@ pub struct Proposed {
 /// effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    #[error("this node does not lead the cluster")]
+    #[error("this node is not the leader")]
     NotLeader { leader: Option<NodeId> },
-    #[error(
-        "no leader took the proposal within {waited:?}: nothing was changed; is a majority of \
-         the voters up and connected? ({last})"
-    )]
+    #[error("no leader accepted the change within {waited:?} ({last})")]
     NoLeader { waited: Duration, last: String },
-    #[error("the leader refused the proposal: nothing was changed ({0})")]
+    #[error("{0}")]
     Rejected(String),
-    #[error("the outcome is unknown, the change may yet take effect: look before you retry ({0})")]
+    #[error("{OUTCOME_UNKNOWN}{0}")]
     Unknown(String),
 }
 
@@ -93,14 +91,14 @@ impl RaftNode {
             let known = timeout_at(until, known).await.map(|known| known.map(|one| one.clone()));
             let (leader, address) = match known {
                 Ok(Ok(one)) => (one.leader, one.leader_address),
-                Ok(Err(_)) => return Err(ProposeError::Rejected("consensus stopped".to_owned())),
+                Ok(Err(_)) => return Err(ProposeError::Rejected("Raft has stopped".to_owned())),
                 Err(_) => return Err(ProposeError::NoLeader { waited, last }),
             };
             let attempt = match (leader, address) {
                 (Some(leader), _) if leader == self.node() => {
                     match self.propose_until(command.clone(), until).await {
                         Err(ProposeError::NotLeader { .. }) => {
-                            Attempt::Again("this node leads no more".to_owned())
+                            Attempt::Again("this node lost the leadership".to_owned())
                         }
                         done => Attempt::Done(done),
                     }
@@ -172,7 +170,7 @@ impl RaftNode {
         let proposal = Proposal::new(Entry { at_unix_ms: unix_ms(), command });
         let begun = boot_now();
         let Ok(written) = timeout_at(until, self.write(term, proposal)).await else {
-            return Err(ProposeError::Unknown("no quorum stored it in time".to_owned()));
+            return Err(ProposeError::Unknown("no quorum stored the change in time".to_owned()));
         };
         if written.is_ok() {
             latency::COMMIT.count(boot_now().since(begun));
@@ -180,13 +178,13 @@ impl RaftNode {
         match written {
             Ok(written) => match written.data.0 {
                 Some(outcome) => Ok(Proposed { outcome, index: written.log_id.index }),
-                None => Err(ProposeError::Unknown("it was applied without an outcome".to_owned())),
+                None => Err(ProposeError::Unknown("its log entry returned no result".to_owned())),
             },
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 Err(ProposeError::NotLeader { leader: forward.leader_id.map(NodeId) })
             }
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
-                Err(ProposeError::Unknown("leadership was lost before it was committed".to_owned()))
+                Err(ProposeError::Unknown("the leader changed before the commit".to_owned()))
             }
             Err(RaftError::APIError(
                 error @ (ClientWriteError::ChangeMembershipError(_)
@@ -215,19 +213,23 @@ impl RaftNode {
             Ok(Err(status)) => return refused(leader, &status),
             Err(_) => {
                 return Attempt::Done(Err(ProposeError::Unknown(format!(
-                    "node {leader}, the leader, did not answer in time"
+                    "the leader, node {leader}, did not reply in time"
                 ))));
             }
         };
         Attempt::Done(match serde_json::from_slice(&response.outcome) {
             Ok(outcome) => Ok(Proposed { outcome, index: response.log_index }),
-            Err(error) => Err(ProposeError::Unknown(format!("an outcome this is not: {error}"))),
+            Err(error) => {
+                Err(ProposeError::Unknown(format!("cannot parse the leader's reply: {error}")))
+            }
         })
     }
 }
 
 fn refused(leader: NodeId, status: &Status) -> Attempt {
-    let message = format!("node {leader}: {}", status.message());
+    // `ProposeError::Unknown` adds this prefix again, so drop the leader's copy.
+    let reason = status.message().trim_start_matches(OUTCOME_UNKNOWN);
+    let message = format!("node {leader}: {reason}");
     if never_sent(status) {
         return Attempt::Again(message);
     }

@@ -32,14 +32,14 @@ pub struct RaftSettings {
 
 /// The timing is not a valid openraft configuration.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("these Raft timings cannot work: {0}")]
+#[error("invalid Raft timing: {0}")]
 pub struct SettingsError(String);
 
 impl RaftSettings {
     pub(super) fn config(&self) -> Result<Config, SettingsError> {
         let (min, max) = (millis(self.timing.election_min), millis(self.timing.election_max));
         if min < 2 {
-            return Err(SettingsError("an election timeout is shorter than 2 ms".to_owned()));
+            return Err(SettingsError("election_min must be at least 2 ms".to_owned()));
         }
         Config {
             cluster_name: "leasehold".to_owned(),

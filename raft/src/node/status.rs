@@ -81,7 +81,7 @@ pub(super) async fn died(raft: &Raft) -> String {
             return fatal.to_string();
         }
         if metrics.changed().await.is_err() {
-            return "consensus ended without a word".to_owned();
+            return "Raft stopped without reporting a reason".to_owned();
         }
     }
 }

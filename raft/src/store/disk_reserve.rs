@@ -46,7 +46,7 @@ impl DiskReserve {
     pub fn keep(&self) -> io::Result<Option<String>> {
         let free = reserve(&self.log)?;
         let missing = SPARE.saturating_sub(free).div_ceil(1 << 20);
-        Ok((missing > 0).then(|| format!("free {missing} MiB at {}", self.dir.display())))
+        Ok((missing > 0).then(|| format!("free up {missing} MiB in {}", self.dir.display())))
     }
 }
 

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 const REJOIN: &str = "keep the directory for inspection, run `leasehold member remove NAME` \
      on a healthy member, then join again with a new token into an empty data directory";
 
-const REBOOT: &str = "reboot the machine and start again, as what is read may not be what is on \
-     the disk; if it is damaged then too, keep the directory for inspection, run `leasehold member \
-     remove NAME` on a healthy member, then join again with a new token into an empty data directory";
+const REBOOT: &str = "reboot the machine, because the damage may be only in the page cache; if \
+    the error persists, keep the directory for inspection, run `leasehold member remove NAME` on \
+    a healthy member, then join again with a new token into an empty data directory";
 
 const OTHER_VERSION: &str = "start the version of leasehold that wrote it, or keep the directory, \
      run `leasehold member remove NAME` on a healthy member and join again with a new token into \
@@ -21,13 +21,19 @@ pub enum StoreError {
     #[error("{}: the store is damaged: {what}; {todo}", path.display())]
     Damaged { path: PathBuf, what: String, todo: &'static str },
     #[error(
-        "{}: this log was written by sled, which this version can't read; {OTHER_VERSION}",
+        "{}: this log is in the sled format, which this version cannot read; {OTHER_VERSION}",
         path.display()
     )]
     Sled { path: PathBuf },
-    #[error("{}: there is no store here: use `leasehold init` or `leasehold join` first", dir.display())]
+    #[error(
+        "{}: no Raft store found; run `leasehold init` or `leasehold join` first",
+        dir.display()
+    )]
     Missing { dir: PathBuf },
-    #[error("{}: the store is in use: stop the other leasehold process of this data directory first", path.display())]
+    #[error(
+        "{}: the store is in use; stop the other leasehold process that uses this data directory",
+        path.display()
+    )]
     InUse { path: PathBuf },
     #[error("{}: cannot {action}: {source}; {}", path.display(), hint(source))]
     Io {
@@ -107,13 +113,13 @@ fn hint(error: &io::Error) -> &'static str {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the kinds of error are not ours")]
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            "free space on this filesystem, then start again"
+            "free some space on this filesystem, then start again"
         }
         io::ErrorKind::ReadOnlyFilesystem => "mount the filesystem writable, then start again",
         io::ErrorKind::PermissionDenied => {
-            "start as the owner of the data directory, or give it to the user leasehold runs as"
+            "start as the owner of the data directory, or chown it to leasehold's user"
         }
         io::ErrorKind::NotFound => "check --data-dir",
-        _ => "check the disk and the kernel's log, then start again",
+        _ => "check the disk and the kernel log, then start again",
     }
 }

@@ -44,14 +44,14 @@ pub(super) fn seal(frame: &mut [u8]) {
 pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, Broken> {
     verify(frame)?;
     serde_json::from_slice(&frame[HEADER..])
-        .map_err(|error| Broken::Damaged(format!("its content does not parse: {error}")))
+        .map_err(|error| Broken::Damaged(format!("its content cannot be parsed: {error}")))
 }
 
 /// Checks length, checksum and format.
 pub(super) fn verify(frame: &[u8]) -> Result<(), Broken> {
     let whole = total(frame)?;
     if frame.len() != whole {
-        return Err(Broken::Damaged(format!("{} bytes long instead of {whole}", frame.len())));
+        return Err(Broken::Damaged(format!("its length is {} instead of {whole}", frame.len())));
     }
     let stored = u32::from_le_bytes([frame[5], frame[6], frame[7], frame[8]]);
     if stored != checksum(frame) {
@@ -66,7 +66,7 @@ pub(super) fn verify(frame: &[u8]) -> Result<(), Broken> {
 /// The length of the whole frame, according to its header.
 fn total(start: &[u8]) -> Result<usize, Broken> {
     if start.len() < HEADER {
-        return Err(Broken::Damaged(format!("{} bytes long: shorter than a header", start.len())));
+        return Err(Broken::Damaged(format!("its length, {}, is less than a header", start.len())));
     }
     Ok(HEADER + u32::from_le_bytes([start[1], start[2], start[3], start[4]]) as usize)
 }
@@ -83,7 +83,7 @@ impl std::fmt::Display for Broken {
         match self {
             Self::Version(version) => {
                 let latest = state::FORMAT;
-                write!(f, "format {version}, and this version reads up to format {latest}")
+                write!(f, "format {version}, but this version reads only up to format {latest}")
             }
             Self::Damaged(what) => f.write_str(what),
         }

@@ -128,7 +128,7 @@ impl Shared {
 
     fn gone(&self) -> io::Error {
         let path = self.path.display();
-        io::Error::other(format!("{path}: the thread that writes the Raft log has ended"))
+        io::Error::other(format!("{path}: the Raft log writer thread has exited"))
     }
 
     async fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
@@ -158,7 +158,7 @@ impl Shared {
         };
         let entry: Entry = frame::decode(record).map_err(|broken| damaged(broken.to_string()))?;
         if entry.log_id.index != index {
-            return Err(damaged(format!("it calls itself {}", entry.log_id.index)));
+            return Err(damaged(format!("its record has index {}", entry.log_id.index)));
         }
         Ok(entry)
     }
@@ -172,10 +172,7 @@ impl Drop for Shared {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!(
-                "{}: the thread that writes the Raft log panicked",
-                self.path.display()
-            );
+            tracing::error!("{}: the Raft log writer thread panicked", self.path.display());
         }
     }
 }
@@ -297,7 +294,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if let Some(last) = last
                 && last.index + 1 != id.index
             {
-                let text = format!("entry {} may not follow entry {}", id.index, last.index);
+                let text = format!("entry {} cannot follow entry {}", id.index, last.index);
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
             }
             last = Some(id);

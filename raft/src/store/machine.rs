@@ -148,7 +148,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 let (inside, outside) = (content.meta.last_log_id, meta.last_log_id);
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    format!("the snapshot ends at {inside:?} and was announced as {outside:?}"),
+                    format!("the snapshot ends at {inside:?} but was announced as {outside:?}"),
                 ));
             }
             content.meta = meta;
@@ -184,7 +184,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 Ok(()) => Ok(StoredSnapshot { meta, snapshot }),
                 // Keep the old snapshot and the whole log until the disk has space again.
                 Err(error) if is_full(&error) => {
-                    tracing::warn!("{error}; the log is kept whole meanwhile");
+                    tracing::warn!("{error}; the Raft log is not compacted until there is space");
                     let (meta, snapshot) = file.read()?.unwrap_or_default();
                     Ok(StoredSnapshot { meta, snapshot })
                 }

@@ -78,12 +78,11 @@ fn open_by(
     let root = dir.join(SUBDIRECTORY);
     let path = log_path(&root);
     let (file, content) = SnapshotFile::open(&root)?;
-    let (mark, marked) =
-        Mark::open(&root).map_err(StoreError::io(&root, "open the store's mark"))?;
+    let (mark, marked) = Mark::open(&root).map_err(StoreError::io(&root, "open the mark file"))?;
     let engine = open(&path, content.as_ref(), marked)?;
     let known = trust(&engine, &path, content.as_ref(), marked)?;
     let log = LogStore::start(Box::new(engine), path.clone(), mark, known)
-        .map_err(StoreError::io(&path, "start the thread that writes"))?;
+        .map_err(StoreError::io(&path, "start the log writer thread"))?;
     let (state_machine, state) = StateMachine::start(file, content);
     Ok(Opened { log, state_machine, state })
 }
@@ -102,7 +101,7 @@ fn trust(
         let written = known.written;
         return Err(StoreError::damaged(
             path,
-            format!("it fell back to batch {written}, and batch {marked} was written"),
+            format!("the log ends at write {written}, but write {marked} had been completed"),
         ));
     }
     Ok(known)
@@ -128,7 +127,7 @@ pub fn open_on(
     fresh.map_err(StoreError::engine(&path, "create the store"))?;
     let (file, content) = SnapshotFile::open(&root)?;
     let known = check(engine.as_ref(), &path, content.as_ref())?;
-    let (mark, _) = Mark::open(&root).map_err(StoreError::io(&root, "open the store's mark"))?;
+    let (mark, _) = Mark::open(&root).map_err(StoreError::io(&root, "open the mark file"))?;
     let (log, task) = LogStore::with_task(engine, path, mark, known);
     let (state_machine, state) = StateMachine::start(file, content);
     Ok((Opened { log, state_machine, state }, task))
@@ -138,7 +137,7 @@ pub fn open_on(
 pub fn exists(dir: &Path) -> Result<bool, StoreError> {
     let root = dir.join(SUBDIRECTORY);
     let is_there =
-        |path: &Path| path.try_exists().map_err(StoreError::io(path, "look for the Raft log"));
+        |path: &Path| path.try_exists().map_err(StoreError::io(path, "check for the Raft log"));
     // Refuse even if a redb log exists too, because it is unknown which log is newer.
     let sled = root.join(SLED);
     if is_there(&sled)? {
@@ -146,7 +145,7 @@ pub fn exists(dir: &Path) -> Result<bool, StoreError> {
     }
     let found = is_there(&log_path(&root))?;
     if !found && is_there(&SnapshotFile::path_in(&root))? {
-        return Err(StoreError::damaged(&root, "there is a snapshot, and the log is gone"));
+        return Err(StoreError::damaged(&root, "a snapshot exists, but the log is missing"));
     }
     Ok(found)
 }
@@ -178,7 +177,7 @@ pub(super) fn create(dir: &Path) -> Result<PathBuf, StoreError> {
 /// directory entry would make the node forget its vote. Runs at every start, because the process
 /// that created the store may have died before syncing.
 fn keep_names(dir: &Path) -> Result<(), StoreError> {
-    let io = |path: &Path| StoreError::io(path, "make the store's name durable");
+    let io = |path: &Path| StoreError::io(path, "sync the directory");
     let whole = dir.canonicalize().map_err(io(dir))?;
     let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).map_err(io(path));
     let parent = match whole.parent() {
@@ -208,7 +207,7 @@ pub(super) fn open_engine(path: &Path) -> Result<RedbEngine, StoreError> {
 fn check(engine: &dyn Engine, path: &Path, content: Option<&Content>) -> Result<Known, StoreError> {
     let checked = Checked { engine, path };
     let Some(_) = checked.meta::<u8>(Meta::Format)? else {
-        return Err(StoreError::damaged(path, "the format record is gone"));
+        return Err(StoreError::damaged(path, "the format record is missing"));
     };
     let purged = checked.meta(Meta::Purged)?;
     let mut sizes = BTreeMap::new();
@@ -226,7 +225,7 @@ fn check(engine: &dyn Engine, path: &Path, content: Option<&Content>) -> Result<
         return Err(StoreError::damaged(
             path,
             format!(
-                "the log begins after {} and the snapshot ends at {}",
+                "the log begins after {}, but the snapshot ends at {}",
                 show(known.purged),
                 show(snapshot)
             ),
@@ -236,7 +235,7 @@ fn check(engine: &dyn Engine, path: &Path, content: Option<&Content>) -> Result<
         return Err(StoreError::damaged(
             path,
             format!(
-                "the log ends at {} and was committed up to {}",
+                "the log ends at {}, but was committed up to {}",
                 show(known.last),
                 show(known.committed)
             ),
@@ -247,7 +246,7 @@ fn check(engine: &dyn Engine, path: &Path, content: Option<&Content>) -> Result<
     {
         return Err(StoreError::damaged(
             path,
-            "the snapshot's state is not that of its last entry",
+            "the snapshot's state does not match its last log index",
         ));
     }
     Ok(known)
@@ -259,7 +258,7 @@ fn applied(meta: &SnapshotMeta) -> u64 {
 
 fn show(id: Option<LogId>) -> String {
     id.map_or_else(
-        || "nothing".to_owned(),
+        || "(no entry)".to_owned(),
         |id| format!("entry {} of term {}", id.index, id.leader_id.term),
     )
 }
@@ -297,13 +296,13 @@ impl Checked<'_> {
                 let expected = last.map_or(0, |last| last.index + 1);
                 if index != expected {
                     return Err(self.damaged(format!(
-                        "there is a hole in the log: entry {index} comes where {expected} should"
+                        "the log has a gap: expected entry {expected}, found entry {index}"
                     )));
                 }
                 let entry: Entry = self.decode(&record, || format!("entry {index}"))?;
                 if entry.log_id.index != index || Some(entry.log_id) < last {
                     let id = show(Some(entry.log_id));
-                    return Err(self.damaged(format!("entry {index} calls itself {id}")));
+                    return Err(self.damaged(format!("the record at index {index} contains {id}")));
                 }
                 sizes.insert(index, record.len());
                 last = Some(entry.log_id);
@@ -311,7 +310,7 @@ impl Checked<'_> {
             from = to;
         }
         if last.is_none_or(|last| last.index != end) {
-            return Err(self.damaged(format!("the log should end at entry {end}")));
+            return Err(self.damaged(format!("the log's last entry, {end}, is missing")));
         }
         Ok(last)
     }

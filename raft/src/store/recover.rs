@@ -29,7 +29,7 @@ pub struct Survey {
 /// Reads the store of a member that is down.
 pub async fn survey(dir: &Path) -> Result<Survey, StoreError> {
     let (state, last, committed) = read(dir).await?;
-    let last = last.ok_or_else(|| StoreError::damaged(dir, "it holds no entry at all"))?;
+    let last = last.ok_or_else(|| StoreError::damaged(dir, "the log is empty"))?;
     Ok(Survey { state, last, committed })
 }
 
@@ -90,7 +90,7 @@ pub fn transplant(
     let path = log_path(&root);
     let mut log = open_engine(&path)?;
     let begun = [Op::Put(Meta::Vote, vote), Op::Put(Meta::Purged, purged)];
-    log.write(&begun).map_err(StoreError::engine(&path, "begin the Raft log"))?;
+    log.write(&begun).map_err(StoreError::engine(&path, "initialise the Raft log"))?;
     drop(log);
     // Verify now that the new store opens.
     open_existing(dir).map(drop)

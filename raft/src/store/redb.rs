@@ -79,7 +79,7 @@ impl RedbEngine {
         let database = origin.enter(|| {
             let mut database = database(backend)?;
             if !database.check_integrity()? {
-                return Err(EngineError::Corrupt("pages failed their checksums".to_owned()));
+                return Err(EngineError::Corrupt("a page checksum is wrong".to_owned()));
             }
             Ok(database)
         })?;
@@ -177,11 +177,11 @@ impl From<redb::Error> for EngineError {
         match error {
             // An early end of file means that the file was truncated.
             redb::Error::Io(source) if source.kind() == io::ErrorKind::UnexpectedEof => {
-                Self::Corrupt(format!("the file is cut short: {source}"))
+                Self::Corrupt(format!("the file is truncated: {source}"))
             }
             // The in-memory backend reports truncation this way.
             redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidInput => {
-                Self::Corrupt(format!("the file is cut short: {source}"))
+                Self::Corrupt(format!("the file is truncated: {source}"))
             }
             redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
                 Self::Corrupt(source.to_string())

@@ -42,7 +42,7 @@ impl TryFrom<Stored> for Content {
 
     fn try_from(Stored { meta, state, changes }: Stored) -> Result<Self, Self::Error> {
         let changes = changes.into_iter().map(|list| serde_json::from_str(list.get()).ok());
-        let state = state.unpack(changes).ok_or("the history does not fit the configuration")?;
+        let state = state.unpack(changes).ok_or("the history does not match the configuration")?;
         Ok(Self { meta, state })
     }
 }
@@ -61,7 +61,7 @@ impl Content {
 }
 
 fn invalid(broken: &Broken) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the snapshot: {broken}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("cannot read the snapshot: {broken}"))
 }
 
 /// The snapshot file of one store.

@@ -61,8 +61,8 @@ impl Held {
     pub(super) fn renew(&self, bytes: &[u8]) -> Result<(), EngineError> {
         let path = self.path.display();
         tracing::info!(
-            "{path}: it was not closed in good order, and is written anew, as some of it may not \
-             be on the disk"
+            "{path}: rewriting the Raft log, because it was not closed cleanly and may not be \
+             completely on disk"
         );
         let unfinished = self.path.with_added_extension("new");
         let renewed = self.replace(&unfinished, bytes);

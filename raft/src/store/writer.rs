@@ -220,7 +220,7 @@ impl Writer {
         self.written = number;
         // A failure is only logged, because durability does not depend on the mark.
         if let Err(error) = self.mark.advance(number) {
-            tracing::warn!("{}: cannot write the mark beside it: {error}", self.path.display());
+            tracing::warn!("{}: cannot update the mark file: {error}", self.path.display());
         }
         Ok(())
     }

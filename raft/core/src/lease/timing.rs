@@ -83,7 +83,7 @@ pub struct UnsafeTiming {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no profile: use fastest, fast, default, relaxed, wan or lifetime")]
+#[error("{0:?} is not a timing profile; use fastest, fast, default, relaxed, wan or lifetime")]
 pub struct UnknownProfile(String);
 
 impl Timing {

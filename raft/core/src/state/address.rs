@@ -10,7 +10,7 @@ impl State {
     pub fn address_taken(&self, node: NodeId, address: &str) -> Option<String> {
         let mut others = self.members.iter().filter(|(id, _)| **id != node);
         let (_, owner) = others.find(|(_, one)| one.address == address)?;
-        Some(format!("{address} is {}'s address already", owner.name))
+        Some(format!("{address} is already the address of {}", owner.name))
     }
 
     pub(super) fn readdress(&mut self, node: NodeId, address: &str) -> Outcome {

@@ -96,7 +96,7 @@ impl State {
 
     fn found(&mut self, cluster: &str, name: &str, address: &str) -> Outcome {
         if !self.cluster.is_empty() {
-            return Outcome::Refused(format!("the cluster {} exists already", self.cluster));
+            return Outcome::Refused(format!("cluster {} already exists", self.cluster));
         }
         self.cluster = cluster.to_owned();
         self.members.insert(
@@ -215,7 +215,7 @@ impl State {
 
     fn say(&mut self, name: &RealName, word: Option<Override>) -> Outcome {
         if self.config.real_server(name).is_none() {
-            return Outcome::Refused(format!("{name} was removed meanwhile"));
+            return Outcome::Refused(format!("real server {name} was removed in the meantime"));
         }
         let overrides = Arc::make_mut(&mut self.overrides);
         match word {
@@ -301,15 +301,15 @@ impl State {
 
     fn pin(&mut self, group: GroupId, node: NodeId) -> Outcome {
         if !self.leases.contains_key(&group) {
-            return Outcome::Refused("the instance was removed meanwhile".to_owned());
+            return Outcome::Refused("the instance was removed in the meantime".to_owned());
         }
         match self.members.get(&node) {
             None => Outcome::Refused(format!("node {node} is not a member")),
             Some(member) if member.role == Role::Witness => {
-                Outcome::Refused(format!("{} is a witness: it never holds a VIP", member.name))
+                Outcome::Refused(format!("{} is a witness and cannot hold a VIP", member.name))
             }
             Some(member) if member.drained => {
-                Outcome::Refused(format!("{} is drained: undrain it first", member.name))
+                Outcome::Refused(format!("{} is drained; undrain it first", member.name))
             }
             Some(_) => {
                 self.pins.insert(group, node);
@@ -387,17 +387,18 @@ impl State {
 
     fn admit(&mut self, index: u64, at: u64, hash: &str, name: &str, address: &str) -> Outcome {
         let Some(token) = self.tokens.get(hash) else {
-            return Outcome::Refused("the token is unknown, or was used before".to_owned());
+            return Outcome::Refused("the token is unknown or was already used".to_owned());
         };
         if token.expires_unix_ms <= at {
             return Outcome::Refused("the token has expired".to_owned());
         }
         for (id, member) in &self.members {
             if member.name == name {
-                return Outcome::Refused(format!("{name} is the name of node {id} already"));
+                return Outcome::Refused(format!("{name} is already the name of node {id}"));
             }
             if member.address == address {
-                return Outcome::Refused(format!("{address} is {}'s address already", member.name));
+                let owner = &member.name;
+                return Outcome::Refused(format!("{address} is already the address of {owner}"));
             }
         }
         let role = token.role;
@@ -420,7 +421,7 @@ impl State {
 
     fn remove(&mut self, index: u64, at: u64, node: NodeId) -> Outcome {
         if !self.members.iter().any(|(id, one)| *id != node && one.votes) {
-            return Outcome::Refused("the last voter can't be removed".to_owned());
+            return Outcome::Refused("the last voter cannot be removed".to_owned());
         }
         if self.members.remove(&node).is_none() {
             return Outcome::Refused(format!("node {node} is not a member"));

@@ -59,7 +59,7 @@ impl State {
             (Some(_), _) => return Outcome::Stale,
         };
         let Some(config) = so_far.with(&part.changes).map(Arc::new) else {
-            return Outcome::Refused(format!("the changes do not fit revision {}", part.base));
+            return Outcome::Refused(format!("the changes do not apply to revision {}", part.base));
         };
         match &part.then {
             &Then::More { percent } => {

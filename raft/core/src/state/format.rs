@@ -160,7 +160,7 @@ impl State {
         let format = command.format();
         let old = self.ran().find(|member| member.format < format)?;
         Some(format!(
-            "{} runs an earlier version, which does not know this: upgrade it first",
+            "{} runs an earlier version, which does not support this change; upgrade it first",
             old.name
         ))
     }

@@ -105,7 +105,7 @@ impl fmt::Display for NotKept {
             }
             Self::Dropped { asked, oldest } => write!(
                 f,
-                "revision {asked} is not kept, if there was one: the oldest that is kept is {oldest}"
+                "revision {asked} is not in the history: the oldest revision kept is {oldest}"
             ),
             Self::Between { asked, below, above } => write!(
                 f,
@@ -113,7 +113,7 @@ impl fmt::Display for NotKept {
                  history` lists them"
             ),
             Self::Later { asked, latest } => {
-                write!(f, "there is no revision {asked} yet: {latest} is in force")
+                write!(f, "there is no revision {asked} yet: the current revision is {latest}")
             }
         }
     }

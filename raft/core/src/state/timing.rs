@@ -52,7 +52,7 @@ impl State {
         choice: Choice,
     ) -> Outcome {
         if choice == Choice::Measured && !self.retimed.is_some_and(|one| one.auto) {
-            return Outcome::Refused("the timing is no longer automatic".to_owned());
+            return Outcome::Refused("automatic timing has been turned off".to_owned());
         }
         if let Some(broken) = timing.check().err().and_then(|all| all.into_iter().next()) {
             return Outcome::Refused(format!("this timing is unsafe: {broken}"));

@@ -50,7 +50,7 @@ fn only_the_owner_can_look_inside() {
     drop(founded);
     let key = temp.path().join("node-key.pem");
     fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
-    assert!(refusal(temp.path()).contains("can be read by other users (mode 0640): chmod 600"));
+    assert!(refusal(temp.path()).contains("can be read by other users (mode 0640); chmod 600"));
 }
 
 #[test]
@@ -69,9 +69,9 @@ fn a_node_is_never_overwritten() {
     let temp = tempfile::tempdir().unwrap();
     let cluster = found_in(temp.path()).cluster;
     let expected = format!(
-        "{} already holds node ds1 of cluster {cluster}; choose another --data-dir, or remove it \
-         to start anew under a new id; `leasehold member address ds1 HOST:PORT` changes where it \
-         is reached",
+        "{} already holds node ds1 of cluster {cluster}; choose another --data-dir, or remove the \
+         directory to create a new node; to change only the address, run `leasehold member \
+         address ds1 HOST:PORT`",
         temp.path().display()
     );
     let again = found(temp.path(), "ds9", "192.0.2.9:7400", json!(null)).unwrap_err();
@@ -86,7 +86,7 @@ fn a_directory_of_something_else_is_left_alone() {
     let temp = tempfile::tempdir().unwrap();
     fs::write(temp.path().join("photo.jpg"), "").unwrap();
     let error = found(temp.path(), "ds1", "192.0.2.1:7400", json!(null)).unwrap_err();
-    assert!(error.to_string().contains("it holds photo.jpg"), "{error}");
+    assert!(error.to_string().contains("it contains photo.jpg"), "{error}");
     assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 1);
 }
 
@@ -108,9 +108,10 @@ fn a_node_without_its_settings_is_damaged_not_new() {
     fs::create_dir(founded.directory.store()).unwrap();
     drop(founded);
     fs::remove_file(temp.path().join("node.json")).unwrap();
-    assert!(refusal(temp.path()).contains("node.json is damaged: it is missing, while store is"));
+    let expected = "node.json is damaged: it is missing, although `store` exists";
+    assert!(refusal(temp.path()).contains(expected));
     let error = found(temp.path(), "ds1", "192.0.2.1:7400", json!(null)).unwrap_err();
-    assert!(error.to_string().contains("it holds store"), "{error}");
+    assert!(error.to_string().contains("it contains store"), "{error}");
 }
 
 #[test]
@@ -160,12 +161,12 @@ fn each_damage_is_told_by_file_and_line() {
         (
             "node.json",
             Box::new(|text| text.replace("\"format\": 1", "\"format\": 2, \"colour\": 3")),
-            "node.json has format 2, and this leasehold knows format 1: install",
+            "node.json has format 2, but this version supports only format 1; install",
         ),
         (
             "node.json",
             Box::new(|text| text.replace("192.0.2.1", "0.0.0.0")),
-            "node.json is damaged: `0.0.0.0:7400` is no address",
+            "node.json is damaged: `0.0.0.0:7400` is not a valid node address",
         ),
         (
             "node.json",
@@ -177,14 +178,18 @@ fn each_damage_is_told_by_file_and_line() {
         (
             "node-key.pem",
             Box::new(|_| rcgen::KeyPair::generate().unwrap().serialize_pem()),
-            "it is not for the key in node-key.pem",
+            "it does not match the key in node-key.pem",
         ),
-        ("node-key.pem", Box::new(|_| "x".into()), "node-key.pem is damaged: it is no private key"),
+        (
+            "node-key.pem",
+            Box::new(|_| "x".into()),
+            "node-key.pem is damaged: it is not a PEM private key",
+        ),
         ("ca.pem", Box::new(|_| "x".into()), "ca.pem is damaged"),
         (
             "ca-key.pem",
             Box::new(|_| rcgen::KeyPair::generate().unwrap().serialize_pem()),
-            "it is not the key of the CA's certificate",
+            "it does not match the CA certificate",
         ),
     ];
     for (name, damage, expected) in cases {
@@ -233,5 +238,5 @@ async fn the_control_socket_is_private_and_replaces_a_dead_one() {
     tokio::net::UnixStream::connect(&path).await.unwrap();
     let long = temp.path().join("x".repeat(100));
     let error = Directory::control_socket(&long).unwrap_err().to_string();
-    assert!(error.contains("longer than a unix socket's may be (107 bytes)"), "{error}");
+    assert!(error.contains("longer than the limit of 107 bytes"), "{error}");
 }

@@ -213,7 +213,7 @@ async fn a_token_of_another_cluster_stops_at_the_handshake() {
     let token = Token::new(other.identity.ca_fingerprint());
     let pending = prepare_join(temp.path(), "ds2", "192.0.2.2:7400", token).unwrap();
     let why = refused(pending.endpoint(&node.address()).unwrap()).await;
-    assert!(why.contains("it shows another CA"), "{why}");
+    assert!(why.contains("it presented a different CA"), "{why}");
 }
 
 /// An impostor can present the real CA's certificate, which is public, together with its own leaf

@@ -23,7 +23,7 @@ fn a_director_can_admit_others_and_a_witness_cannot() {
     assert_eq!(third.identity().node(), NodeId(9));
     assert_eq!(third.identity().ca_fingerprint(), first.ca_fingerprint());
     let error = third.identity().authority().map(|_| ()).unwrap_err();
-    assert!(error.to_string().contains("ask a director"), "{error}");
+    assert!(error.to_string().contains("use a director"), "{error}");
     assert!(!temp.path().join("3/ca-key.pem").exists());
 }
 
@@ -41,14 +41,14 @@ fn an_answer_that_the_token_does_not_vouch_for_makes_no_node() {
         complete_join(pending, answer).map(|_| ()).map_err(|error| error.to_string())
     };
     let cases: [(Spoil<'_>, &str); 8] = [
-        (&|answer| answer.ca_pem.clone_from(&wrong.ca_pem), "not the one that the token names"),
+        (&|answer| answer.ca_pem.clone_from(&wrong.ca_pem), "its CA does not match the token"),
         (&|answer| answer.certificate_pem.clone_from(&right.certificate_pem), "it is for node 1"),
         (&|answer| answer.certificate_pem.clone_from(&wrong.certificate_pem), "not signed by"),
         (&|answer| answer.node = 8, "it is for node 7"),
-        (&|answer| answer.cluster = "../../etc".into(), "names no cluster"),
-        (&|answer| answer.role = "king".into(), "unknown role, `king`"),
-        (&|answer| answer.members = b"{".into(), "its list of members"),
-        (&|answer| answer.ca_key_pem = Some(right.key_pem.clone()), "of the CA's key: it is not"),
+        (&|answer| answer.cluster = "../../etc".into(), "cluster id or node id is malformed"),
+        (&|answer| answer.role = "king".into(), "unknown role `king`"),
+        (&|answer| answer.members = b"{".into(), "bad member list"),
+        (&|answer| answer.ca_key_pem = Some(right.key_pem.clone()), "bad CA key: it does not"),
     ];
     for (spoil, expected) in cases {
         let error = attempt(spoil).unwrap_err();

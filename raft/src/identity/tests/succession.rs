@@ -32,7 +32,7 @@ fn members_meet_in_the_midst_of_every_step() {
         directory.trust_successor(&file).unwrap();
         assert_eq!(directory.identity().trusted().len(), 2, "twice is once");
         let early = directory.forget_predecessor().unwrap_err().to_string();
-        assert!(early.contains("first `leasehold ca adopt`"), "{early}");
+        assert!(early.contains("first run `leasehold ca adopt`"), "{early}");
     }
     witness.adopt_successor(&file).unwrap();
     assert!(meet(&founder, &witness));

@@ -68,7 +68,7 @@ fn an_entry_in_the_wrong_place_is_damage() {
     in_a_directory(async |dir| {
         let record = frame::encode(&blank(1, 13)).unwrap();
         let text = tamper(dir, &[Op::Append { index: 12, record }]).await;
-        assert!(text.contains("entry 12 calls itself entry 13"), "{text}");
+        assert!(text.contains("the record at index 12 contains entry 13"), "{text}");
     });
 }
 
@@ -77,7 +77,7 @@ fn a_hole_in_the_log_is_damage() {
     in_a_directory(async |dir| {
         let record = frame::encode(&blank(1, 41)).unwrap();
         let text = tamper(dir, &[Op::Append { index: 41, record }]).await;
-        assert!(text.contains("hole in the log: entry 41 comes where 40 should"), "{text}");
+        assert!(text.contains("the log has a gap: expected entry 40, found entry 41"), "{text}");
     });
 }
 
@@ -85,7 +85,7 @@ fn a_hole_in_the_log_is_damage() {
 fn a_log_that_lost_its_beginning_is_damage() {
     in_a_directory(async |dir| {
         let text = tamper(dir, &[Op::PurgeUpTo(5)]).await;
-        assert!(text.contains("entry 6 comes where 0 should"), "{text}");
+        assert!(text.contains("expected entry 0, found entry 6"), "{text}");
     });
 }
 
@@ -93,7 +93,7 @@ fn a_log_that_lost_its_beginning_is_damage() {
 fn a_log_that_ends_before_what_was_committed_is_damage() {
     in_a_directory(async |dir| {
         let text = tamper(dir, &[Op::TruncateFrom(30)]).await;
-        assert!(text.contains("the log ends at entry 29 of term 1 and was committed"), "{text}");
+        assert!(text.contains("the log ends at entry 29 of term 1, but was committed"), "{text}");
     });
 }
 
@@ -125,9 +125,10 @@ fn a_snapshot_that_is_damaged_or_gone_is_damage() {
         fs::write(&file, &flipped).unwrap();
         assert!(refusal(dir).contains("the snapshot: its checksum is wrong"));
         fs::write(&file, &whole[..whole.len() - 1]).unwrap();
-        assert!(refusal(dir).contains("bytes long instead of"));
+        let expected = format!("its length is {} instead of {}", whole.len() - 1, whole.len());
+        assert!(refusal(dir).contains(&expected));
         fs::remove_file(&file).unwrap();
-        assert!(refusal(dir).contains("the snapshot ends at nothing"));
+        assert!(refusal(dir).contains("the snapshot ends at (no entry)"));
     });
 }
 
@@ -140,7 +141,7 @@ fn a_snapshot_without_its_log_is_damage_and_no_new_log_is_made() {
         let path = log_path(&dir.join("raft"));
         fs::rename(&path, dir.join("elsewhere")).unwrap();
         let error = open(dir).err().unwrap();
-        assert!(error.to_string().contains("the log is gone"), "{error}");
+        assert!(error.to_string().contains("the log is missing"), "{error}");
         assert!(!path.exists());
     });
 }
@@ -157,7 +158,7 @@ fn an_older_copy_of_the_log_is_told_from_the_newest() {
         let newest = fs::read(&path).unwrap();
 
         fs::write(&path, older).unwrap();
-        assert!(refusal(dir).contains("it fell back to batch 42, and batch 43 was written"));
+        assert!(refusal(dir).contains("the log ends at write 42, but write 43 had been completed"));
         fs::write(&path, newest).unwrap();
         drop(open_existing(dir).unwrap());
     });
@@ -212,7 +213,7 @@ fn a_bit_flipped_anywhere_is_refused_or_harmless() {
             match open_or_report(copy.path()) {
                 Err(StoreError::Damaged { what, .. }) => {
                     refused += 1;
-                    by_mark += u32::from(what.contains("fell back"));
+                    by_mark += u32::from(what.contains("the log ends at write"));
                 }
                 Err(error) => panic!("offset {offset}: {error}"),
                 Ok(mut opened) => {

@@ -29,7 +29,7 @@ async fn after_a_failed_write_nothing_is_promised_any_more() {
     for index in 2..4 {
         let error = log.blocking_append([blank(1, index)]).await.unwrap_err().to_string();
         assert!(error.contains("No space left on device"), "{error}");
-        assert!(error.contains("free space on this filesystem"), "{error}");
+        assert!(error.contains("free some space on this filesystem"), "{error}");
     }
     let error = log.save_vote(&crate::Vote::new(9, 1)).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);

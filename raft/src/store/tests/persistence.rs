@@ -158,7 +158,7 @@ fn a_hole_is_never_written() {
         let mut opened = open(dir).unwrap();
         append(&mut opened, [blank(1, 0)]).await;
         let gap = opened.log.append([blank(1, 2)], openraft::storage::IOFlushed::noop()).await;
-        assert_eq!(gap.unwrap_err().to_string(), "entry 2 may not follow entry 0");
+        assert_eq!(gap.unwrap_err().to_string(), "entry 2 cannot follow entry 0");
     });
 }
 

@@ -33,7 +33,7 @@ fn a_member_that_no_leader_reached_has_an_empty_state_and_nothing_to_recover() {
         drop(open(dir).unwrap());
         assert_eq!(last_state(dir).await.unwrap(), state::State::default());
         let refused = survey(dir).await.unwrap_err().to_string();
-        assert!(refused.contains("no entry at all"), "{refused}");
+        assert!(refused.contains("the log is empty"), "{refused}");
     });
 }
 

@@ -103,7 +103,10 @@ fn a_log_that_fell_back_takes_the_place_of_nothing() {
         fs::write(dir.join(NOTE), IN_USE).unwrap();
         let file = file_of(dir);
         let why = open(dir).err().unwrap().to_string();
-        assert!(why.contains("fell back") && why.contains("reboot the machine"), "{why}");
+        assert!(
+            why.contains("the log ends at write") && why.contains("reboot the machine"),
+            "{why}"
+        );
         assert_eq!((file_of(dir), note(dir).as_str()), (file, IN_USE));
     });
 }

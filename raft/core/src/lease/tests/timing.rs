@@ -29,7 +29,7 @@ fn every_profile_is_safe_and_named() {
     let unknown = "slow".parse::<Profile>().unwrap_err().to_string();
     assert_eq!(
         unknown,
-        r#""slow" is no profile: use fastest, fast, default, relaxed, wan or lifetime"#
+        r#""slow" is not a timing profile; use fastest, fast, default, relaxed, wan or lifetime"#
     );
 }
 

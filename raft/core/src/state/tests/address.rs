@@ -9,7 +9,7 @@ fn a_member_moves_to_an_address_that_no_other_has() {
     assert_eq!(log.apply(address("new:7400")), Outcome::Done);
     assert_eq!(log.state.members[&b].address, "new:7400");
     assert_eq!(log.apply(address("new:7400")), Outcome::Done, "its own");
-    let taken = Outcome::Refused("ds1:7400 is ds1's address already".to_owned());
+    let taken = Outcome::Refused("ds1:7400 is already the address of ds1".to_owned());
     assert_eq!(log.apply(address("ds1:7400")), taken);
     assert_eq!(log.state.members[&b].address, "new:7400");
     log.apply(Command::Remove { node: b });

@@ -99,8 +99,8 @@ fn of_a_revision_that_is_not_there_its_neighbours_are_told() {
     assert_eq!(log.kept(), [2, 4]);
     let between = "there is no revision 3: the nearest are 2 and 4; `leasehold history` lists them";
     assert_eq!(log.why_not(3), between);
-    assert_eq!(log.why_not(9), "there is no revision 9 yet: 4 is in force");
-    let before = "revision 1 is not kept, if there was one: the oldest that is kept is 2";
+    assert_eq!(log.why_not(9), "there is no revision 9 yet: the current revision is 4");
+    let before = "revision 1 is not in the history: the oldest revision kept is 2";
     assert_eq!(log.why_not(1), before);
     assert_eq!(
         log.state.revised(Revision(1)),
