@@ -23,8 +23,8 @@ use leasehold_raft::store::Probe;
 use tokio::sync::RwLock;
 use tonic::{Request, Response, Status};
 
-use super::config::commit::persist;
-use super::config::{parse, watch};
+use super::config::apply::retry;
+use super::config::watch;
 use super::errors::heard;
 use super::forwarding::peers::Peers;
 use super::status::events;
@@ -97,14 +97,13 @@ impl Control for ControlService {
         request: Request<ApplyRequest>,
     ) -> Result<Response<ApplyResponse>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
-        let request = parse::read(request.into_inner())?;
-        self.replace(ApplyRequest { author, ..request }).await
+        self.apply_config(ApplyRequest { author, ..request.into_inner() }).await
     }
 
     async fn edit(&self, request: Request<EditRequest>) -> Result<Response<ApplyResponse>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         let request = EditRequest { author, ..request.into_inner() };
-        persist(|| self.edit_once(&request)).await
+        retry(|| self.try_edit(&request)).await
     }
 
     async fn history(
@@ -120,7 +119,7 @@ impl Control for ControlService {
     ) -> Result<Response<ApplyResponse>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         let request = RollbackRequest { author, ..request.into_inner() };
-        persist(|| self.roll_back(request.clone())).await
+        retry(|| self.try_rollback(request.clone())).await
     }
 
     type WatchStream = watch::Events;

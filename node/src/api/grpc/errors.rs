@@ -1,11 +1,11 @@
 //! The gRPC errors that several calls share.
 
-use leasehold_model::NodeId;
+use leasehold_model::{NodeId, Revision};
 use leasehold_raft::node::ProposeError;
-use leasehold_raft::state::{Outcome, State};
+use leasehold_raft::state::{Origin, Outcome, State};
 use tonic::Status;
 
-use super::config::apply::conflict;
+use crate::support::utc::utc;
 
 /// Maps a proposal's result to a client's status: the refusal's message, or whether to retry.
 pub(crate) fn heard(
@@ -59,4 +59,59 @@ pub(crate) fn no_instance(state: &State, name: &str) -> Status {
     let known: Vec<_> = state.config.instances.keys().map(String::as_str).collect();
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
     Status::not_found(format!("no instance is called {name}; configured: {known}"))
+}
+
+/// The error for a revision conflict: who changed the configuration first, when and why.
+pub(crate) fn conflict(expected: Revision, now: Revision, origin: Option<&Origin>) -> Status {
+    let meanwhile = match origin {
+        None => "someone changed it meanwhile".to_owned(),
+        Some(Origin { at_unix_ms, note }) => {
+            let message = first_line(&note.message);
+            let message = if message.is_empty() { "" } else { &format!(", \"{message}\"") };
+            format!("{} changed it at {}{message}", note.author, utc(*at_unix_ms))
+        }
+    };
+    Status::aborted(format!(
+        "the configuration is at revision {now}, not {expected}: {meanwhile}; look with \
+         `leasehold diff {expected}`, and apply your change to what is in force now"
+    ))
+}
+
+fn first_line(text: &str) -> &str {
+    text.lines().next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_raft::state::Note;
+
+    use super::*;
+
+    #[test]
+    fn a_conflict_says_who_when_and_why_in_one_line() {
+        let line = |origin: Option<Origin>| {
+            conflict(Revision(7), Revision(9), origin.as_ref()).message().to_owned()
+        };
+        let origin = |message: &str| {
+            let (author, message) = ("client ops".to_owned(), message.to_owned());
+            let note = Note { author, message, bytes: 1 };
+            Some(Origin { at_unix_ms: 1_795_271_101_000, note })
+        };
+        let to_do = "look with `leasehold diff 7`, and apply your change to what is in force now";
+        assert_eq!(
+            line(origin("more weight\n\nfor Monday")),
+            format!(
+                "the configuration is at revision 9, not 7: client ops changed it at 2026-11-21 \
+                 14:25:01 UTC, \"more weight\"; {to_do}"
+            )
+        );
+        assert!(line(origin("")).contains("14:25:01 UTC; look"));
+        assert_eq!(
+            line(None),
+            format!(
+                "the configuration is at revision 9, not 7: someone changed it meanwhile; {to_do}"
+            )
+        );
+        assert_eq!(conflict(Revision(7), Revision(9), None).code(), tonic::Code::Aborted);
+    }
 }

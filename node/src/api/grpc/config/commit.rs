@@ -4,7 +4,6 @@
 //! logged whole, which depends on nothing: any number of those share a write to the disk.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_model::{Config, Revision};
 use leasehold_node_core::plan;
@@ -13,20 +12,13 @@ use leasehold_raft::state::{Command, Note, Outcome, State, is_small};
 use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
 use tonic::{Response, Status};
 
-use super::apply::conflict;
+use super::apply::Attempt;
 use super::checks::disk_space;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::heard;
-
-/// The pauses between attempts. A leader that is stepping down refuses at once, so they alone must
-/// outlast an election on a LAN.
-const PAUSES_MS: [u64; 5] = [50, 100, 200, 400, 800];
-
-/// The answer to a change. `None` if nothing was changed and another attempt may succeed.
-pub(super) type Attempt = Result<Option<Response<ApplyResponse>>, Status>;
+use crate::api::grpc::errors::{conflict, heard};
 
 /// A validated configuration, and the details to record with it.
-pub(super) struct Wanted {
+pub(super) struct Proposal {
     pub(super) config: Config,
     pub(super) if_revision: Option<Revision>,
     pub(super) author: String,
@@ -34,78 +26,67 @@ pub(super) struct Wanted {
 }
 
 /// The sole right to change the configuration through this node, and the state in force.
-pub(super) struct Turn {
+pub(super) struct ConfigLock {
     pub(super) base: Arc<State>,
-    alone: OwnedRwLockWriteGuard<()>,
-}
-
-/// Repeats a change that a new leader interrupted.
-pub(crate) async fn persist<F: Future<Output = Attempt>>(
-    attempt: impl Fn() -> F,
-) -> Result<Response<ApplyResponse>, Status> {
-    let mut pauses = PAUSES_MS.into_iter();
-    loop {
-        if let Some(answer) = attempt().await? {
-            return Ok(answer);
-        }
-        let Some(pause) = pauses.next() else { break };
-        tokio::time::sleep(Duration::from_millis(pause)).await;
-    }
-    Err(Status::unavailable(
-        "not done, nothing changed: no leader kept its majority for long enough; is a majority of \
-         the members up? `leasehold status` tells",
-    ))
+    exclusive: OwnedRwLockWriteGuard<()>,
 }
 
 impl ControlService {
-    /// Waits for other writers. `None` if this node can't prove that it leads.
-    pub(super) async fn turn(&self) -> Option<Turn> {
-        let alone = self.writers.clone().write_owned().await;
-        self.raft.confirm().await.ok()?;
-        Some(Turn { base: self.state(), alone })
+    /// Commits a small configuration whole, and a large one as its changes.
+    pub(super) async fn commit(&self, proposal: Proposal) -> Attempt {
+        if is_small(&proposal.config) {
+            return self.commit_whole(proposal).await;
+        }
+        let Some(lock) = self.lock_config().await else { return Ok(None) };
+        self.commit_locked(lock, proposal).await
     }
 
-    pub(super) async fn put(&self, wanted: Wanted) -> Attempt {
-        if !is_small(&wanted.config) {
-            let Some(turn) = self.turn().await else { return Ok(None) };
-            return self.put_in(turn, wanted).await;
-        }
-        let Wanted { config, if_revision, author, message } = wanted;
+    async fn commit_whole(&self, proposal: Proposal) -> Attempt {
+        let Proposal { config, if_revision, author, message } = proposal;
         let shared = self.writers.read().await;
-        let answer = self.prepare(&config)?;
+        let answer = self.prepare_response(&config)?;
         let changes_instances = config.instances != self.state().config.instances;
         let command = Command::whole(config, if_revision, Note { author, message, bytes: 0 });
-        let attempt = complete(answer, &heard(self.raft.propose(command).await)?.outcome);
+        let attempt = complete_response(answer, &heard(self.raft.propose(command).await)?.outcome);
         drop(shared);
         self.warn_of_other_clusters(attempt, changes_instances).await
     }
 
-    pub(super) async fn put_in(&self, Turn { base, alone }: Turn, wanted: Wanted) -> Attempt {
-        let Wanted { config, if_revision, author, message } = wanted;
+    /// Waits for other writers. `None` if this node can't prove that it leads.
+    pub(super) async fn lock_config(&self) -> Option<ConfigLock> {
+        let exclusive = self.writers.clone().write_owned().await;
+        self.raft.confirm().await.ok()?;
+        Some(ConfigLock { base: self.state(), exclusive })
+    }
+
+    /// Commits the changes from the locked state, and then releases the lock.
+    pub(super) async fn commit_locked(&self, lock: ConfigLock, proposal: Proposal) -> Attempt {
+        let ConfigLock { base, exclusive } = lock;
+        let Proposal { config, if_revision, author, message } = proposal;
         if let Some(expected) = if_revision.filter(|expected| *expected != base.revision) {
             return Err(conflict(expected, base.revision, base.in_force().origin));
         }
-        let answer = self.prepare(&config)?;
+        let answer = self.prepare_response(&config)?;
         let changes_instances = config.instances != base.config.instances;
-        let (group, (tell, told)) = (self.raft.clone(), oneshot::channel());
+        let (raft, (sender, receiver)) = (self.raft.clone(), oneshot::channel());
         // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
             let note = Note { author, message, bytes: 0 };
-            let proposed = group.revise(base, config, note, || !tell.is_closed()).await;
-            drop(alone);
-            drop(tell.send(proposed));
+            let proposed = raft.revise(base, config, note, || !sender.is_closed()).await;
+            drop(exclusive);
+            drop(sender.send(proposed));
         });
-        match told.await.map_err(|_| Status::unknown("this node stopped during the call"))? {
+        match receiver.await.map_err(|_| Status::unknown("this node stopped during the call"))? {
             Ok(one) if matches!(one.outcome, Outcome::Stale | Outcome::Conflict { .. }) => Ok(None),
             proposed => {
-                let attempt = complete(answer, &heard(proposed)?.outcome);
+                let attempt = complete_response(answer, &heard(proposed)?.outcome);
                 self.warn_of_other_clusters(attempt, changes_instances).await
             }
         }
     }
 
     /// The part of the answer that is about the state before the change.
-    fn prepare(&self, config: &Config) -> Result<ApplyResponse, Status> {
+    fn prepare_response(&self, config: &Config) -> Result<ApplyResponse, Status> {
         let (state, reports) = (self.state(), self.view.governor.reports());
         let report = |node| reports.get(node).map(|one| &one.eligibility);
         if let Some(why) = disk_space::refuse(&state, report) {
@@ -116,7 +97,7 @@ impl ControlService {
     }
 }
 
-fn complete(answer: ApplyResponse, outcome: &Outcome) -> Attempt {
+fn complete_response(answer: ApplyResponse, outcome: &Outcome) -> Attempt {
     let &Outcome::Applied { revision, changed } = outcome else {
         return Err(Status::internal("an apply was answered with something else"));
     };

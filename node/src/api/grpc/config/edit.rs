@@ -5,32 +5,36 @@ use leasehold_node_config::edit::{Edit, Edited, Noun, Verb, Word};
 use leasehold_proto::control::{ApplyResponse, EditRequest, edit_request};
 use tonic::Status;
 
-use super::apply::check_message;
-use super::commit::{Attempt, Wanted};
+use super::apply::Attempt;
+use super::commit::Proposal;
+use super::validate;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::invalid;
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {
-    pub(crate) async fn edit_once(&self, request: &EditRequest) -> Attempt {
+    pub(crate) async fn try_edit(&self, request: &EditRequest) -> Attempt {
         if let Some(mut leader) = self.leader().await? {
             let answer = leader.edit(request.clone()).await;
             return reply::either(request.dry_run, answer, "history").map(Some);
         }
-        let Some(turn) = self.turn().await else { return Ok(None) };
-        let before = &turn.base.config;
+        let Some(lock) = self.lock_config().await else { return Ok(None) };
+        let before = &lock.base.config;
         let edited = edited(request, before)?;
         let message = request.message.as_ref().unwrap_or(&edited.done).clone();
-        check_message(&message)?;
+        validate::message(&message)?;
         let config = edited.config.clone();
-        if let Some(why) = self.refusal(&config.excerpt(&config.affected_since(before))).await {
+        if let Some(why) =
+            self.validate_in_cluster(&config.excerpt(&config.affected_since(before))).await
+        {
             return Err(Status::failed_precondition(why));
         }
-        let wanted = Wanted { config, if_revision: None, author: request.author.clone(), message };
+        let proposal =
+            Proposal { config, if_revision: None, author: request.author.clone(), message };
         let answer = if request.dry_run {
-            self.dry_run(wanted).await?
+            self.plan(proposal).await?
         } else {
-            self.put_in(turn, wanted).await?
+            self.commit_locked(lock, proposal).await?
         };
         Ok(answer.map(|answer| answer.map(|answer| with_words(answer, edited))))
     }

@@ -2,8 +2,11 @@
 
 pub(super) mod apply;
 pub(crate) mod checks;
-pub(super) mod commit;
+mod commit;
 pub(crate) mod edit;
 mod history;
-pub(super) mod parse;
+mod parse;
+mod plan;
+mod rollback;
+mod validate;
 pub(crate) mod watch;

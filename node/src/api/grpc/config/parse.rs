@@ -11,7 +11,7 @@ use crate::api::grpc::forwarding::upload::json;
 ///
 /// # Errors
 /// If the TOML is invalid, with one line for each fault; or if both `toml` and `config` are set.
-pub(crate) fn read(request: ApplyRequest) -> Result<ApplyRequest, Status> {
+pub(super) fn toml_to_json(request: ApplyRequest) -> Result<ApplyRequest, Status> {
     let ApplyRequest { config, toml, .. } = &request;
     match (config.is_empty(), toml.is_empty()) {
         (false, true) => return Ok(request),
@@ -39,7 +39,7 @@ mod tests {
 
     fn asked(config: &[u8], toml: &str) -> Result<ApplyRequest, Status> {
         let (config, toml) = (config.to_vec(), toml.to_owned());
-        read(ApplyRequest { config, toml, if_revision: Some(7), ..ApplyRequest::default() })
+        toml_to_json(ApplyRequest { config, toml, if_revision: Some(7), ..ApplyRequest::default() })
     }
 
     #[test]

@@ -12,46 +12,30 @@ use super::reply;
 use crate::api::grpc::control::ControlService;
 
 #[derive(Serialize, Deserialize)]
-struct Relayed {
+struct Upload {
     /// The revision that the changes apply to; 0 is the empty configuration.
     base: Revision,
     changes: Vec<Change>,
 }
 
 impl ControlService {
-    /// Takes the configuration out of a request.
-    pub(crate) async fn take_config(&self, request: &mut ApplyRequest) -> Result<Config, Status> {
-        let invalid = |error| Status::invalid_argument(format!("the configuration: {error}"));
-        let json = std::mem::take(&mut request.config);
-        let Some(parcel) = request.parcel.take() else {
-            let mut config: Config = serde_json::from_slice(&json).map_err(invalid)?;
-            config.virtual_servers.normalize();
-            return Ok(config);
-        };
-        let json = self.raft.collect(parcel).await?;
-        let Relayed { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
-        let config = match base {
-            Revision(0) => Config::default().with(&changes),
-            _ => self.state().revised(base).ok().and_then(|base| base.config.with(&changes)),
-        };
-        config.ok_or_else(|| Status::not_found(format!("the leader does not keep revision {base}")))
-    }
-
-    pub(crate) async fn relay(
+    pub(crate) async fn forward_apply(
         &self,
         mut leader: ControlClient<Transport>,
         request: &ApplyRequest,
         config: &Config,
     ) -> Result<Response<ApplyResponse>, Status> {
-        let mut answer = leader.apply(self.carrying(request, config, &self.state()).await?).await;
+        let mut answer =
+            leader.apply(self.pack_config(request, config, &self.state()).await?).await;
         if answer.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
-            answer = leader.apply(self.carrying(request, config, &State::default()).await?).await;
+            answer =
+                leader.apply(self.pack_config(request, config, &State::default()).await?).await;
         }
         reply::either(request.dry_run, answer, "history")
     }
 
     /// `request` with `config` in it, or with the parcel that has its changes from `base`.
-    async fn carrying(
+    async fn pack_config(
         &self,
         request: &ApplyRequest,
         config: &Config,
@@ -63,8 +47,8 @@ impl ControlService {
             && !is_small(config)
         {
             let changes = config.changes_since(&base.config);
-            let relayed = json(&Relayed { base: base.revision, changes })?;
-            parcel = self.raft.upload(node, &address, relayed).await.map_err(|status| {
+            let upload = json(&Upload { base: base.revision, changes })?;
+            parcel = self.raft.upload(node, &address, upload).await.map_err(|status| {
                 let why = status.message();
                 Status::unavailable(format!(
                     "not done, nothing changed: the way to the leader broke ({why}); try again"
@@ -75,6 +59,24 @@ impl ControlService {
         // take an empty field for an empty configuration.
         let config = json(&parcel.is_none().then_some(config))?;
         Ok(ApplyRequest { config, parcel, ..request.clone() })
+    }
+
+    /// Takes the configuration out of a request.
+    pub(crate) async fn unpack_config(&self, request: &mut ApplyRequest) -> Result<Config, Status> {
+        let invalid = |error| Status::invalid_argument(format!("the configuration: {error}"));
+        let json = std::mem::take(&mut request.config);
+        let Some(parcel) = request.parcel.take() else {
+            let mut config: Config = serde_json::from_slice(&json).map_err(invalid)?;
+            config.virtual_servers.normalize();
+            return Ok(config);
+        };
+        let json = self.raft.collect(parcel).await?;
+        let Upload { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
+        let config = match base {
+            Revision(0) => Config::default().with(&changes),
+            _ => self.state().revised(base).ok().and_then(|base| base.config.with(&changes)),
+        };
+        config.ok_or_else(|| Status::not_found(format!("the leader does not keep revision {base}")))
     }
 }
 

@@ -6,7 +6,7 @@ use leasehold_model::Revision;
 use leasehold_node_core::placement::vips_in_use;
 use tokio::time::Instant;
 
-use crate::api::grpc::config::commit::Attempt;
+use crate::api::grpc::config::apply::Attempt;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::LOOK_AGAIN;
 

@@ -1,0 +1,47 @@
+//! Applies a configuration from the history again, as a new revision.
+
+use leasehold_model::{Config, Revision};
+use leasehold_proto::control::RollbackRequest;
+use tonic::Status;
+
+use super::apply::Attempt;
+use super::commit::Proposal;
+use super::history::HISTORY_ELSE;
+use super::validate;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::forwarding::reply;
+
+impl ControlService {
+    pub(crate) async fn try_rollback(&self, request: RollbackRequest) -> Attempt {
+        validate::message(&request.message)?;
+        // This node may not have heard yet of the revision.
+        if let Some(mut leader) = self.proven_leader(HISTORY_ELSE).await? {
+            let dry_run = request.dry_run;
+            return reply::either(dry_run, leader.rollback(request).await, "history").map(Some);
+        }
+        let asked = Revision(request.revision);
+        let state = self.state();
+        let revised = state.revised(asked).map_err(|why| Status::not_found(why.to_string()))?;
+        let config = Config::clone(revised.config);
+        if config.instances.is_empty() && !request.allow_empty {
+            return Err(Status::failed_precondition(format!(
+                "revision {asked} configures no instance, and would take every VIP away: if that \
+                 is meant, say --allow-empty"
+            )));
+        }
+        if let Some(why) =
+            validate::first_error(&config).or(self.validate_in_cluster(&config).await)
+        {
+            return Err(Status::failed_precondition(format!(
+                "revision {asked} can't be served any more: {why}; `leasehold export --revision \
+                 {asked}` prints it, to be changed and applied"
+            )));
+        }
+        let RollbackRequest { if_revision, author, mut message, dry_run, .. } = request;
+        if message.is_empty() {
+            message = format!("rollback to revision {asked}");
+        }
+        let proposal = Proposal { config, if_revision: if_revision.map(Revision), author, message };
+        if dry_run { self.plan(proposal).await } else { self.commit(proposal).await }
+    }
+}

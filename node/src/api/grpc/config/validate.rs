@@ -1,0 +1,105 @@
+//! Validates a change: the document by itself, and then against the cluster.
+
+use leasehold_model::Config;
+use leasehold_node_config::{Diagnostic, document};
+use leasehold_raft::state::{MESSAGE_MAX, State};
+use tonic::Status;
+
+use super::checks::{addresses, backends, interfaces};
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::maintenance::overrides;
+
+/// The checks that any node can make, before it forwards an `Apply` to the leader.
+pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Result<(), Status> {
+    if let Some(error) = first_error(config) {
+        return Err(Status::invalid_argument(error));
+    }
+    if let Some(why) = addresses::refuse(config, state) {
+        return Err(Status::failed_precondition(why));
+    }
+    if config.instances.is_empty() && !allow_empty {
+        return Err(Status::invalid_argument(
+            "the document configures no instance, and would take every VIP away: if that is \
+             meant, set allow_empty",
+        ));
+    }
+    Ok(())
+}
+
+/// The configuration's first validation error, on one line.
+pub(super) fn first_error(config: &Config) -> Option<String> {
+    let Diagnostic { message, hint, .. } =
+        document::validate(config).into_iter().find(Diagnostic::is_error)?;
+    Some(hint.map_or(message.clone(), |hint| format!("{message}; {hint}")))
+}
+
+/// Limits a message's length and rejects control characters, since it is shown on terminals.
+pub(super) fn message(message: &str) -> Result<(), Status> {
+    if message.len() > MESSAGE_MAX {
+        return Err(Status::invalid_argument(format!(
+            "the message has {} bytes: at most {MESSAGE_MAX} are kept with a revision",
+            message.len()
+        )));
+    }
+    match message.chars().find(|c| c.is_control() && *c != '\n') {
+        Some(c) => Err(Status::invalid_argument(format!(
+            "the message has the control character {}: only text and new lines are kept",
+            c.escape_unicode()
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl ControlService {
+    /// Why this cluster can't serve a configuration that is valid in itself.
+    pub(super) async fn validate_in_cluster(&self, config: &Config) -> Option<String> {
+        let state = self.state();
+        let refused = addresses::refuse(config, &state).or(self.validate_by_reports(config).await);
+        refused.or(addresses::refuse_by_name(config, &state).await)
+    }
+
+    /// The refusals that depend on the directors' reports.
+    async fn validate_by_reports(&self, config: &Config) -> Option<String> {
+        let needs_ipvs = backends::needs_ipvs(config);
+        if needs_ipvs || config.instances.values().any(|one| one.shared) {
+            self.hear_all().await;
+        }
+        let (state, reports) = (self.state(), self.view.governor.reports());
+        let report = |node| reports.get(node).map(|one| &one.eligibility);
+        let by_kernel = needs_ipvs.then(|| backends::refuse(config, &state, &reports)).flatten();
+        by_kernel.or_else(|| interfaces::refuse_shared(config, &state, report))
+    }
+
+    pub(super) fn warnings(&self, config: &Config) -> Vec<String> {
+        let state = self.state();
+        let names = state.members.values().map(|member| member.name.clone()).collect();
+        let mut warnings: Vec<String> =
+            document::check_directors(config, &names).iter().map(ToString::to_string).collect();
+        warnings.extend(overrides::ended(config, &state.overrides));
+        let reports = self.view.governor.reports();
+        let report = |node| reports.get(node).map(|one| &one.eligibility);
+        warnings.extend(addresses::warn(config, &state, report));
+        warnings.extend(interfaces::warn(config, &state, report));
+        warnings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_text_of_a_bounded_length() {
+        assert!(message("more weight\nfor Monday, über alles").is_ok());
+        assert!(message(&"x".repeat(MESSAGE_MAX)).is_ok());
+        let why = |text: &str| message(text).unwrap_err().message().to_owned();
+        assert_eq!(
+            why(&"x".repeat(MESSAGE_MAX + 1)),
+            "the message has 1025 bytes: at most 1024 are kept with a revision"
+        );
+        let escape =
+            "the message has the control character \\u{1b}: only text and new lines are kept";
+        assert_eq!(why("\u{1b}[2J"), escape);
+        assert!(message("a\rb").is_err());
+    }
+}
