@@ -1,4 +1,4 @@
-//! What is wrong with a configuration, where, and what to do about it.
+//! Diagnostics: errors and warnings about a configuration, each with a position and a hint.
 
 mod places;
 
@@ -18,7 +18,7 @@ pub enum Severity {
     Error,
 }
 
-/// Line and column count from 1; a column counts characters.
+/// A position in a file. Line and column count from 1; a column counts characters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     pub file: String,
@@ -29,7 +29,7 @@ pub struct Place {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Diagnostic {
     pub severity: Severity,
-    /// Absent where the configuration did not come from a file.
+    /// `None` if the configuration did not come from a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
     pub message: String,
@@ -52,14 +52,14 @@ impl Diagnostic {
         self
     }
 
-    /// The displayed form, with the marked line of `text` between the message and the hint.
+    /// Formats the diagnostic, with its source line from `text` underlined below the message.
     #[must_use]
     pub fn marked(&self, text: &str) -> String {
         self.marked_in(self.row().and_then(|row| text.split('\n').nth(row)))
     }
 
-    /// [`marked`](Self::marked) for many, sorted by place. Each file is asked for and searched
-    /// once.
+    /// Like [`marked`](Self::marked), for many diagnostics that are sorted by position. Calls
+    /// `text_of` once for each file, and scans each file once.
     pub fn all_marked<T: AsRef<str>>(all: &[&Self], text_of: impl Fn(&str) -> T) -> Vec<String> {
         let mut marked = Vec::new();
         for of_file in all.chunk_by(|a, b| a.file() == b.file() && a.row() <= b.row()) {
@@ -77,7 +77,7 @@ impl Diagnostic {
         Some(&self.place.as_ref()?.file)
     }
 
-    /// The index of the line.
+    /// The zero-based index of the diagnostic's line.
     fn row(&self) -> Option<usize> {
         usize::try_from(self.place.as_ref()?.line).ok()?.checked_sub(1)
     }
@@ -99,17 +99,18 @@ impl Diagnostic {
     }
 }
 
-/// Longer lines are cut to this many characters around the place.
+/// A source excerpt shows at most this many characters around the diagnostic's column.
 const EXCERPT: usize = 96;
-/// A line of more bytes gets no excerpt: it would be searched again for each of its faults.
+/// A line of more bytes gets no excerpt, because the line would be scanned again for each
+/// diagnostic.
 const MAX_MARKED_LINE: usize = 16 << 10;
 
 impl Place {
-    /// The place's line, with the word at the place underlined.
+    /// Returns `line` and a second line that underlines the word at this position.
     fn excerpt(&self, line: &str) -> Option<String> {
         let line: Vec<char> = line.trim_end_matches('\r').chars().collect();
         let column = usize::try_from(self.column).ok()?.checked_sub(1)?;
-        // The place may be just past the last character, where something is missing.
+        // The column may be just past the last character, when something is missing there.
         if line.is_empty() || column > line.len() {
             return None;
         }
@@ -151,7 +152,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// `file:line:column: severity: message`, and the hint on a line of its own.
+/// Formats as `file:line:column: severity: message`, with the hint on the next line.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(place) = &self.place {
@@ -165,11 +166,11 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// The limit on errors, and on warnings, so that a text with a fault in every line can't fill the
-/// memory.
+/// The limit on errors, and separately on warnings. It bounds the memory used for a file with an
+/// error in every line.
 pub(crate) const MAX_DIAGNOSTICS: usize = 1000;
 
-/// Diagnostics as they are found: each once, and no more than [`MAX_DIAGNOSTICS`] of a severity.
+/// Collects diagnostics without duplicates, and at most [`MAX_DIAGNOSTICS`] of each severity.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
     kept: Vec<Diagnostic>,
@@ -181,7 +182,7 @@ pub(crate) struct Found {
 #[derive(Clone, Debug, Default)]
 struct Kept {
     count: usize,
-    /// The notice that more were dropped, placed at the first dropped diagnostic.
+    /// The notice that further diagnostics were dropped. It has the position of the first of them.
     more: Option<Diagnostic>,
 }
 
@@ -206,7 +207,7 @@ impl Found {
         }
     }
 
-    /// In the order in which they were found.
+    /// The diagnostics in the order in which they were added.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
         self.kept.iter()
     }
@@ -224,7 +225,7 @@ impl Found {
         self.errors.more.is_some()
     }
 
-    /// Errors and warnings in the order of the text; those without a place first.
+    /// Errors and warnings sorted by position. Diagnostics without a position come first.
     pub(crate) fn sorted(self) -> Vec<Diagnostic> {
         let mut all = self.kept;
         all.extend(self.errors.more);
@@ -245,7 +246,7 @@ pub(crate) fn too_many(severity: Severity) -> String {
     format!("there are more than {MAX_DIAGNOSTICS} {severity}s: the others are not shown")
 }
 
-/// As much of a name as fits a line.
+/// Truncates a long name so that it fits in a message.
 pub(crate) fn cut(name: &str) -> String {
     const SHOWN: usize = 64;
     match name.char_indices().nth(SHOWN) {
@@ -254,7 +255,7 @@ pub(crate) fn cut(name: &str) -> String {
     }
 }
 
-/// The first names of a list, for a hint.
+/// Joins up to 20 names for a hint, and counts the rest.
 pub(crate) fn some_of<T: fmt::Display>(names: impl ExactSizeIterator<Item = T>) -> String {
     const SHOWN: usize = 20;
     let count = names.len();

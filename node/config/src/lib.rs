@@ -1,7 +1,7 @@
-//! The configuration as people write it: the TOML document, keepalived.conf, and the words of the
-//! commands that change one setting.
+//! Parses and writes the configuration in its three forms: the TOML document, keepalived.conf, and
+//! the arguments of the editing commands.
 //!
-//! Nothing here opens a file: texts are arguments, and every answer is a value.
+//! This crate does no I/O: callers pass in text and get values back.
 
 mod diagnostic;
 pub mod document;

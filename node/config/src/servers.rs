@@ -1,8 +1,8 @@
 //! Finds the virtual server or real server that an operator names.
 //!
-//! A virtual server is written as `status` shows it, and in some ways that keepalived and ipvsadm
-//! know: `192.168.1.100:80`, with `/udp` behind or `udp://` in front, `192.168.1.100 80`,
-//! `fwmark 7`, `group web`, and a group's bare name.
+//! A virtual server can be named as `status` shows it, or as keepalived and ipvsadm write it:
+//! `192.168.1.100:80` with an optional `/udp` suffix or `udp://` prefix, `192.168.1.100 80`,
+//! `fwmark 7`, `group web`, or just a group's name.
 
 #[cfg(test)]
 mod tests;
@@ -38,7 +38,7 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
     if let Some(address) = real_server_named(server, asked) {
         return Ok(RealName::new(server, address));
     }
-    // The port is wrong more often than the address.
+    // Prefer to suggest the same IP address: the port is wrong more often than the address.
     let ip = asked.parse::<IpAddr>().or_else(|_| asked.parse().map(|at: SocketAddr| at.ip()));
     let other_port = |one: &SocketAddr| !ip.as_ref().is_ok_and(|ip| *ip == one.ip());
     let all = server.real_servers.iter().map(|one| one.address);
@@ -51,8 +51,8 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
     })
 }
 
-/// An address without a port names the only real server there, or else the one with the virtual
-/// server's port.
+/// An IP address without a port matches the only real server with that address. If there are
+/// several, it matches the one with the virtual server's port.
 fn real_server_named(server: &VirtualServer, asked: &str) -> Option<SocketAddr> {
     let mut all = server.real_servers.iter().map(|one| one.address);
     let Ok(ip) = asked.parse::<IpAddr>() else {
@@ -62,7 +62,7 @@ fn real_server_named(server: &VirtualServer, asked: &str) -> Option<SocketAddr> 
     there.iter().copied().find(|one| there.len() == 1 || one.port() == default_port(server))
 }
 
-/// The port of a real server that is named without one.
+/// The default port for a real server that is named without a port.
 pub(crate) fn default_port(server: &VirtualServer) -> u16 {
     match &server.service {
         Service::Address(address) => address.port(),
@@ -83,7 +83,7 @@ pub fn virtual_server_named<'a>(
     if let Some(server) = all.get(&read.key()).or_else(by_name) {
         return Ok(server);
     }
-    // The protocol is forgotten more often than the rest is wrong.
+    // Prefer to suggest the same service: a forgotten protocol is the most common mistake.
     let as_group = format!("group {asked}");
     let far = |one: &&VirtualServer| {
         let name = one.name();
@@ -121,7 +121,8 @@ impl Read {
     }
 }
 
-/// None: a group's bare name.
+/// Parses an address, a firewall mark or `group NAME`. On `None`, the caller assumes a bare group
+/// name.
 fn service(text: &str) -> Option<Service> {
     if let Ok(address) = text.parse() {
         return Some(Service::Address(address));

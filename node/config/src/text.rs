@@ -1,13 +1,13 @@
-//! Text as editors save it and as web pages show it: encodings, line ends, and characters that
-//! only look like ASCII.
+//! Decodes configuration files (encodings and line ends), and detects characters that only look
+//! like ASCII.
 
 use std::fmt;
 
-/// The text of a file in UTF-8, UTF-16 or UTF-32, with any system's line ends. Bytes that are
-/// invalid in its encoding become U+FFFD.
+/// Decodes a file in UTF-8, UTF-16 or UTF-32, and converts its line ends to LF. Invalid bytes
+/// become U+FFFD.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> String {
-    // Without a byte order mark, the zero bytes of the first characters tell.
+    // Without a byte order mark, zero bytes in the first two characters indicate UTF-16.
     let text = match bytes {
         [0xff, 0xfe, 0, 0, rest @ ..] => utf32(rest, u32::from_le_bytes),
         [0, 0, 0xfe, 0xff, rest @ ..] => utf32(rest, u32::from_be_bytes),
@@ -23,7 +23,8 @@ pub fn decode(bytes: &[u8]) -> String {
         return text;
     }
     let text = text.replace("\r\r\n", "\n").replace("\r\n", "\n");
-    // A stray CR among LFs ends no line for keepalived, so it must not end a comment here.
+    // keepalived does not treat a stray CR in an LF file as a line end, so it must not end a
+    // comment here.
     let ends_lines = text.matches('\r').count() >= text.matches('\n').count();
     if ends_lines { text.replace('\r', "\n") } else { text }
 }
@@ -38,13 +39,13 @@ fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> String {
     collect(units.iter().copied().map(unit).map(char::from_u32), rest)
 }
 
-/// `rest` is the beginning of a character that was cut off.
+/// `rest` holds the bytes of a truncated last character, if there is one.
 fn collect(chars: impl Iterator<Item = Option<char>>, rest: &[u8]) -> String {
     let chars = chars.chain(rest.first().map(|_| None));
     chars.map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }
 
-/// A character that a reader takes for another, or does not see.
+/// A non-ASCII character that looks like an ASCII character, or is invisible.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lookalike {
     found: char,

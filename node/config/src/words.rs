@@ -11,8 +11,8 @@ pub enum WordsError {
     Nul,
 }
 
-/// Words as a shell has them: blanks part them, quotes and backslashes keep them together.
-/// Nothing is expanded.
+/// Splits a command at whitespace like a shell, honouring quotes and backslashes. Nothing is
+/// expanded.
 ///
 /// # Errors
 /// If a quote is open, the command is empty, or it contains a zero byte.
@@ -35,7 +35,7 @@ pub fn split(command: &str) -> Result<Vec<String>, WordsError> {
             '"' => loop {
                 match rest.next().ok_or_else(open)? {
                     '"' => break,
-                    // Before other characters a backslash stands for itself.
+                    // Inside double quotes, a backslash before any other character is literal.
                     '\\' => match rest.next().ok_or_else(open)? {
                         escaped @ ('"' | '\\' | '$' | '`') => {
                             word.get_or_insert_default().push(escaped);
@@ -52,7 +52,7 @@ pub fn split(command: &str) -> Result<Vec<String>, WordsError> {
             }
             other => word.get_or_insert_default().push(other),
         }
-        // An empty pair of quotes is a word too.
+        // An empty pair of quotes is an argument too.
         word.get_or_insert_default();
     }
     words.extend(word);

@@ -7,11 +7,11 @@ use super::Place;
 /// The keys and indices that lead to a value: `["instance", "VI_1", "priority"]`.
 pub(crate) type Path = Vec<String>;
 
-/// A path that [`Places`] knows. The default is the empty path.
+/// Identifies a path in [`Places`]. The default is the empty path.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PathId(usize);
 
-/// A tree of paths, so that a value costs the same however long its path is.
+/// Maps paths to file positions. It is a tree, so that a long path takes no extra memory per value.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
     nodes: Vec<Node>,
@@ -25,7 +25,7 @@ struct Node {
     /// The index of the file, the line and the column.
     place: Option<(usize, u32, u32)>,
     is_unread: bool,
-    /// This value or one inside it is unread.
+    /// This value, or a value nested in it, could not be read.
     has_unread: bool,
 }
 
@@ -36,7 +36,7 @@ impl Default for Places {
 }
 
 impl Places {
-    /// The path one step below `parent`.
+    /// Returns the child `name` of `parent`, and creates it if needed.
     pub(crate) fn step(&mut self, parent: PathId, name: &str) -> PathId {
         let new = PathId(self.nodes.len());
         let id = *self.nodes[parent.0].children.entry(name.into()).or_insert(new);
@@ -53,8 +53,8 @@ impl Places {
         self.nodes[id.0].place = Some((self.files.len() - 1, line, column));
     }
 
-    /// Records that the value was reported as unreadable, which suppresses further faults about its
-    /// stand-in.
+    /// Records that the value was reported as unreadable. This suppresses further errors about the
+    /// placeholder that replaces the value.
     pub(crate) fn set_unread(&mut self, mut id: PathId) {
         self.nodes[id.0].is_unread = true;
         while !std::mem::replace(&mut self.nodes[id.0].has_unread, true) {
@@ -72,7 +72,8 @@ impl Places {
         self.set_unread(id);
     }
 
-    /// The list at the root called `list` was sorted: what was at `order[0]` is now the first.
+    /// Updates the positions after the top-level `list` was sorted. `order[i]` is the old index of
+    /// the item that is now at index `i`.
     pub(crate) fn reorder(&mut self, list: &str, order: &[usize]) {
         let list = self.id(&[list]);
         let items = &mut self.nodes[list.0].children;
@@ -85,13 +86,13 @@ impl Places {
         items.extend(moved);
     }
 
-    /// The place of the value, or of its nearest ancestor that has one.
+    /// The position of the value at `path`, or else of its nearest ancestor that has a position.
     pub(crate) fn of(&self, path: &[String]) -> Option<Place> {
         let (file, line, column) = self.along(path).filter_map(|node| node.place).last()?;
         Some(Place { file: self.files[file].clone(), line, column })
     }
 
-    /// Whether the value at `path` is free of stand-ins.
+    /// Whether the value at `path` was read completely, without placeholders.
     pub(crate) fn was_read(&self, path: &[impl AsRef<str>]) -> bool {
         let mut nodes = self.along(path).enumerate();
         !nodes.any(|(depth, node)| node.is_unread || (depth == path.len() && node.has_unread))
@@ -101,7 +102,7 @@ impl Places {
         path.iter().fold(PathId::default(), |id, name| self.step(id, name))
     }
 
-    /// The root, and each step of `path` as far as it is known.
+    /// The nodes from the root along `path`, up to the first step that is not in the tree.
     fn along(&self, path: &[impl AsRef<str>]) -> impl Iterator<Item = &Node> {
         let mut names = path.iter();
         std::iter::successors(self.nodes.first(), move |node| {

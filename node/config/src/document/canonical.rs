@@ -9,7 +9,7 @@ use leasehold_model::{
 
 use super::checks::{self, Kind};
 
-/// As in keepalived.
+/// keepalived's default.
 const DEFAULT_SMTP_TIMEOUT_MS: u32 = 30_000;
 
 /// Drops values that equal their default or the value they would inherit.
@@ -114,7 +114,7 @@ pub(crate) fn global(global: &mut Global) {
     *timeout = timeout.filter(|timeout| *timeout != DEFAULT_SMTP_TIMEOUT_MS);
 }
 
-/// Drops defaults, and a director's notify settings that repeat the instance's.
+/// Drops default values, and per-director notify settings that equal the instance's.
 pub(crate) fn instance(instance: &mut Instance) {
     instance.adverts.unicast_ttl = instance.adverts.unicast_ttl.filter(|ttl| *ttl != u8::MAX);
     let default = instance.default_vmac_name();
@@ -135,7 +135,7 @@ pub(crate) fn instance(instance: &mut Instance) {
     }
 }
 
-/// A route to every address is the default route, of the gateway's family.
+/// Rewrites a `/0` destination as the default route, if it has the gateway's address family.
 pub(crate) fn route(route: &mut Route) {
     let v4 = route.via.is_none_or(|via| via.is_ipv4());
     route.to = route.to.filter(|to| to.prefix != 0 || to.address.is_ipv4() != v4);
@@ -163,7 +163,7 @@ pub(crate) fn longest(family: Family) -> u8 {
     }
 }
 
-/// 24 for `255.255.255.0`.
+/// Converts a netmask to a prefix length: 24 for `255.255.255.0`.
 pub(crate) fn prefix_of_mask(text: &str) -> Option<u8> {
     let mask = text.parse::<Ipv4Addr>().ok()?.to_bits();
     let ones = mask.leading_ones();

@@ -16,7 +16,7 @@ pub(crate) enum Kind {
     File,
 }
 
-/// Up to a day.
+/// The interval between checks can be up to a day.
 pub(crate) const DELAY_LOOP_MS: RangeInclusive<u32> = 10..=86_400_000;
 pub(crate) const CONNECT_TIMEOUT_MS: RangeInclusive<u32> = 1..=3_600_000;
 pub(crate) const DELAY_BEFORE_RETRY_MS: RangeInclusive<u32> = 0..=86_400_000;
@@ -24,15 +24,15 @@ pub(crate) const WARMUP_MS: RangeInclusive<u32> = 0..=86_400_000;
 pub(crate) const RETRY: RangeInclusive<u32> = 0..=1_000_000;
 pub(crate) const RISE: RangeInclusive<u32> = 1..=1_000_000;
 pub(crate) const SCRIPT_TIMEOUT_MS: RangeInclusive<u32> = 1..=86_400_000;
-/// The most that a datagram carries over IPv4 (RFC 768 in RFC 791).
+/// The largest UDP payload over IPv4 (RFC 768 and RFC 791).
 pub(crate) const MAX_DATAGRAM: u32 = 65_507;
-/// keepalived's `max_reply_length`.
+/// keepalived's default for `max_reply_length`.
 pub(crate) const DEFAULT_REPLY_LENGTH: u32 = 255;
-/// The largest factor for the number in a file.
+/// The largest weight of a file check. The number in the file is multiplied by the weight.
 pub(crate) const MAX_FILE_WEIGHT: i16 = i16::MAX;
 /// keepalived's `SMTP_DEFAULT_HELO`.
 pub(crate) const HELO_NAME: &str = "smtpchecker.keepalived.org";
-/// keepalived's `DNS_DEFAULT_NAME`: the root.
+/// keepalived's `DNS_DEFAULT_NAME`: the DNS root.
 pub(crate) const DNS_NAME: &str = ".";
 
 pub(crate) const FLAPS: RangeInclusive<u32> = 1..=1_000;
@@ -41,7 +41,7 @@ pub(crate) const HOLD_MS: RangeInclusive<u32> = 1..=86_400_000;
 
 const STATUS_CODES: RangeInclusive<u16> = 100..=999;
 
-/// keepalived's `type`.
+/// The values of `type` in keepalived's `DNS_CHECK`.
 pub(crate) const RECORDS: [(&str, RecordType); 9] = [
     ("A", RecordType::A),
     ("NS", RecordType::Ns),
@@ -53,7 +53,7 @@ pub(crate) const RECORDS: [(&str, RecordType); 9] = [
     ("RRSIG", RecordType::Rrsig),
     ("DNSKEY", RecordType::Dnskey),
 ];
-/// keepalived's `http_protocol`, and HTTP/2.
+/// The values of keepalived's `http_protocol`, plus HTTP/2.
 pub(crate) const VERSIONS: [(&str, HttpVersion); 4] = [
     ("1.0", HttpVersion::Http10),
     ("1.0C", HttpVersion::Http10Close),
@@ -86,7 +86,7 @@ impl Kind {
         }
     }
 
-    /// The `type` in TOML.
+    /// The value of `type` in TOML.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -100,7 +100,7 @@ impl Kind {
         }
     }
 
-    /// Its name in messages.
+    /// The name of this kind of check in messages.
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Tcp => "a tcp check",
@@ -114,22 +114,22 @@ impl Kind {
         }
     }
 
-    /// Whether it sends packets anywhere.
+    /// Whether this kind of check sends packets.
     pub(crate) fn is_of_network(self) -> bool {
         !matches!(self, Self::Misc | Self::File)
     }
 
-    /// Whether its target has a port.
+    /// Whether this kind of check connects to a port.
     pub(crate) fn has_port(self) -> bool {
         self.is_of_network() && self != Self::Ping
     }
 }
 
-/// A check with this interval and defaults otherwise.
+/// A check with the given interval and all other settings at their defaults.
 pub(crate) fn defaults(kind: CheckKind, delay_loop_ms: u32) -> Check {
     let mut check = Check { delay_loop_ms, ..Check::new(kind) };
     if matches!(check.kind, CheckKind::Dns(_)) {
-        // `default_delay_before_retry = 0; /* This will default to delay_loop */` (check_dns.c)
+        // As in keepalived's check_dns.c, a DNS check's retry delay defaults to `delay_loop`.
         check.delay_before_retry_ms = delay_loop_ms;
     }
     check
@@ -140,7 +140,7 @@ pub(crate) fn default_delay_loop_ms() -> u32 {
     Check::new(CheckKind::Tcp).delay_loop_ms
 }
 
-/// `200` or `200-299`.
+/// Parses a status code such as `200`, or a range such as `200-299`.
 pub(crate) fn status_codes(text: &str) -> Option<(u16, u16)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let code = |text: &str| text.parse().ok().filter(|code| STATUS_CODES.contains(code));

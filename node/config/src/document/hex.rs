@@ -1,8 +1,8 @@
-//! Bytes as text: digests, and what a UDP check sends and waits for.
+//! Hexadecimal text for digests, and for the payload and expected reply of a UDP check.
 
 use leasehold_model::Digest;
 
-/// Hexadecimal digits in pairs, with blanks between them; `X` is any digit.
+/// Parses pairs of hexadecimal digits, optionally separated by spaces. The wildcard `X` is `None`.
 pub(crate) fn nibbles(text: &str) -> Option<Vec<Option<u8>>> {
     let mut all = Vec::new();
     for word in text.split_whitespace() {
@@ -14,7 +14,7 @@ pub(crate) fn nibbles(text: &str) -> Option<Vec<Option<u8>>> {
     Some(all)
 }
 
-/// As keepalived's `read_hex_str`: an odd digit at the end of a word is a byte too.
+/// Parses like keepalived's `read_hex_str`: a single digit at the end of a word is a whole byte.
 pub(crate) fn loose_nibbles(text: &str) -> Option<Vec<Option<u8>>> {
     let mut all = Vec::new();
     for word in text.split_whitespace() {
@@ -37,7 +37,7 @@ fn nibble(digit: char) -> Option<Option<u8>> {
     }
 }
 
-/// The bytes, unless a digit is the wildcard `X`.
+/// Packs digits into bytes. Returns `None` if a digit is the wildcard `X`.
 pub(crate) fn bytes(nibbles: &[Option<u8>]) -> Option<Vec<u8>> {
     nibbles.chunks(2).map(|pair| Some((*pair.first()?)? << 4 | (*pair.get(1)?)?)).collect()
 }
@@ -54,7 +54,7 @@ pub(crate) fn write_bytes(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// `md5:` and 32 digits, or `sha256:` and 64.
+/// Parses `md5:` followed by 32 digits, or `sha256:` followed by 64.
 pub(crate) fn digest(text: &str) -> Option<Digest> {
     let (name, digits) = text.split_once(':')?;
     let bytes = bytes(&nibbles(digits).filter(|_| !digits.contains(char::is_whitespace))?)?;

@@ -1,10 +1,10 @@
-//! Mail relays and mail addresses as text.
+//! Parses and formats SMTP servers and mail addresses.
 
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::SmtpServer;
 
-/// `HOST`, `HOST:PORT`, `fd00::1` or `[fd00::1]:25`.
+/// Parses `HOST`, `HOST:PORT`, `fd00::1` or `[fd00::1]:25`.
 pub(crate) fn server(text: &str) -> Option<SmtpServer> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Some(SmtpServer::Address(SocketAddr::new(address, SmtpServer::PORT)));
@@ -36,13 +36,13 @@ pub(crate) fn write_server(server: &SmtpServer) -> String {
     if port == SmtpServer::PORT { host } else { format!("{bracketed}:{port}") }
 }
 
-/// A name that DNS could have.
+/// Whether `text` could be a DNS host name.
 pub(crate) fn is_host(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     !text.is_empty() && text.len() <= 253 && text.chars().all(plain) && !text.starts_with('.')
 }
 
-/// One `@` with something on both sides, in one word.
+/// Whether `text` is a single word of the form `user@host`.
 pub(crate) fn is_address(text: &str) -> bool {
     let odd = |c: char| c.is_whitespace() || c.is_control() || "<>,;\"".contains(c);
     match text.split_once('@') {

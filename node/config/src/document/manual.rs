@@ -6,11 +6,11 @@ use super::codec::{Key, Shape, Table};
 
 /// A Markdown table for each dotted path, such as `global.alerts`; `.` is the root.
 ///
-/// A nested table that is not among `paths` is spelled out where it first occurs, so every
-/// setting has a row.
+/// A nested table that is not in `paths` is listed where it first occurs, so that every setting has
+/// a row.
 ///
 /// # Panics
-/// If a path leads to no table.
+/// If a path does not lead to a table.
 #[must_use]
 pub fn manual_tables(paths: &[&str]) -> Vec<String> {
     let find = |path: &&str| {
@@ -23,7 +23,7 @@ pub fn manual_tables(paths: &[&str]) -> Vec<String> {
     paths.iter().map(find).map(markdown).collect()
 }
 
-/// `shown` holds the key names of the tables that have their rows already.
+/// `shown` holds the key names of each table whose rows were already written.
 fn rows(prefix: &str, shape: &Shape, table: &Table, shown: &mut BTreeSet<Vec<&str>>) -> String {
     let mut out = String::new();
     for key in &table.keys {
@@ -43,7 +43,7 @@ fn rows(prefix: &str, shape: &Shape, table: &Table, shown: &mut BTreeSet<Vec<&st
     out
 }
 
-/// One row for each group of variants that agree on the key.
+/// Writes one row for each group of variants in which the key has the same description.
 fn variant_rows(name: &str, key: &Key, variants: &[(&str, Table)]) -> String {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for (word, table) in variants {

@@ -1,6 +1,7 @@
-//! The configuration as people write it: TOML in, canonical TOML out, and every fault in one run.
+//! The TOML configuration document: parses it, validates it, and writes it in canonical form.
 //!
-//! `settings` defines every key and says how to add one; `check` has the rules between keys.
+//! `settings` defines every key and explains how to add one. `check` validates the rules that
+//! involve several keys.
 
 pub(crate) mod canonical;
 mod check;
@@ -38,17 +39,19 @@ pub use schema::json_schema;
 pub use syntax::undecoded;
 pub use write::to_toml;
 
-/// The most seconds that every kernel takes as a timeout of IPVS: it counts them in ticks, of
-/// which a second has up to 1000, in 31 bits (`ip_vs_set_timeout`).
+/// The longest IPVS timeout in seconds that every kernel accepts. The kernel stores a timeout as 31
+/// bits of jiffies, with up to 1000 per second (`ip_vs_set_timeout`).
 pub(crate) const MAX_LVS_TIMEOUT_S: u32 = i32::MAX.unsigned_abs() / 1000;
-/// The size limit of a document in bytes. The maximum of services and real servers fits.
+/// The size limit of a document in bytes. It allows the maximum number of services and real
+/// servers.
 pub(crate) const MAX_TEXT: usize = 16 << 20;
 /// IANA's port for GUE.
 pub(crate) const DEFAULT_GUE_PORT: u16 = 6080;
 
-/// Reads a configuration. `file` is the name to call it by in messages.
+/// Parses and validates a configuration. `file` is the file name shown in messages.
 ///
-/// The configuration is absent where a diagnostic is an error. [`validate`] has been run.
+/// Returns no configuration if any diagnostic is an error. This includes the checks of
+/// [`validate`].
 #[must_use]
 pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
     if text.len() > MAX_TEXT {
@@ -63,7 +66,7 @@ pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
     ((!failed).then_some(config), diagnostics)
 }
 
-/// The settings of a valid document that nftables can't serve, each with its place.
+/// Reports the settings of a valid document that nftables does not support, with their positions.
 #[must_use]
 pub fn nftables_errors(file: &str, text: &str) -> Vec<Diagnostic> {
     let Reading { config, places, .. } = read(file, text);
@@ -75,7 +78,7 @@ pub(crate) fn shape() -> &'static codec::Shape {
     &settings::DOCUMENT.shape
 }
 
-/// The faults of a configuration whose values stand at `places`.
+/// Validates `config`, and gives each diagnostic its file position from `places`.
 pub(crate) fn located_faults(config: &Config, places: &Places, syntax: Syntax) -> Vec<Diagnostic> {
     let read =
         check::faults_in(config, syntax).into_iter().filter(|fault| places.was_read(&fault.path));

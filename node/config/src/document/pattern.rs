@@ -1,9 +1,9 @@
-//! Regular expressions of checks. They are matched in time that grows with the page and the
-//! pattern alone; what would take longer is refused with the way round it.
+//! Validates the regular expressions of HTTP checks. Matching takes linear time, so features that
+//! need backtracking are refused, with a hint at an alternative.
 
 use regex::bytes::Regex;
 
-/// Why a pattern can't be used, and what to do.
+/// Why a regular expression is refused, and what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct PatternError {
@@ -11,7 +11,7 @@ pub(crate) struct PatternError {
     pub(crate) hint: &'static str,
 }
 
-/// Whether a check can look for it.
+/// Checks that the regular expression compiles.
 pub(crate) fn check(pattern: &str) -> Result<(), PatternError> {
     let Err(error) = Regex::new(pattern) else { return Ok(()) };
     let (what, hint) = match &error {

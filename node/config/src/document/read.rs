@@ -1,4 +1,4 @@
-//! TOML to configuration: the cursor that codecs read from and report faults to.
+//! Reads TOML into a configuration. Codecs read values and report errors through the cursor [`At`].
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use super::syntax::{self, Lines};
 use crate::diagnostic::{Diagnostic, Found, PathId, Places, Severity};
 
 pub(crate) struct Reading {
-    /// Has stand-ins for faulty values; `places` marks those as unread.
+    /// Contains placeholders for invalid values. `places` marks them as unread.
     pub(crate) config: Config,
     pub(crate) places: Places,
     pub(crate) diagnostics: Found,
@@ -29,7 +29,7 @@ pub(crate) fn read(file: &str, text: &str) -> Reading {
         let at = At { reader: &reader, parent: None, id, name: "the document", value };
         (DOCUMENT.read)(&at).unwrap_or_default()
     } else {
-        // The meaning of a broken line is unknown: further checks would blame correct lines.
+        // After a syntax error the content is unknown, and validation would blame correct lines.
         reader.places.borrow_mut().set_unread(id);
         Config::default()
     };
@@ -41,12 +41,12 @@ pub(crate) struct At<'a> {
     reader: &'a Reader<'a>,
     parent: Option<&'a At<'a>>,
     id: PathId,
-    /// Its key, or its index in a list.
+    /// The value's key, or its index in a list.
     pub(super) name: &'a str,
     value: &'a Spanned<DeValue<'a>>,
 }
 
-/// Moving through the document.
+/// Navigation in the document.
 impl<'a> At<'a> {
     pub(super) fn value(&self) -> &'a DeValue<'a> {
         self.value.get_ref()
@@ -72,7 +72,7 @@ impl<'a> At<'a> {
         Some(self.child(key, self.value().get(key)?))
     }
 
-    /// Steps to a value inside this one, and records its place for the checks of meaning.
+    /// Steps to a nested value, and records its position for semantic validation.
     pub(super) fn child(&'a self, name: &'a str, value: &'a Spanned<DeValue<'a>>) -> Self {
         let child = Self { value, ..self.in_place_of(name) };
         let Reader { lines, places, .. } = self.reader;
@@ -80,7 +80,7 @@ impl<'a> At<'a> {
         child
     }
 
-    /// Reads this value as if it were a table of these strings.
+    /// Calls `read` on a table made of `pairs`, located at this value's position.
     pub(super) fn as_table<V>(&self, pairs: &[(&str, &str)], read: impl Fn(&At<'_>) -> V) -> V {
         let span = || self.value.span();
         let mut table = DeTable::new();
@@ -91,7 +91,7 @@ impl<'a> At<'a> {
         read(&At { value: &Spanned::new(span(), DeValue::Table(table)), ..*self })
     }
 
-    /// The path of `key` with the place of this table, to report on a key that may be absent.
+    /// A cursor with the path of `key` and the position of this table, to report on an absent key.
     pub(super) fn in_place_of(&'a self, key: &'a str) -> Self {
         let id = self.reader.places.borrow_mut().step(self.id, key);
         Self { parent: Some(self), id, name: key, ..*self }
@@ -110,7 +110,7 @@ impl<'a> At<'a> {
     }
 }
 
-/// Reporting. An empty hint is no hint.
+/// Reporting of errors and warnings. An empty hint is omitted.
 impl At<'_> {
     pub(super) fn error(&self, message: &str, hint: &str) {
         self.reader.report(Severity::Error, &self.value.span(), message, hint);
@@ -141,7 +141,7 @@ impl At<'_> {
         for key in table.keys().filter(|key| !known.contains(&&**key.get_ref())) {
             let message = format!("{} is no setting of {noun}", key.get_ref());
             if self.reader.diagnostics.borrow().is_full_of_errors() {
-                // This error only triggers the line that says there are more: it needs no hint.
+                // This error only triggers the "too many errors" notice, so it needs no hint.
                 return self.reader.report(Severity::Error, &key.span(), &message, "");
             }
             let hint = match spelling::nearest(key.get_ref(), known) {
@@ -152,7 +152,7 @@ impl At<'_> {
         }
     }
 
-    /// Warns "`key` `complaint`", if this table has the key.
+    /// If this table has `key`, gives a warning that consists of `key` and `complaint`.
     pub(super) fn warn_of(&self, key: &str, complaint: &str, hint: &str) {
         if let Some(value) = self.value().get(key) {
             let message = format!("{key} {complaint}");
@@ -160,7 +160,7 @@ impl At<'_> {
         }
     }
 
-    /// False once further errors would not be shown.
+    /// False once the error limit is exceeded and further errors would not be shown.
     pub(super) fn goes_on(&self) -> bool {
         !self.reader.diagnostics.borrow().has_dropped_errors()
     }

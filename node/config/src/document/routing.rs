@@ -1,15 +1,15 @@
-//! Routes and rules as a line of words, as `ip route add` and keepalived have them.
+//! Parses routes and rules in the one-line syntax of `ip route`, `ip rule` and keepalived.
 
 use std::net::IpAddr;
 use std::str::FromStr;
 
 use leasehold_model::{Network, Route, RouteKind, Rule, Scope};
 
-/// What is wrong at one word of the line.
+/// A problem with one word of the line. `word` is the index of that word.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Problem {
-    /// A word of keepalived that is not supported. `void`: ignoring it would change the meaning, so
-    /// the whole line is dropped.
+    /// A keepalived option that is not supported. If `drops_line` is set, ignoring the option would
+    /// change the meaning, so the whole line is dropped.
     Unserved {
         word: usize,
         void: bool,
@@ -88,7 +88,7 @@ impl<'a> Line<'a> {
         self.problems.push(Problem::Wrong { word: self.next.saturating_sub(1), message, hint });
     }
 
-    /// The value of the word that was just taken.
+    /// Parses the value that follows the option that was just consumed.
     fn value<T>(
         &mut self,
         wanted: &'static str,
@@ -110,7 +110,8 @@ impl<'a> Line<'a> {
         self.problems.push(Problem::Unserved { word: self.next - 1, void });
     }
 
-    /// Skips an unsupported option of both routes and rules. Returns whether `word` is one.
+    /// Skips `word` if it is an unsupported option of both routes and rules. Returns whether it
+    /// was.
     fn common(&mut self, word: &str) -> bool {
         if TUNING.contains(&word) {
             self.unserved(false);
@@ -132,7 +133,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// `10.0.0.0/8 via 192.0.2.1 dev eth0`, `blackhole 10.0.0.0/8`, `default via fd00::1`.
+/// Parses a route such as `10.0.0.0/8 via 192.0.2.1 dev eth0` or `blackhole 10.0.0.0/8`.
 pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
     let mut line = Line { words, next: 0, problems: Vec::new() };
     let mut route = Route::default();
@@ -143,7 +144,8 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 let to = line.value("a network such as 10.0.0.0/8", destination);
                 (route.to, named) = (to.flatten(), true);
             }
-            // The family of a default route, which has no address to infer it from.
+            // These give the address family of a default route, which has no address to infer it
+            // from.
             "inet" => {}
             "inet6" => v6 = true,
             "via" | "gw" => {
@@ -184,7 +186,8 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 } else if let (Some(to), false) = (destination(word), named) {
                     (route.to, named) = (to, true);
                 } else if !line.common(word) {
-                    // Stop here: the next word may be this word's value, not another error.
+                    // Stop here: the next word may be the unknown word's value, and would cause a
+                    // false error.
                     line.wrong(format!("{word:?} is no word of a route"), ROUTE_WORDS);
                     break;
                 }
@@ -206,7 +209,7 @@ pub(crate) const ROUTE_WORDS: &str =
     "to, via, dev, src, table, metric, scope, mtu, onlink, blackhole, unreachable and prohibit";
 pub(crate) const RULE_WORDS: &str = "from, to, iif, oif, fwmark, priority and table";
 
-/// `from 10.0.0.0/8 table 100 priority 1000`.
+/// Parses a rule such as `from 10.0.0.0/8 table 100 priority 1000`.
 pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
     let mut line = Line { words, next: 0, problems: Vec::new() };
     let mut rule = Rule::default();
@@ -247,7 +250,7 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
     if v6 && rule.from.is_none() && rule.to.is_none() {
         rule.from = network("::/0");
     }
-    // In a rule, unlike in a route, the kernel takes and ignores the bits beyond the prefix.
+    // In a rule, unlike in a route, the kernel accepts and ignores host bits.
     for network in [&mut rule.from, &mut rule.to].into_iter().flatten() {
         *network = Network::of(network.address, network.prefix);
     }
@@ -262,7 +265,7 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
     ((!line.is_void()).then_some(rule), line.problems)
 }
 
-/// `10.0.0.0/8`, or one address.
+/// Parses a network such as `10.0.0.0/8`, or a single address.
 pub(crate) fn network(text: &str) -> Option<Network> {
     let (address, prefix) = match text.split_once('/') {
         Some((address, prefix)) => (address, Some(prefix.parse().ok()?)),
@@ -274,7 +277,7 @@ pub(crate) fn network(text: &str) -> Option<Network> {
     (prefix <= longest).then_some(Network { address, prefix })
 }
 
-/// A network, or none for `default` and `all`.
+/// Parses a network. Returns `Some(None)` for `default` and `all`.
 #[expect(clippy::option_option, reason = "no destination is a destination too: the default")]
 pub(crate) fn destination(text: &str) -> Option<Option<Network>> {
     match text {
@@ -291,7 +294,8 @@ fn name(text: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// A table's number, or one of the kernel's three names. Other names differ between machines.
+/// Parses a routing table's number, or one of the three built-in names. Other names are refused
+/// because they differ between machines.
 pub(crate) fn table(text: &str) -> Option<u32> {
     match text {
         "local" => Some(255),

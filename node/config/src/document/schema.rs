@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::codec::{Shape, Table};
 
-/// The schema, as text.
+/// Returns the JSON Schema as text.
 #[must_use]
 pub fn json_schema() -> String {
     let mut defs = Defs::default();
@@ -45,7 +45,8 @@ impl Defs {
         }
     }
 
-    /// "a real server" is defined as `real_server`. A table whose name is taken stays inline.
+    /// Puts the table in `$defs` and returns a `$ref`: "a real server" becomes `real_server`. If a
+    /// different table has that name already, returns the schema inline.
     fn reference(&mut self, table: &Table) -> Value {
         let noun = table.noun.trim_start_matches("an ").trim_start_matches("a ");
         let name = noun.trim_matches(['[', ']']).replace([' ', '.'], "_");

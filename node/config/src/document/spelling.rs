@@ -1,13 +1,13 @@
 //! Suggestions for misspelled names.
 
-/// Names that people use for the same thing.
+/// Groups of names that users commonly write for the same setting.
 const SYNONYMS: [&[&str]; 3] = [
     &["dev", "interface", "bind_if", "device", "iface"],
     &["virtual_router_id", "vrid"],
     &["virtual_ipaddress", "vip", "vips"],
 ];
 
-/// The known name that means the same, or that is close enough for a typo.
+/// Suggests a name from `known`: a synonym of `name`, or a name close enough to be a typo.
 pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let synonyms = SYNONYMS.into_iter().find(|all| all.contains(&name)).unwrap_or_default();
     if let Some(same) = synonyms.iter().find(|one| known.contains(one)) {
@@ -17,14 +17,14 @@ pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     if far <= 2 && name.len() > 3 {
         return Some(near);
     }
-    // A key without its unit, as keepalived has it: `advert_int` for `advert_int_ms`.
+    // The unit suffix may be missing, as in keepalived: `advert_int` for `advert_int_ms`.
     known
         .iter()
         .copied()
         .find(|one| one.strip_prefix(name).is_some_and(|rest| rest.starts_with('_')))
 }
 
-/// Distances above this are never typos, so they need not be exact.
+/// An edit distance above this is never a typo, so it need not be computed exactly.
 const FAR: usize = 3;
 
 /// The edit distance, counting insertions, deletions, replacements and swaps of neighbours.

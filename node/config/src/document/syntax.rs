@@ -1,4 +1,4 @@
-//! Text to TOML values, within a limit on memory, and with syntax errors that name their cause.
+//! Parses text into TOML values, within a memory limit, and explains common syntax errors.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use crate::text::Lookalike;
 
 /// The most memory that the parser may need for a document.
 const MAX_MEMORY: usize = 880 << 20;
-/// Each table may become a virtual server, which takes as much memory again.
+/// The limit on tables. Each table may become a virtual server, which doubles its memory use.
 const MAX_TABLES: usize = 400_000;
-/// A longer text gets only its first syntax error: the parser would collect them without limit.
+/// For a longer text only the first syntax error is reported, since the parser has no error limit.
 const MAX_RECOVERED: usize = 512 << 10;
 
 pub(super) fn parse<'a>(
@@ -48,7 +48,7 @@ pub(super) fn parse<'a>(
         if explained.contains(&place.line) {
             continue;
         }
-        // The parser speaks of its own recursion, in several wordings.
+        // The parser reports too deep nesting with several messages that all mention recursion.
         if error.message().contains("recursion") {
             explained.insert(place.line);
             let error = Diagnostic::error(Some(place), "tables or lists are nested too deep");
@@ -60,7 +60,7 @@ pub(super) fn parse<'a>(
     None
 }
 
-/// The error for a file in which [`decode`](crate::text::decode) had to replace a byte outside the
+/// Returns an error if [`decode`](crate::text::decode) had to replace an invalid byte outside the
 /// comments.
 #[must_use]
 pub fn undecoded(file: &str, text: &str) -> Option<Diagnostic> {
@@ -80,7 +80,7 @@ fn tokens(text: &str) -> impl Iterator<Item = (TokenKind, usize, &str)> {
     })
 }
 
-/// The errors that come from copying text out of a web page or a word processor.
+/// Finds errors that come from copying text out of a web page or a word processor.
 fn pasted(text: &str) -> impl Iterator<Item = (usize, Diagnostic)> {
     tokens(text).filter_map(|(kind, start, word)| {
         if word.starts_with("```") {
@@ -97,8 +97,8 @@ fn pasted(text: &str) -> impl Iterator<Item = (usize, Diagnostic)> {
     })
 }
 
-/// The offset at which the parser would exceed [`MAX_MEMORY`]. The length of the text does not
-/// tell: the two bytes `a.` make a table of a kilobyte.
+/// Estimates the offset at which the parser would exceed [`MAX_MEMORY`]. The length of the text is
+/// no guide: the two bytes `a.` create a table of a kilobyte.
 fn beyond_memory(text: &str) -> Option<usize> {
     const TOKEN: usize = 24;
     const TABLE: usize = 1100;
@@ -113,7 +113,7 @@ fn beyond_memory(text: &str) -> Option<usize> {
         let before = text.get(..*start).unwrap_or_default();
         let is_table = *kind == TokenKind::LeftCurlyBracket
             || (*kind == TokenKind::LeftSquareBracket && begins_line)
-            // These headers lead through tables that exist already.
+            // In these headers, the dots refer to existing tables and create none.
             || (*kind == TokenKind::Dot
                 && !before.ends_with("[virtual_server")
                 && !before.ends_with("[virtual_server.real_server"));
@@ -139,7 +139,7 @@ fn beyond_memory(text: &str) -> Option<usize> {
 pub(super) struct Lines<'a> {
     pub(super) file: &'a str,
     starts: Vec<u32>,
-    /// The offsets of the bytes that continue a character, and so take no column.
+    /// The offsets of UTF-8 continuation bytes, which do not count as columns.
     continuations: Vec<u32>,
 }
 
@@ -156,7 +156,7 @@ impl<'a> Lines<'a> {
         lines
     }
 
-    /// The line and the column.
+    /// The line and column of a byte offset.
     pub(super) fn position(&self, offset: usize) -> (u32, u32) {
         let narrow = |number| u32::try_from(number).unwrap_or(u32::MAX);
         let chars_before =

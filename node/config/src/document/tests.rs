@@ -1,4 +1,4 @@
-//! What writing, reading and checking promise each other.
+//! Tests that writing, reading and validating a document are consistent with each other.
 
 mod check;
 mod virtual_server;
@@ -75,7 +75,8 @@ fn any_config() -> impl Strategy<Value = Config> {
 }
 
 proptest! {
-    /// Also of a configuration that is wrong: an export must be readable to be mended.
+    /// This also holds for an invalid configuration: an export must be readable so that it can be
+    /// fixed.
     #[test]
     fn what_is_written_is_read_back(config in any_config()) {
         let text = to_toml(&config);
@@ -98,7 +99,8 @@ proptest! {
 const SAMPLE: &str = include_str!("../../tests/data/toml/07-virtual-servers/input.toml");
 
 proptest! {
-    /// Whatever of a changed file is still accepted means the same when it is written.
+    /// If a mutated file is still accepted, it has the same meaning after being written and read
+    /// again.
     #[test]
     fn what_is_accepted_is_written_and_read_back(
         cuts in prop::collection::vec((any::<prop::sample::Index>(), 0..3usize, "[\"\\[\\]{}=,.:/ 0-9a\n-]{0,2}"), 1..4),

@@ -13,7 +13,7 @@ pub(crate) enum Tracked {
     File,
 }
 
-/// Up to a day.
+/// The interval and timeout of a tracked script can be up to a day.
 pub(crate) const INTERVAL_MS: RangeInclusive<u32> = 1..=86_400_000;
 pub(crate) const DELAY_MS: RangeInclusive<u32> = 0..=86_400_000;
 /// A quorum of 0 is useful with `quorum_max`, to require that a process does not run.
@@ -23,7 +23,7 @@ pub(crate) const COUNT: RangeInclusive<u32> = 1..=1_000_000;
 impl Tracked {
     pub(crate) const ALL: [Self; 4] = [Self::Interface, Self::Script, Self::Process, Self::File];
 
-    /// The setting that lists them, keepalived's word too.
+    /// The setting that lists tracked objects of this kind. keepalived has the same keyword.
     pub(crate) fn setting(self) -> &'static str {
         match self {
             Self::Interface => "track_interface",
@@ -33,7 +33,7 @@ impl Tracked {
         }
     }
 
-    /// Its name in messages.
+    /// The name of this kind of object in messages.
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Interface => "interface",
@@ -43,7 +43,7 @@ impl Tracked {
         }
     }
 
-    /// The keyword that defines it in a keepalived.conf.
+    /// The keyword that defines an object of this kind in a keepalived.conf.
     pub(crate) fn keyword(self) -> &'static str {
         match self {
             Self::Interface => "interface",
@@ -53,7 +53,7 @@ impl Tracked {
         }
     }
 
-    /// The largest weight, and negated, the smallest.
+    /// The largest allowed weight. Its negation is the smallest.
     pub(crate) fn most(self) -> i16 {
         match self {
             Self::Interface | Self::Script => 253,

@@ -1,4 +1,4 @@
-//! A virtual address in one line, as documents and commands take it.
+//! Parses the one-line form of a VIP, which both documents and commands accept.
 
 /// Splits `10.0.0.1/24@eth0`, or keepalived's `10.0.0.1/24 dev eth0 label eth0:1`, into the keys
 /// and values of the address's table.

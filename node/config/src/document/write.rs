@@ -1,4 +1,4 @@
-//! Configuration to canonical TOML: the text that codecs append to, and its layout.
+//! Writes a configuration as canonical TOML. Codecs append to the buffer [`Out`].
 
 use std::fmt::{Display, Write};
 
@@ -32,8 +32,8 @@ pub(crate) enum Layout {
     Sections,
 }
 
-/// The text so far. A function that writes a value returns false, and leaves the text as it was,
-/// if it has nothing to write.
+/// The output buffer. If there is nothing to write, a writing function returns false and leaves the
+/// buffer unchanged.
 #[derive(Default)]
 pub(crate) struct Out {
     text: String,
@@ -42,13 +42,13 @@ pub(crate) struct Out {
 }
 
 impl Out {
-    /// The text of one value.
+    /// Runs `write` on an empty buffer and returns the text, or `None` if nothing was written.
     pub(super) fn text_of(write: impl FnOnce(&mut Self) -> bool) -> Option<String> {
         let mut out = Self::default();
         write(&mut out).then_some(out.text)
     }
 
-    /// A value that needs no escapes.
+    /// Writes a value that needs no escaping.
     pub(super) fn bare(&mut self, value: impl Display) -> bool {
         write!(self.text, "{value}").is_ok()
     }
@@ -146,7 +146,7 @@ pub(crate) enum Entries<'a, 'k> {
         out: &'a mut Out,
         keys_end: usize,
     },
-    /// Each key with the text of its value, without inner sections.
+    /// Collects each key with the text of its value, and skips inner sections.
     Apart(&'a mut Vec<(&'k str, String)>),
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn key(name: &str) -> String {
     out
 }
 
-/// A basic string: every control character escaped.
+/// Formats a TOML basic string, with every control character escaped.
 pub(crate) fn string(text: &str) -> String {
     let mut out = String::new();
     push_string(&mut out, text);

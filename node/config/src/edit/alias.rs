@@ -7,9 +7,9 @@ use super::schema::{self, Kind, Table};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Same,
-    /// Seconds, with a fraction where there is one, to milliseconds.
+    /// Converts decimal seconds to milliseconds.
     Milliseconds,
-    /// The same to microseconds.
+    /// Converts decimal seconds to microseconds.
     Microseconds,
     /// Negates a boolean.
     Not,
@@ -22,7 +22,7 @@ pub(super) struct Alias {
     pub(super) change: Change,
 }
 
-/// Types of checks, as keepalived calls their blocks.
+/// keepalived's names for check blocks, each with the corresponding check type.
 pub(super) const CHECKS: [(&str, &str); 7] = [
     ("tcp_check", "tcp"),
     ("http_get", "http"),
@@ -42,7 +42,7 @@ pub fn keywords(noun: Noun) -> Vec<(&'static str, String)> {
         .collect()
 }
 
-/// The aliases in a table and below it. If a keyword occurs twice, the outer setting gets it.
+/// The aliases of a table and its nested tables. If a keyword occurs twice, the outer setting wins.
 pub(super) fn aliases(table: &Table) -> Vec<Alias> {
     let mut all = Vec::new();
     for key in &table.keys {
@@ -103,7 +103,7 @@ impl Change {
     }
 
     /// # Errors
-    /// The expected form of the value.
+    /// A description of the expected value, if `value` is invalid.
     pub(super) fn of(self, value: &str) -> Result<String, &'static str> {
         match self {
             Self::Same => Ok(value.to_owned()),
@@ -118,7 +118,7 @@ impl Change {
     }
 }
 
-/// `1.5` with three digits is 1500.
+/// Converts a decimal number to fixed point: `1.5` with three `digits` is 1500.
 fn fraction(text: &str, digits: usize) -> Option<String> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());

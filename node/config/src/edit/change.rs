@@ -1,5 +1,5 @@
-//! Applies an edit: the affected part of the configuration becomes a tree, the assignments go into
-//! the tree, and the result is read and checked like any document.
+//! Applies an edit. The affected part of the configuration is converted to a tree, and the
+//! assignments are applied to that tree. The result is then read and validated like any document.
 
 use leasehold_model::{Config, Protocol, RealServer, Service, VirtualServer};
 
@@ -25,8 +25,9 @@ pub(super) fn change(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
     change_alone(edit, config).map_or_else(|| change_whole(edit, config), Ok)
 }
 
-/// Edits and checks one virtual server without a pass over the others. `None` if there is anything
-/// to say, since a message may depend on them, or if the server could collide with one.
+/// The fast path: edits and validates one virtual server without visiting the others. Returns
+/// `None` if there is any diagnostic, since it may depend on the other servers, or if the edited
+/// server could collide with another.
 fn change_alone(edit: &Edit, config: &Config) -> Option<Edited> {
     let key = match &edit.names {
         Names::Real { server, .. } => Read::of(server.trim()).key(),
@@ -34,7 +35,7 @@ fn change_alone(edit: &Edit, config: &Config) -> Option<Edited> {
         Names::Server { .. } | Names::Instance { .. } | Names::Global => return None,
     };
     let mut before = config.excerpt([&key]);
-    // Each file that only other servers check would get a warning that nothing tracks it.
+    // Drop the files that only other servers check: they would get a false "not tracked" warning.
     let tracking = config.instances.values().map(|one| &one.tracking);
     let tracking = tracking.chain(config.sync_groups.values().map(|one| &one.tracking));
     let used = tracking
@@ -112,7 +113,7 @@ impl Edit {
         Ok(Edited { config: now, warnings, done })
     }
 
-    /// Checks `now`, the configuration after a removal.
+    /// Validates `now`, the configuration after a removal.
     fn without(&self, config: &Config, now: Config, done: String) -> Result<Edited, Refused> {
         let rendered = Rendered::of("global", &Node::empty());
         let reading = document::read("", "");
@@ -237,8 +238,8 @@ fn change_instance(
     edit.read(config, Part::Instance(name), &tree, format!("{name} is {done}"))
 }
 
-/// The first VIP's `@eth0` becomes the interface of an instance that has none. A new VIP's `dev` is
-/// dropped if it repeats the instance's interface.
+/// If the instance has no interface, takes it from the first VIP's `@eth0`. Also drops a new VIP's
+/// `dev` if it equals the instance's interface.
 fn infer_interface(tree: &mut Node) {
     let dev = |vip: &Node| vip.get("dev").and_then(Node::as_text).map(str::to_owned);
     let first = match tree.get("virtual_ipaddress").map(|node| &node.value) {
@@ -278,13 +279,14 @@ fn server_tree(server: VirtualServer) -> Result<Node, Refused> {
     Ok(first.unwrap_or_else(Node::empty))
 }
 
-/// A part of the configuration as a tree.
+/// Converts the top-level section `name` of a configuration to a tree.
 fn part(alone: &Config, name: &str) -> Result<Option<Node>, Refused> {
     let all = tree::document(&document::to_toml(alone)).map_err(|why| Refused(vec![why]))?;
     Ok(all.get(name).cloned())
 }
 
-/// Replaces `part` with the reading. Returns the new configuration and the path to the part.
+/// Replaces `part` with its newly read value. Returns the new configuration and the path to the
+/// part.
 fn spliced(config: &Config, part: Part<'_>, reading: &mut Reading) -> (Config, Vec<String>) {
     let mut now = config.clone();
     match part {
@@ -299,7 +301,7 @@ fn spliced(config: &Config, part: Part<'_>, reading: &mut Reading) -> (Config, V
             };
             let new = new.unwrap_or_else(unread);
             let at = now.virtual_servers.insert(new);
-            // The server was read at index 0: move its places to its real index.
+            // The server was read at index 0: move its recorded positions to its real index.
             let mut order = vec![usize::MAX; at];
             order.push(0);
             reading.places.reorder("virtual_server", &order);

@@ -1,4 +1,4 @@
-//! Attributes each fault of an edit to the command word that caused it.
+//! Attributes each error or warning of an edit to the command argument that caused it.
 
 use leasehold_model::Config;
 
@@ -56,7 +56,8 @@ impl Judge<'_> {
                     continue;
                 }
             }
-            // After a read error, faults elsewhere may be caused by a stand-in.
+            // After a read error, errors elsewhere may be caused by a placeholder, so they are
+            // skipped.
             if was_read {
                 let one = fault.of(now);
                 tell(severity, self.line(None, &one.message, one.hint.as_deref()));
@@ -81,7 +82,8 @@ impl Judge<'_> {
         line
     }
 
-    /// The word that unset the key which `message` misses, or whose value `message` quotes.
+    /// Finds the argument that unset the key that `message` starts with, or whose value `message`
+    /// quotes.
     fn blamed_word(&self, message: &str) -> Option<usize> {
         let tokens: Vec<&str> = message.split([' ', ',', ':']).collect();
         let assignments = &self.edit.assignments;
@@ -98,8 +100,8 @@ impl Judge<'_> {
     }
 }
 
-/// Of two instances that clash, the checks blame the later name: "FIRST has ... already". If the
-/// first is the one at `edited`, the two change roles.
+/// When two instances conflict, validation blames the one that sorts later: "FIRST has ...
+/// already". If FIRST is the edited instance, this swaps the two, so that the edit is blamed.
 fn seen_from(edited: &[String], mut fault: Fault) -> Fault {
     if let ([section, name], [same, other, _]) = (edited, fault.path.as_mut_slice())
         && section == same

@@ -1,4 +1,4 @@
-//! The options of commands, most of them ipvsadm's, and the settings that they stand for.
+//! The options of the editing commands, mostly taken from ipvsadm, and the settings that they set.
 
 use super::{Noun, Verb};
 
@@ -7,11 +7,11 @@ use super::{Noun, Verb};
 pub struct Flag {
     pub long: &'static str,
     pub short: Option<char>,
-    /// The placeholder of its value in the help; `None` if it takes no value.
+    /// The placeholder for the option's value in the help; `None` if the option takes no value.
     pub value: Option<&'static str>,
     /// The default, if the value is optional.
     pub otherwise: Option<&'static str>,
-    /// It may be given several times.
+    /// Whether the option may be given several times.
     pub many: bool,
     pub help: &'static str,
     pub(super) means: Means,
@@ -19,10 +19,10 @@ pub struct Flag {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Means {
-    /// A virtual server, of this protocol.
+    /// Names a virtual server with this protocol.
     Service(&'static str),
     Fwmark,
-    /// The mark is IPv6's.
+    /// The firewall mark applies to IPv6.
     Inet6,
     RealServer,
     /// Sets this key to the option's value.
@@ -65,7 +65,7 @@ const SERVICE: [Flag; 5] = [
 
 const BALANCING: [Flag; 6] = [
     flag("scheduler", Some('s'), Key("lb_algo"), "lb_algo=SCHEDULER").takes("SCHEDULER"),
-    // ipvsadm's default, which is not keepalived's 360.
+    // 300 is ipvsadm's default; keepalived's is 360.
     flag("persistent", Some('p'), Key("persistence_timeout"), "persistence_timeout=SECONDS")
         .takes("SECONDS")
         .or("300"),

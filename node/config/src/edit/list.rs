@@ -1,4 +1,4 @@
-//! Lists the configuration in the command words that would recreate it.
+//! Lists the configuration as the command arguments that would recreate it.
 
 use leasehold_model::{Config, VirtualServer};
 
@@ -12,7 +12,7 @@ use crate::document;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub name: String,
-    /// `KEY=VALUE`, as `add` takes them.
+    /// The settings as `KEY=VALUE` arguments for `add`.
     pub words: Vec<String>,
     /// A virtual server's real servers.
     pub below: Vec<Listed>,
@@ -68,7 +68,8 @@ fn words(table: &'static Table, node: &Node, said: &[&str]) -> Vec<String> {
     parts("", table, node, said)
 }
 
-/// The words for one setting: short forms if they read back the same, and TOML otherwise.
+/// The arguments for one setting. Uses the short form if it reads back the same, and TOML
+/// otherwise.
 fn setting(name: &str, kind: &'static Kind, node: &Node) -> Vec<String> {
     let short = short(kind, node).filter(|short| {
         !short.is_empty() && value::of(kind, short).is_ok_and(|read| read == *node)
@@ -109,7 +110,7 @@ fn below(name: &str, own: &str) -> String {
     if own.contains('.') { format!("{name}.\"{own}\"") } else { format!("{name}.{own}") }
 }
 
-/// Whether a name can stand in a key.
+/// Whether `name` can be used as a part of the `KEY` in `KEY=VALUE`.
 fn is_word(name: &str) -> bool {
     let odd = |c: char| c.is_whitespace() || c.is_control() || "=\"".contains(c);
     !name.is_empty() && !name.contains(odd) && !name.ends_with(['+', '-'])
@@ -155,7 +156,8 @@ fn short_item(table: &Table, node: &Node) -> Option<String> {
 }
 
 impl Listed {
-    /// On a line, and each real server on a line below; a shell takes the words as they are.
+    /// Formats the object on one line, followed by a line per real server. Arguments are quoted for
+    /// the shell.
     #[must_use]
     pub fn to_text(&self) -> String {
         let words: Vec<String> = self.words.iter().map(|word| quoted(word)).collect();
@@ -168,7 +170,7 @@ impl Listed {
     }
 }
 
-/// Quotes a word for the shell.
+/// Quotes an argument for the shell.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:,=+@%".contains(c);
     if word.chars().all(plain) {

@@ -1,7 +1,7 @@
 //! Commands that change a virtual server, a real server, an instance or `[global]`.
 //!
-//! The change is made in TOML and read back with every check that a file gets, so a command accepts
-//! nothing that a file could not say. Each fault names the word that caused it.
+//! The change is made in TOML, and then read and validated like a file. A command therefore accepts
+//! nothing that a file would not. Each error names the argument that caused it.
 
 mod alias;
 mod change;
@@ -27,7 +27,7 @@ pub use words::Word;
 
 use put::Assignment;
 
-/// What a command is about.
+/// The kind of object that a command edits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Noun {
     VirtualServer,
@@ -43,17 +43,17 @@ pub enum Verb {
     Rm,
 }
 
-/// A change that can be made to any configuration.
+/// A parsed editing command, which can be applied to any configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edit {
     verb: Verb,
     names: Names,
     assignments: Vec<Assignment>,
-    /// The command's words as typed, for messages.
+    /// The command's arguments as typed, for messages.
     words: Vec<String>,
 }
 
-/// The object to change, and the indices of the words that name it.
+/// The object to change, and the indices of the arguments that name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Names {
     Server { server: String, word: usize },
@@ -62,12 +62,12 @@ enum Names {
     Global,
 }
 
-/// The words are not a valid command.
+/// The arguments are not a valid command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Usage(String);
 
-/// The edit does not apply to this configuration. Each line is one fault.
+/// The edit does not apply to this configuration. Each line is one error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
 pub struct Refused(pub Vec<String>);
@@ -78,13 +78,13 @@ pub struct Edited {
     pub config: Config,
     /// The warnings that the edit introduces, a line each.
     pub warnings: Vec<String>,
-    /// A summary for the operator: "VI_1 is added".
+    /// A summary for the operator, such as "VI_1 is added".
     pub done: String,
 }
 
 impl Edit {
     /// # Errors
-    /// If the words are not a valid command for any configuration.
+    /// If the arguments are not a valid command, whatever the configuration.
     pub fn of(noun: Noun, verb: Verb, words: &[Word]) -> Result<Self, Usage> {
         words::edit(noun, verb, words)
     }

@@ -11,7 +11,7 @@ use super::tree::{Node, Value};
 use super::value;
 use crate::{Diagnostic, document};
 
-/// What a word does with a setting.
+/// What an argument does to a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Op {
     /// `KEY=VALUE`
@@ -29,12 +29,12 @@ pub(super) struct Assignment {
     pub(super) path: Vec<String>,
     pub(super) op: Op,
     pub(super) value: String,
-    /// The index of the word that it came from.
+    /// The index of the argument that the assignment came from.
     pub(super) word: usize,
 }
 
 /// # Errors
-/// Why the assignment does not apply at `path`.
+/// If the assignment can't be applied at `path`.
 pub(super) fn put(
     node: &mut Node,
     table: &'static Table,
@@ -115,7 +115,7 @@ fn direct(forward: Option<&Node>) -> Option<String> {
     }
 }
 
-/// Tidies up after an unset. An empty table is removed, unless its presence has a meaning, as with
+/// Cleans up after an unset. An empty table is removed, unless its presence has a meaning, as with
 /// `tls = {}`.
 fn prune(map: &mut BTreeMap<String, Node>, name: &str, kind: &Kind) {
     let Some(child) = map.get_mut(name) else { return };
@@ -240,7 +240,7 @@ fn remove(
     Ok(())
 }
 
-/// The setting that tells the tables of a list apart.
+/// The key that identifies a table within a list of tables.
 fn identity(kind: &Kind) -> Option<&'static str> {
     match kind {
         Kind::Tables(Table { short: Short::Identity(name), .. }) => Some(name),

@@ -1,10 +1,10 @@
-//! Writes a tree as TOML, and records which command word each span came from.
+//! Writes a tree as TOML, and records which command argument each span came from.
 
 use super::tree::{Node, Value};
 use crate::diagnostic::Place;
 use crate::document::write::{key, string};
 
-/// TOML text, with the spans of the command's words.
+/// TOML text, with the span that each command argument produced.
 pub(super) struct Rendered {
     pub(super) text: String,
     marks: Vec<Mark>,
@@ -20,7 +20,7 @@ struct Mark {
 type Point = (u32, u32);
 
 impl Rendered {
-    /// The document `name = node`.
+    /// Renders the document `name = node`.
     pub(super) fn of(name: &str, node: &Node) -> Self {
         let mut renderer = Renderer { text: String::new(), at: (1, 1), marks: Vec::new() };
         renderer.entry(name, node);
@@ -28,7 +28,7 @@ impl Rendered {
         Self { text: renderer.text, marks: renderer.marks }
     }
 
-    /// The command word behind the innermost marked value at `place`.
+    /// The index of the argument that produced the innermost marked value at `place`.
     pub(super) fn word_at(&self, place: &Place) -> Option<usize> {
         let at = (place.line, place.column);
         let around = self.marks.iter().filter(|mark| mark.from <= at && at < mark.to);
@@ -36,7 +36,7 @@ impl Rendered {
     }
 }
 
-/// A value of TOML on one line.
+/// Renders a value as TOML on one line.
 pub(super) fn inline(node: &Node) -> String {
     let mut renderer = Renderer { text: String::new(), at: (1, 1), marks: Vec::new() };
     renderer.value(node, false);

@@ -1,5 +1,6 @@
-//! The document's settings as commands see them, derived from their shapes: just enough of each
-//! type to turn a word into TOML. The document's reader then validates the value.
+//! A simplified schema of the settings for the editing commands, derived from their shapes. It has
+//! just enough type information to turn an argument into TOML. The document's reader then validates
+//! the value.
 
 use std::sync::LazyLock;
 
@@ -13,7 +14,7 @@ pub(super) static GLOBAL: LazyLock<Table> = LazyLock::new(|| Table::at("global")
 
 #[derive(Debug)]
 pub(super) struct Table {
-    /// Its name in messages.
+    /// The table's name in messages.
     pub(super) noun: &'static str,
     pub(super) keys: Vec<Key>,
     pub(super) short: Short,
@@ -41,12 +42,12 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plain {
     Boolean,
-    /// A word that is no number is passed on as text, as a netmask must be.
+    /// A value that is not a number, such as a netmask, is passed on as text.
     Number,
     Text,
     /// A choice that the document spells in upper case. Commands take any case.
     Upper,
-    /// The same for lower case.
+    /// A choice that the document spells in lower case. Commands take any case.
     Lower,
     BooleanOrText,
     /// A route or a rule: a line of words, or the equivalent table.

@@ -1,4 +1,4 @@
-//! A part of the document as values, each with the word of the command line that it came from.
+//! A part of the document as a tree of values. Each value records the argument that set it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Node {
     pub(super) value: Value,
-    /// The index of the command word; `None` for a value of the existing configuration.
+    /// The index of the command argument; `None` for a value of the existing configuration.
     pub(super) word: Option<usize>,
 }
 
@@ -112,7 +112,7 @@ pub(super) fn document(text: &str) -> Result<Node, String> {
     }
 }
 
-/// A value that is written in TOML on the command line.
+/// Parses a value that is written as TOML on the command line.
 ///
 /// # Errors
 /// If the text is not exactly one TOML value.

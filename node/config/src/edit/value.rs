@@ -53,12 +53,12 @@ fn number(text: &str) -> Node {
     }
 }
 
-/// `""` is the empty string, because a bare `KEY=` unsets.
+/// Reads `""` as the empty string, because a bare `KEY=` unsets the setting.
 fn plain(text: &str) -> Node {
     Node::text(if text == "\"\"" { "" } else { text })
 }
 
-/// A TOML list, or else items separated by commas.
+/// Parses a TOML list, or else items separated by commas.
 fn list(text: &str, item: impl Fn(&str) -> Result<Node, String>) -> Result<Node, String> {
     if text.starts_with('[')
         && let Ok(node) = tree::value(text)
@@ -98,7 +98,7 @@ fn one(table: &Table, text: &str) -> Result<Node, String> {
     }
 }
 
-/// A check from its type: `tcp`, or keepalived's `TCP_CHECK`.
+/// Makes a check from its type, such as `tcp` or keepalived's `TCP_CHECK`.
 fn check(text: &str) -> Node {
     let word = text.to_lowercase();
     if word == "ssl_get" {
@@ -130,7 +130,7 @@ fn vip(text: &str) -> Result<Node, String> {
     Ok(node)
 }
 
-/// `-20`, or keepalived's `weight -20 reverse`.
+/// Parses `-20`, or keepalived's `weight -20 reverse`.
 fn weight(text: &str) -> Result<Node, String> {
     if let Value::Number(weight) = number(text).value {
         return Ok(Node::of("weight", Value::Number(weight)));
@@ -153,7 +153,7 @@ fn weight(text: &str) -> Result<Node, String> {
     Ok(node)
 }
 
-/// `eth1,eth2 weight -20` for tracking, and `ds1=VALUE,ds2=VALUE` for other tables of names.
+/// Parses `eth1,eth2 weight -20` for tracking, and `ds1=VALUE,ds2=VALUE` for other named values.
 fn map(inner: &Kind, text: &str) -> Result<Node, String> {
     if text.starts_with('{') {
         return tree::value(text).map_err(|why| not_toml(&why));

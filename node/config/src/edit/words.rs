@@ -1,4 +1,4 @@
-//! Parses the words of a command into the name of an object and assignments.
+//! Parses the arguments of a command into the name of an object and a list of assignments.
 
 use super::alias::{self, Change};
 use super::flags::{Means, flags};
@@ -26,7 +26,7 @@ pub(super) fn table(noun: Noun) -> &'static Table {
 }
 
 /// # Errors
-/// If the words are not a valid command for any configuration.
+/// If the arguments are not a valid command, whatever the configuration.
 pub(super) fn edit(noun: Noun, verb: Verb, words: &[Word]) -> Result<Edit, Usage> {
     let mut parser = Parser::new(noun, verb);
     for word in words {
@@ -35,13 +35,13 @@ pub(super) fn edit(noun: Noun, verb: Verb, words: &[Word]) -> Result<Edit, Usage
     parser.finish()
 }
 
-/// A name, and the index of its word.
+/// A name, and the index of the argument that it came from.
 type Name = (String, usize);
 
 struct Parser {
     noun: Noun,
     verb: Verb,
-    /// The words as typed, for messages.
+    /// The arguments as typed, for messages.
     words: Vec<String>,
     assignments: Vec<Assignment>,
     /// Positional names.
@@ -163,7 +163,7 @@ impl Parser {
         self.push(Assignment { path, op, value, word: number })
     }
 
-    /// `ds1=150,ds2=100`
+    /// Parses per-director priorities such as `ds1=150,ds2=100`.
     fn priorities(&mut self, number: usize, op: Op, value: &str) -> Result<(), Usage> {
         for one in value.split(',') {
             let wrong = || {
@@ -214,8 +214,8 @@ impl Parser {
         if self.verb == Verb::Set && self.assignments.is_empty() {
             return Err(Usage("nothing is said that it should set: KEY=VALUE".to_owned()));
         }
-        // `check=...` applies before `check.retry=...`, and so does a key that creates its table,
-        // such as `check.type=...`.
+        // Apply assignments that create a table, such as `check=...` and `check.type=...`, before
+        // those that modify it, such as `check.retry=...`.
         let makes = ["type", "path", "address", "connect", "tunnel", "command", "begins"];
         self.assignments.sort_by_key(|one| {
             let last = one.path.last().map(String::as_str).unwrap_or_default();
@@ -282,7 +282,7 @@ impl Parser {
     }
 }
 
-/// `KEY=VALUE`, `KEY=`, `KEY+=VALUE` or `KEY-=VALUE`.
+/// Splits `KEY=VALUE`, `KEY=`, `KEY+=VALUE` or `KEY-=VALUE`.
 fn split_assignment(text: &str) -> Option<(&str, Op, &str)> {
     let (key, value) = text.split_once('=')?;
     let begins = key.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');

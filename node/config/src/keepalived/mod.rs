@@ -5,9 +5,9 @@
 //! text ◀────────────────────────── write, for one director ──────────────────────── Config
 //! ```
 //!
-//! `keywords` lists every keyword of keepalived and says whether Leasehold implements ("serves")
-//! it. `pcre` translates regular expressions. `report` collects the diagnostics: no step drops a
-//! line without one.
+//! `keywords` lists every keyword of keepalived and whether Leasehold supports it. `pcre`
+//! translates regular expressions. `report` collects the diagnostics. No step drops a line without
+//! a diagnostic.
 
 mod keywords;
 mod lower;
@@ -63,7 +63,7 @@ pub fn to_config(
     ((!failed).then_some(config), diagnostics)
 }
 
-/// The settings of valid files that nftables can't serve, each with its place.
+/// Reports the settings of valid files that nftables does not support, with their positions.
 #[must_use]
 pub fn nftables_errors(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diagnostic> {
     let (config, places, _) = read(sources, includes);
@@ -96,9 +96,9 @@ fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Rep
     (config, places, report)
 }
 
-/// Warns if `source` includes a file that another node's keepalived.conf includes too: on their own
-/// machines, the two may differ. `opened` is the index of `source` among the report's files, and
-/// `readers` has the first reader of each included file.
+/// Warns if `source` includes the same file as another node's keepalived.conf, because on the
+/// nodes' own machines that file may differ. `opened` is the index of `source` among the report's
+/// files. `readers` maps each included file to the first source that included it.
 fn warn_of_shared_includes<'a>(
     source: &Source<'a>,
     opened: usize,

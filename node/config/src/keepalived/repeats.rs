@@ -1,13 +1,13 @@
-//! Folds equal warnings into the first, which then lists the lines of the others.
+//! Merges identical warnings into the first one, which then lists the other line numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnostic::{Diagnostic, MAX_DIAGNOSTICS};
 
-/// How many further lines, and how many further files, a warning lists.
+/// The most line numbers, and the most file names, that a merged warning lists.
 const SHOWN: usize = 8;
 
-/// For each warning's message, its lines in each file.
+/// For each warning message, the line numbers where it occurs in each file.
 #[derive(Debug, Default)]
 pub(super) struct Repeats(BTreeMap<String, BTreeMap<String, BTreeSet<u32>>>);
 

@@ -62,7 +62,7 @@ fn virtual_servers_are_named_in_the_ways_that_keepalived_and_ipvsadm_know() {
     let sctp = found("sctp://192.168.1.100:132", "10.0.0.9:132");
     assert_eq!(sctp, "10.0.0.9:132 of 192.168.1.100:132/sctp");
     assert_eq!(found("fd00::100 80", "[fd00::9]:80"), "[fd00::9]:80 of [fd00::100]:80");
-    // One way of writing an address is as good as another.
+    // Equivalent spellings of an IPv6 address match.
     assert_eq!(found("[fd00:0::100]:80", "[fd00:0::9]:80"), "[fd00::9]:80 of [fd00::100]:80");
     assert_eq!(found("fwmark 7", "10.0.0.9:0"), "10.0.0.9:0 of fwmark 7");
     assert_eq!(found("fwmark 8 inet6", "[fd00::9]:0"), "[fd00::9]:0 of fwmark 8 inet6");

@@ -1,6 +1,5 @@
-//! Documents with faults, each with every message that is said about it, as an operator sees it:
-//! where, what, the line with the word marked, and what to do. `LEASEHOLD_REWRITE=1` writes what
-//! is expected; the difference is for a reviewer.
+//! Compares the diagnostics for invalid documents with `data/bad.txt`, exactly as an operator sees
+//! them. `LEASEHOLD_REWRITE=1` regenerates the expected text; review the diff.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -11,7 +10,7 @@ use std::path::Path;
 use leasehold_node_config::keepalived::{self, NoIncludes, Source};
 use leasehold_node_config::{Diagnostic, document};
 
-/// A document of `data/bad.txt`: after `=== NAME` its text, after `---` what is said.
+/// A case in `data/bad.txt`. The document follows `=== NAME`, and its diagnostics follow `---`.
 struct Case<'a> {
     name: &'a str,
     text: &'a str,
@@ -56,7 +55,8 @@ fn every_fault_is_said_in_one_run_with_its_place() {
         }
         let errors: Vec<&Diagnostic> = diagnostics.iter().filter(|one| one.is_error()).collect();
         assert!(!errors.is_empty(), "{}", case.name);
-        // What is missing as a whole has the place of what it is missing from.
+        // Every error has a position. An error about a missing setting points at the enclosing
+        // block.
         assert!(errors.iter().all(|one| one.place.is_some()), "{}: {errors:?}", case.name);
         now.push('\n');
     }

@@ -1,6 +1,6 @@
-//! Configurations as data: each folder of `tests/data` has numbered cases with their input, the
-//! configuration it must give and every diagnostic. `LEASEHOLD_REWRITE=1 cargo test` rewrites
-//! what is expected; the difference is then for a reviewer.
+//! Golden-file tests. Each numbered case in `tests/data` has its input, the expected configuration
+//! and the expected diagnostics. `LEASEHOLD_REWRITE=1 cargo test` regenerates the expected files;
+//! review the diff.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -80,7 +80,7 @@ fn what_needs_ipvs_gets_a_hint_in_the_words_of_keepalived() {
     assert!(hints[0].starts_with("write lb_algo wrr") && !hints[1].contains('='), "{hints:?}");
 }
 
-/// Files that a case includes lie in its folder `include`.
+/// Resolves includes from the `include` folder of a test case.
 struct Beside<'a>(&'a Path);
 
 impl Includes for Beside<'_> {
@@ -109,7 +109,7 @@ fn compare(case: &Path, config: Option<&Config>, diagnostics: &[Diagnostic]) {
     };
     let text = document::to_toml(config);
     expect(&case.join("expected.toml"), &text);
-    // Whatever can be imported can be written and read again.
+    // Every imported configuration can be written as TOML and read again.
     let (again, _) = document::parse_toml("again", &text);
     assert_eq!(again.as_ref(), Some(config), "{}", case.display());
     assert_eq!(document::to_toml(&again.unwrap()), text, "{}", case.display());

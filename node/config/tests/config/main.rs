@@ -1,4 +1,4 @@
-//! The configuration formats against their test data, and the files generated from them.
+//! Tests the configuration formats against their test data, and checks the generated documentation.
 
 mod bad;
 mod conformance;

@@ -1,4 +1,4 @@
-//! No text, however broken, makes the importer panic, hang or drop something in silence.
+//! Tests that no input makes the importer panic, hang, or drop a line without a diagnostic.
 
 use leasehold_node_config::document;
 use leasehold_node_config::keepalived::{self, NoIncludes, Source};
@@ -150,7 +150,7 @@ fn import(text: &str) -> (bool, Vec<String>) {
     let source = Source { node: Some("ds1"), file: "a.conf", text };
     let (config, diagnostics) = keepalived::to_config(&[source], &NoIncludes);
     if let Some(config) = &config {
-        // Whatever is imported can be exported and applied.
+        // Every imported configuration can be written as TOML and read again.
         let written = document::to_toml(config);
         let (again, told) = document::parse_toml("a.toml", &written);
         assert_eq!(again.as_ref(), Some(config), "{written}\n{told:?}");
@@ -371,7 +371,8 @@ fn too_many_real_servers_are_refused_with_a_place() {
 
 #[test]
 fn a_large_configuration_is_read_in_reasonable_time() {
-    // 4096 instances is the limit; their VIPs differ and their numbers repeat per interface.
+    // The limit is 4096 instances. Each has its own VIP, and VRIDs are reused on different
+    // interfaces.
     let mut text = String::new();
     for index in 0..4096u32 {
         let [_, _, high, low] = index.to_be_bytes();

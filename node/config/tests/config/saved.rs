@@ -1,4 +1,4 @@
-//! Files as editors save them, and as people type and paste them.
+//! Tests encodings, line ends, and characters pasted from web pages or word processors.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 

@@ -1,5 +1,6 @@
-//! The generated files in docs/ are current, and a real validator applies the schema as the reader
-//! does: valid documents pass, wrong keys and types fail.
+//! Checks that the generated files in docs/ are current. Also checks with a real JSON Schema
+//! validator that the schema agrees with the reader: valid documents pass, and wrong keys and types
+//! fail.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -20,7 +21,7 @@ fn json_of(toml: &str) -> Option<Value> {
     toml::from_str(toml).ok()
 }
 
-/// Every text of TOML in the tests' data.
+/// The path and text of every file called `name` below the directory `of`.
 fn texts(of: &Path, name: &str) -> Vec<(PathBuf, String)> {
     let mut all = Vec::new();
     for entry in fs::read_dir(of).unwrap() {
@@ -39,7 +40,8 @@ fn data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
 }
 
-/// Compares a file in docs/ with what `generate` makes of it, or rewrites it on request.
+/// Compares a file in docs/ with the output of `generate`. Rewrites it if `LEASEHOLD_REWRITE` is
+/// set.
 fn assert_current(name: &str, generate: impl FnOnce(&str) -> String) {
     let path = root().join("docs").join(name);
     let published = fs::read_to_string(&path).unwrap();
@@ -110,7 +112,7 @@ fn every_valid_document_validates() {
     assert!(count > 30, "{count} documents");
 }
 
-/// Those whose faults are of keys and types. Faults of meaning are beyond a schema.
+/// Only cases with wrong keys and types are listed, since a schema can't detect semantic errors.
 #[test]
 fn what_can_not_be_read_does_not_validate() {
     let mut validator = Validator::start(&document::json_schema());
@@ -126,7 +128,7 @@ fn what_can_not_be_read_does_not_validate() {
     }
 }
 
-/// The way to every value of a document.
+/// Collects the JSON pointer of every value in a document.
 fn ways(value: &Value, way: &str, all: &mut Vec<String>) {
     match value {
         Value::Object(map) => {
@@ -148,7 +150,7 @@ fn ways(value: &Value, way: &str, all: &mut Vec<String>) {
     }
 }
 
-/// A float and an unknown key are refused wherever they stand.
+/// A float and an unknown key are refused at every position in a document.
 #[test]
 fn no_other_type_and_no_other_key_validates_anywhere() {
     let mut validator = Validator::start(&document::json_schema());
@@ -178,7 +180,7 @@ fn no_other_type_and_no_other_key_validates_anywhere() {
     assert!(places > 400, "{places} places");
 }
 
-/// What the reader says of a document's keys and types, the schema says too.
+/// The schema accepts and refuses the same keys and types as the reader.
 #[test]
 fn reader_and_schema_agree_on_single_settings() {
     let mut validator = Validator::start(&document::json_schema());

@@ -5,7 +5,8 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use serde_json::Value;
 
-/// Reads the schema from the first line. Answers each further line with the list of its errors.
+/// Reads the schema from the first line. For each further line, prints the list of validation
+/// errors.
 const SCRIPT: &str = "
 import json, sys
 from jsonschema import Draft202012Validator as Validator
@@ -54,7 +55,7 @@ impl Validator {
 }
 
 impl Drop for Validator {
-    /// Waiting closes its input, which ends it.
+    /// `wait` closes the process's stdin, which makes it exit.
     fn drop(&mut self) {
         drop(self.python.wait());
     }

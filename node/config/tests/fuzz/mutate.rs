@@ -68,7 +68,7 @@ impl Texts {
         Self { conf, toml, words: keepalived::keywords().map(|one| one.name).collect() }
     }
 
-    /// One of the texts, changed in a few places.
+    /// Picks one of the texts and mutates it in a few places.
     pub(super) fn mutated(&self, random: &mut Random, toml: bool) -> String {
         let texts = if toml { &self.toml } else { &self.conf };
         let mut text = part(&texts[random.below(texts.len())], random);

@@ -1,5 +1,5 @@
-//! What the nftables dataplane can't do. It translates addresses and chooses by number or hash;
-//! it counts no connections.
+//! Reports settings that the nftables dataplane does not support. That dataplane only does NAT,
+//! picks real servers by a counter or a hash, and does not count connections.
 
 use leasehold_model::{Config, Dataplane, Forward, GroupEntry, Scheduler, Service, VirtualServer};
 
@@ -7,8 +7,8 @@ use super::service::field;
 use super::{Check, Syntax};
 use crate::diagnostic::{Diagnostic, Found, Places};
 
-/// Reports the settings that `dataplane` can't serve or serves differently, regardless of
-/// `global.dataplane`. IPVS serves everything that [`validate`](super::validate) accepts.
+/// Reports the settings that `dataplane` does not support or handles differently, regardless of
+/// `global.dataplane`. IPVS supports everything that [`validate`](super::validate) accepts.
 #[must_use]
 pub fn check_backend(config: &Config, dataplane: Dataplane) -> Vec<Diagnostic> {
     let mut check = Check::default();

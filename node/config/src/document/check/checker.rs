@@ -1,4 +1,4 @@
-//! What the checks of a real server must fulfil.
+//! Validates the health checks of a real server.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -67,7 +67,7 @@ impl Check {
         }
     }
 
-    /// Checks the target and the source of the check's packets.
+    /// Validates the destination and source addresses of a health check.
     fn way(&mut self, real: SocketAddr, one: &Checker) {
         if matches!(&one.kind, CheckKind::Smtp(smtp) if !smtp.hosts.is_empty()) {
             return;

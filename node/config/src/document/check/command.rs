@@ -1,4 +1,4 @@
-//! The rules for the command line of a script, which is run without a shell.
+//! Validates the command line of a script. Scripts are run without a shell.
 
 use super::Check;
 use crate::words;
@@ -6,7 +6,7 @@ use crate::words;
 const WHOLE_PATH: &str = "write the whole path, from / on";
 const SHELL: &str = "write /bin/bash -c '...'";
 
-/// Words that begin a shell's command and are no programs.
+/// Shell keywords and built-in commands, which can't be run as programs.
 const BUILT_IN: [&str; 10] = ["if", "for", "while", "[[", "!", "exit", "exec", "cd", "source", "."];
 const OPERATORS: [&str; 10] =
     ["|", "||", "&&", "<", ">", ">>", "2>&1", ">/dev/null", "2>/dev/null", "&>/dev/null"];
@@ -19,7 +19,7 @@ impl Check {
         };
         let program = words[0].as_str();
         let operator = words.iter().find(|word| OPERATORS.contains(&word.as_str()));
-        // keepalived's samples have `</dev/tcp/HOST/PORT`.
+        // `</dev/tcp/HOST/PORT` is allowed because keepalived's sample files use it.
         if program.contains('/') && !program.starts_with('/') && !program.starts_with("</dev/tcp/")
         {
             self.error(format!("{program} is a relative path"), WHOLE_PATH);
@@ -28,7 +28,8 @@ impl Check {
         } else if let Some(operator) = operator {
             self.warn(format!("there is no shell: {operator} is an argument of {program}"), SHELL);
         } else if !program.contains('/') && program != "leasehold" {
-            // The import of BFD names `leasehold` so, since it is not in the same place everywhere.
+            // `leasehold` is exempt: imported BFD scripts call it without a path, since its
+            // location varies.
             self.warn(format!("{program} is looked for in PATH, on each director"), WHOLE_PATH);
         }
     }

@@ -1,4 +1,4 @@
-//! The rules for `[global]`.
+//! Validates `[global]`.
 
 use leasehold_model::{Config, LvsTimeouts, SyncDaemon};
 
@@ -6,7 +6,7 @@ use super::Check;
 use crate::diagnostic::some_of;
 use crate::document::MAX_LVS_TIMEOUT_S;
 
-/// A UDP datagram in IPv4, less its headers.
+/// The largest UDP payload over IPv4.
 const MAX_SYNC_BYTES: u16 = 65507;
 
 impl Check {

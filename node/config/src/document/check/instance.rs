@@ -1,4 +1,4 @@
-//! What instances must fulfil.
+//! Validates instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -53,7 +53,7 @@ impl Check {
         self.preemption(instance);
         self.adverts(instance, &config.global);
         self.vips(instance);
-        // A keepalived.conf gets its warning when it is read.
+        // For a keepalived.conf, the importer gives this warning.
         if matches!(self.syntax, Syntax::Toml) && is_idle(config, name, instance) {
             let hint = "add virtual_ipaddress, or a notify_master that moves the address";
             self.warn(format!("{name} has no virtual address"), hint);
@@ -216,7 +216,7 @@ impl Check {
         }
     }
 
-    /// The kernel answers for the whole of an IPv4 network on `lo`, and the fence guards only the VIP.
+    /// The kernel treats a whole IPv4 network on `lo` as local, but the fence covers only the VIP.
     fn vip_on_loopback(&mut self, vip: &Vip, longest: u8) {
         let Vip { address, prefix, .. } = vip;
         if matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local()) {
@@ -242,7 +242,7 @@ impl Check {
         }
     }
 
-    /// A director's own name for the interface may be longer.
+    /// Checks the label's length on each director, where the interface may have a longer name.
     fn label_elsewhere(&mut self, instance: &Instance, vip: &Vip, label: &str) {
         for director in instance.directors.keys() {
             let there = instance.label_of(vip, director).unwrap_or_default();
@@ -255,8 +255,9 @@ impl Check {
         }
     }
 
-    /// An address in two leases would have two holders. Each link may have its own `fe80::1`, so
-    /// link-local addresses are compared by each director's interface names.
+    /// Refuses duplicate VIPs: an address in two leases would have two holders. A link-local
+    /// address such as `fe80::1` may occur once per link, so those are compared per director and
+    /// interface.
     pub(super) fn addresses_once(&mut self, config: &Config) {
         let directors = config.instances.values().flat_map(|one| one.directors.keys());
         let directors: BTreeSet<&str> = directors.map(String::as_str).chain([""]).collect();
@@ -285,7 +286,7 @@ impl Check {
     }
 }
 
-/// The directors with settings of their own, and an empty name that stands for all others.
+/// The directors that have settings of their own, plus an empty name for all other directors.
 fn directors(instance: &Instance) -> impl Iterator<Item = &str> {
     instance.directors.keys().map(String::as_str).chain([""])
 }
@@ -309,7 +310,7 @@ fn is_broadcast(vip: &Vip) -> bool {
     (1..31).contains(&vip.prefix) && address.to_bits().trailing_ones() >= u32::from(32 - vip.prefix)
 }
 
-/// Every VIP with the list that it stands in and its number there.
+/// Every VIP, with the name of its list and its index in that list.
 fn listed(instance: &Instance) -> impl Iterator<Item = (&'static str, usize, &Vip)> {
     let lists = [
         ("virtual_ipaddress", &instance.virtual_ipaddress),

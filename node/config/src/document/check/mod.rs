@@ -1,4 +1,4 @@
-//! What a configuration must fulfil beyond its types. Every fault is found in one run.
+//! Semantic validation of a configuration. One run reports all errors.
 
 mod backend;
 mod checker;
@@ -27,21 +27,21 @@ pub(crate) use backend::located_nftables_errors;
 pub use service::{MAX_DESTINATIONS, MAX_RANGE, MAX_SERVICES};
 pub(crate) use service::{entrances, has_room};
 
-/// A lease is one slot of the fence's map and one line of every renewal.
+/// Each lease takes one slot in the fence's map and one entry in every renewal.
 pub const MAX_INSTANCES: usize = 4096;
-/// Entries of the fence's address map.
+/// The capacity of the fence's address map.
 pub const MAX_VIPS: usize = 16384;
-/// The limit on tracked scripts, and on processes. Files have the limit of real servers, since each
-/// real server may have its own.
+/// The limit on tracked scripts, and separately on tracked processes. Tracked files are limited to
+/// `MAX_DESTINATIONS` instead, since each real server may have its own file.
 pub(super) const MAX_TRACKED: usize = 4096;
 /// The limit on unicast peers of one instance.
 pub(super) const MAX_PEERS: usize = 255;
 /// The longest name of an instance, group or tracked object, in bytes.
 pub(super) const MAX_NAME: usize = 255;
-/// `IFNAMSIZ`, less the byte that ends the name.
+/// `IFNAMSIZ` without the terminating NUL.
 const MAX_INTERFACE_NAME: usize = 15;
 
-/// The kind of file that a configuration came from. Hints are written in its words.
+/// The format of the file that a configuration came from. Hints use the same syntax.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Syntax {
     #[default]
@@ -49,7 +49,7 @@ pub(crate) enum Syntax {
     Keepalived,
 }
 
-/// A diagnostic with the path of its value, but no place in a file yet.
+/// An error or warning with the path of the offending value, but without a file position yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) severity: Severity,
@@ -59,8 +59,8 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
-    /// The diagnostic for a configuration without a file. It names a virtual server by its service,
-    /// not by its index.
+    /// Converts to a diagnostic for a configuration that has no file. The message names a virtual
+    /// server by its service, not by its index.
     pub(crate) fn of(mut self, config: &Config) -> Diagnostic {
         if let [list, index, rest @ ..] = self.path.as_slice()
             && list == "virtual_server"
@@ -90,14 +90,14 @@ impl Fault {
     }
 }
 
-/// Every fault of a configuration that came from no file.
+/// Returns all errors and warnings for a configuration that did not come from a file.
 #[must_use]
 pub fn validate(config: &Config) -> Vec<Diagnostic> {
     faults(config).into_iter().map(|fault| fault.of(config)).collect()
 }
 
-/// Warns of directors that the configuration names and the cluster does not have. It may get
-/// them later, so this refuses nothing.
+/// Warns about directors that the configuration names but that are not cluster members. This is not
+/// an error, because they may join later.
 #[must_use]
 pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnostic> {
     let in_instances = config.instances.iter().flat_map(|(name, instance)| {
@@ -163,13 +163,13 @@ struct Check {
     faults: Vec<Fault>,
     errors: usize,
     warnings: usize,
-    /// Compiling is slow, and many checks have the same pattern.
+    /// Regular expressions that compiled. Compiling is slow, and many checks share a pattern.
     valid_patterns: BTreeSet<String>,
     path: Path,
 }
 
 impl Check {
-    /// The wording that fits the file.
+    /// Picks the wording for the format of the file being validated.
     fn worded<T>(&self, toml: T, keepalived: T) -> T {
         match self.syntax {
             Syntax::Toml => toml,
@@ -213,7 +213,8 @@ impl Check {
         self.report(Severity::Warning, message.into(), hint);
     }
 
-    /// Whether all counts are within their limits. An error is placed at the first counted item.
+    /// Whether all counts are within their limits. An error points at the first item of its
+    /// section.
     fn limits(&mut self, config: &Config) -> bool {
         let first = |names: Option<&String>| names.cloned().unwrap_or_default();
         let vips: usize = config.instances.values().map(|one| one.vips().count()).sum();
@@ -251,8 +252,8 @@ impl Check {
         }
     }
 
-    /// Refuses the first name of each section that is too long or has a control character, with
-    /// which it could forge lines in the notify FIFO and in `status`.
+    /// Refuses names that are too long or contain a control character, at most one per section. A
+    /// control character could forge lines in the notify FIFO and in `status`.
     fn names(&mut self, config: &Config) {
         fn bad<V>(all: &BTreeMap<String, V>) -> Option<&String> {
             all.keys().find(|name| name.len() > MAX_NAME || name.contains(char::is_control))

@@ -1,4 +1,4 @@
-//! What scripts, mail and webhooks must fulfil.
+//! Validates notify scripts, FIFOs, mail and webhooks.
 
 use leasehold_model::{Alerts, Config, Notify, Script};
 
@@ -75,7 +75,8 @@ impl Check {
             if let Some(path) = path {
                 self.at(name, |check| {
                     check.absolute(name, path);
-                    // The VRRP and LVS pipes may share a path; `notify_fifo` would get lines twice.
+                    // The VRRP and LVS FIFOs may share a path with each other, but not with
+                    // `notify_fifo`, which would then get each line twice.
                     if name != "notify_fifo" && Some(path) == alerts.notify_fifo.as_ref() {
                         let message = format!("{path} is notify_fifo already");
                         check.error(message, "notify_fifo has all changes: remove this one");

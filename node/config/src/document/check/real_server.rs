@@ -1,4 +1,4 @@
-//! What real servers and sorry servers must fulfil.
+//! Validates real servers and sorry servers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -116,7 +116,7 @@ impl Check {
         self.port(server, entrances, address, kind);
     }
 
-    /// Packets that are not translated keep their port.
+    /// Only NAT rewrites the port, so with DR and TUN the real server needs the service's port.
     fn port(
         &mut self,
         server: &VirtualServer,

@@ -1,4 +1,4 @@
-//! What routes and rules must fulfil for the kernel to take them.
+//! Validates routes and rules, so that the kernel will accept them.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use leasehold_model::{Config, Instance, Network, Route, RouteKind, Rule};
 
 use super::Check;
 
-/// The main table, where a route names none.
+/// The number of the main routing table, which is the default for a route.
 const MAIN: u32 = 254;
 
 impl Check {
@@ -79,7 +79,7 @@ impl Check {
         }
     }
 
-    /// The kernel refuses bits beyond the prefix.
+    /// The kernel refuses a network address that has host bits set.
     fn network(&mut self, network: &Network) {
         let Network { address, prefix } = *network;
         let longest: u8 = if address.is_ipv4() { 32 } else { 128 };
@@ -96,7 +96,7 @@ impl Check {
         }
     }
 
-    /// The kernel has one route to a network in a table with a metric.
+    /// Reports duplicate routes. The kernel keeps one route per destination, table and metric.
     pub(super) fn routes_once(&mut self, config: &Config) {
         let mut seen: BTreeMap<_, &str> = BTreeMap::new();
         for (name, instance) in &config.instances {

@@ -1,5 +1,5 @@
-//! The rules for services: addresses, marks and groups are unique, and each has an instance whose
-//! holder serves it.
+//! Validates services. Addresses, marks and groups must be unique, and each must belong to an
+//! instance whose holder serves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,14 +13,14 @@ use super::Check;
 use super::instance::MAX_VIPS_PER_INSTANCE;
 use crate::diagnostic::some_of;
 
-/// Services of the kernel, with every address of every group.
+/// The limit on kernel services. Each address in a group counts as one service.
 pub const MAX_SERVICES: usize = 65_536;
-/// Real servers of the kernel, each counted once per service.
+/// The limit on real servers in the kernel. A real server counts once per service.
 pub const MAX_DESTINATIONS: usize = 131_072;
-/// Addresses of one range.
+/// The limit on addresses in one range of a group.
 pub const MAX_RANGE: u128 = 1024;
 
-/// The kernel's identity of a service. A mark has no protocol.
+/// What identifies a service in the kernel. A firewall mark has no protocol.
 type Key = (ServiceMatch, Option<Protocol>);
 
 impl Check {
@@ -194,7 +194,7 @@ impl Check {
         }
     }
 
-    /// Warns of virtual servers without any instance, and spells out the instance to add.
+    /// Warns if there are virtual servers but no instance. The hint shows an instance to add.
     fn missing_instance(&mut self, config: &Config) {
         let first = config.virtual_servers.iter().next().filter(|_| config.instances.is_empty());
         let Some(first) = first else { return };
@@ -211,7 +211,7 @@ impl Check {
         });
     }
 
-    /// An instance with these VIPs, in the syntax of the file.
+    /// The text of an example instance with these VIPs, in the syntax of the file.
     fn instance_text(&self, addresses: &BTreeSet<IpAddr>) -> String {
         let is_v4 = addresses.first().is_some_and(IpAddr::is_ipv4);
         let shown = addresses.iter().take(MAX_VIPS_PER_INSTANCE);
@@ -317,7 +317,7 @@ pub(crate) fn has_room(config: &Config) -> bool {
     Check::default().count(config)
 }
 
-/// Whether several instances have the address, as they may if it is link-local.
+/// Whether several instances have this VIP, which is allowed for a link-local address.
 fn is_shared(config: &Config, address: IpAddr) -> bool {
     let has = |one: &&Instance| one.vips().any(|vip| vip.address == address);
     Zoned::new(address, "").zone != 0 && config.instances.values().filter(has).count() > 1
@@ -330,7 +330,7 @@ fn are(first: IpAddr, count: usize) -> String {
     }
 }
 
-/// The key that identifies the virtual server.
+/// The TOML key that identifies the virtual server.
 pub(super) fn field(server: &VirtualServer) -> &'static str {
     match server.service {
         Service::Address(_) => "address",
@@ -339,7 +339,7 @@ pub(super) fn field(server: &VirtualServer) -> &'static str {
     }
 }
 
-/// The addresses and marks of a virtual server. A faulty group yields none, since it may be too
+/// The addresses and marks of a virtual server. An invalid group yields none, since it may be too
 /// large to expand.
 pub(crate) fn entrances(config: &Config, server: &VirtualServer) -> Vec<ServiceMatch> {
     let sound = |group: &VirtualServerGroup| {
@@ -356,7 +356,8 @@ pub(crate) fn entrances(config: &Config, server: &VirtualServer) -> Vec<ServiceM
     }
 }
 
-/// A range that is too long counts as its limit: that fault is told elsewhere.
+/// Counts a group's addresses and marks. An oversized range counts as `MAX_RANGE`, and is reported
+/// elsewhere.
 fn addresses_of(group: &VirtualServerGroup) -> u128 {
     let entries = group.entries.iter().map(|entry| match entry {
         GroupEntry::Fwmark(_) => 1,
@@ -386,7 +387,7 @@ fn size(first: IpAddr, last: IpAddr) -> Size {
     gap.map_or(Size::Backwards, |gap| Size::Of(gap.saturating_add(1)))
 }
 
-/// Why an address can't be that of a virtual or real server.
+/// The reason why a virtual server or real server can't have this address, if there is one.
 pub(super) fn unusable(address: IpAddr) -> Option<(IpAddr, &'static str)> {
     let why = match address {
         IpAddr::V4(v4) if v4.is_broadcast() => "is the broadcast address",

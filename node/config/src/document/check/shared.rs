@@ -1,4 +1,4 @@
-//! What shared instances and their virtual servers must fulfil.
+//! Validates shared instances and their virtual servers.
 
 use leasehold_model::{Config, ForeignMaster, Forward, Instance, Scheduler, VirtualServer};
 
@@ -96,7 +96,8 @@ impl Check {
     }
 }
 
-/// Whether a tracked script, process or interface changes the priority instead of being a fault.
+/// Whether a tracked script, process or interface has a non-zero weight, and so changes the
+/// priority.
 fn is_weighted(config: &Config, instance: &Instance) -> bool {
     let tracking = &instance.tracking;
     let scripts = tracking

@@ -1,4 +1,4 @@
-//! What sync groups, and what is tracked, must fulfil.
+//! Validates sync groups and tracked scripts, processes, files and interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,8 @@ impl Check {
         }
     }
 
-    /// A lease is called by its group's name, or by its lone instance's.
+    /// A lease is named after its sync group or ungrouped instance, so these names must not
+    /// collide.
     fn lease_name(&mut self, config: &Config, name: &str, grouped: &BTreeSet<&str>) {
         if config.instances.contains_key(name) && !grouped.contains(name) {
             let message = format!("an instance that is in no group is called {name} too");
@@ -75,7 +76,8 @@ impl Check {
         }
     }
 
-    /// Checks that a tracked name is defined, or can be an interface's.
+    /// Checks that a tracked script, process or file is defined, or that an interface name is
+    /// valid.
     pub(super) fn tracked_name(&mut self, config: &Config, kind: Tracked, name: &str) {
         fn others<T>(all: &BTreeMap<String, T>, name: &str) -> Option<String> {
             (!all.contains_key(name)).then(|| some_of(all.keys()))

@@ -1,4 +1,4 @@
-//! The rules for the settings of a single virtual server.
+//! Validates the settings of a single virtual server.
 
 use leasehold_model::{
     Config, Damping, Family, Protocol, Scheduler, Script, ServiceMatch, VirtualServer,

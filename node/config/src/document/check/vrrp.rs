@@ -1,4 +1,4 @@
-//! What adverts, their addresses and virtual MAC addresses must fulfil.
+//! Validates the settings for VRRP adverts and virtual MAC addresses.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -8,11 +8,11 @@ use leasehold_model::{Config, Family, Global, Instance, VrrpVersion};
 use super::Check;
 use crate::diagnostic::some_of;
 
-/// VRRPv3's 12 bits of centiseconds (RFC 9568, 5.2.7).
+/// VRRPv3 encodes the interval as 12 bits of centiseconds (RFC 9568, 5.2.7).
 const ADVERT_INT_V3_MS: std::ops::RangeInclusive<u32> = 10..=40_950;
-/// VRRPv2's one byte of seconds (RFC 3768, 5.3.7).
+/// VRRPv2 encodes the interval as one byte of seconds (RFC 3768, 5.3.7).
 const MAX_ADVERT_INT_V2_MS: u32 = 255_000;
-/// VRRPv2's authentication data (RFC 2338, 5.3.10).
+/// The size of VRRPv2's authentication data (RFC 2338, 5.3.10).
 const AUTH_PASS_BYTES: usize = 8;
 
 impl Check {
@@ -177,7 +177,7 @@ impl Check {
         });
     }
 
-    /// Where adverts come from, director by director.
+    /// Validates each director's source address for adverts.
     fn sources(&mut self, instance: &Instance) {
         let mut seen: BTreeMap<IpAddr, &str> = BTreeMap::new();
         let peers = &instance.adverts.unicast_peer;
@@ -201,7 +201,7 @@ impl Check {
         }
     }
 
-    /// Checks a director's own address, which it must have whoever holds the VIPs.
+    /// Validates a director's own address, which must be a unicast address and not a VIP.
     fn own_address(&mut self, instance: &Instance, address: IpAddr, what: &str) {
         if address.is_multicast() || address.is_unspecified() || address.is_loopback() {
             self.error(format!("{address} can't be {what}"), "an address of one director");
@@ -226,7 +226,8 @@ impl Check {
         });
     }
 
-    /// Two virtual routers of one number on one wire would answer each other's adverts.
+    /// Refuses two instances with the same VRID on one link: they would receive each other's
+    /// adverts.
     pub(super) fn routers_once(&mut self, config: &Config) {
         let mut seen: BTreeMap<Router<'_>, &str> = BTreeMap::new();
         for (name, instance) in &config.instances {
@@ -283,8 +284,8 @@ struct Router<'a> {
     to: Vec<IpAddr>,
 }
 
-/// The destinations of adverts. They don't separate routers with a virtual MAC address, which
-/// depends on the VRID alone.
+/// The destination addresses of adverts, which can distinguish two routers with the same VRID.
+/// Empty with `use_vmac`, because the virtual MAC address depends on the VRID alone.
 fn destinations(instance: &Instance, global: &Global) -> Vec<IpAddr> {
     let adverts = &instance.adverts;
     if instance.use_vmac.is_some() {

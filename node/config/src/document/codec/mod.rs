@@ -1,8 +1,9 @@
 //! The mechanism behind [`settings`](super::settings).
 //!
 //! A [`Codec`] reads one value, writes it, and describes it as a [`Shape`]. [`Settings`] bind
-//! codecs to the fields of a struct, and become the codec of a table in turn, up to the whole
-//! document. The JSON Schema, the manual and the command words are derived from the shapes.
+//! codecs to the fields of a struct, and form the codec of a table. Tables nest up to the whole
+//! document. The JSON Schema, the manual and the arguments of the editing commands are derived from
+//! the shapes.
 
 mod shape;
 mod table;
@@ -18,30 +19,30 @@ pub(super) use value::{
     parsed, set, sorted, text,
 };
 
-/// What the closures of a codec must be to live in a static.
+/// The bounds that a codec's closures need in order to be stored in a static.
 pub(crate) trait Shared: Send + Sync + 'static {}
 impl<T: Send + Sync + 'static> Shared for T {}
 
-/// A type of the model that a setting can have.
+/// A type that can be the value of a setting.
 pub(crate) trait Value: Clone + PartialEq + Shared {}
 impl<T: Clone + PartialEq + Shared> Value for T {}
 
 /// Returns `None` after reporting why the value can't be read.
 type Read<V> = Box<dyn Fn(&At<'_>) -> Option<V> + Send + Sync>;
-/// Returns false for a value that is absent, or that this form can't express.
+/// Returns false if the value is absent, or if this codec can't express it.
 type Write<V> = Box<dyn Fn(&V, &mut Out, Layout) -> bool + Send + Sync>;
 
-/// How a `V` is written in TOML.
+/// Reads and writes a `V` as TOML.
 pub(crate) struct Codec<V> {
     pub(super) shape: Shape,
     pub(super) read: Read<V>,
     pub(super) write: Write<V>,
     usage: Usage,
-    /// Replaces the default that the field has in its table.
+    /// If set, overrides the default that the field gets from its table's struct.
     default: Option<V>,
 }
 
-/// Codecs made from codecs.
+/// Combinators that derive one codec from another.
 impl<V: Value> Codec<V> {
     fn new(
         shape: Shape,
@@ -52,7 +53,7 @@ impl<V: Value> Codec<V> {
         Self { shape, read, write, usage: Usage::default(), default: None }
     }
 
-    /// The same TOML for another type.
+    /// Converts to a codec for `W` that has the same TOML form.
     pub(super) fn map<W: Value>(
         self,
         into: impl Fn(V) -> W + Shared,
@@ -66,7 +67,8 @@ impl<V: Value> Codec<V> {
         )
     }
 
-    /// The short form of a `W`, for [`either`]. It is written only if it loses nothing.
+    /// Makes this codec the short form of a `W`, for [`either`]. The short form is written only if
+    /// it loses no information.
     pub(super) fn short_for<W: Value>(self, expand: fn(V) -> W, shorten: fn(&W) -> V) -> Codec<W> {
         self.map(expand, move |long| (expand(shorten(long)) == *long).then(|| shorten(long)))
     }
@@ -80,12 +82,13 @@ impl<V: Value> Codec<V> {
         )
     }
 
-    /// Optional, and `meaning` tells the manual what applies in its absence.
+    /// Makes the setting optional. The manual shows `meaning` as its default.
     pub(super) fn or(self, meaning: &'static str) -> Codec<Option<V>> {
         self.optional().default_means(meaning)
     }
 
-    /// Words the error for a value of the wrong TOML type: "tls is `wanted`, not a TOML float".
+    /// Sets the wording of the error for a wrong TOML type: "tls must be `wanted`, not a TOML
+    /// float".
     pub(super) fn expecting(self, wanted: &'static str) -> Self {
         let Self { shape, read, write, .. } = self;
         let toml_type = shape.toml_type();
@@ -93,19 +96,20 @@ impl<V: Value> Codec<V> {
         Self::new(shape, read, write)
     }
 
-    /// Replaces the writer, so that a frequent value is written without a string of its own.
+    /// Replaces the writer, so that a frequent value can be written without allocating a string.
     pub(super) fn written_by(self, write: impl Fn(&V, &mut Out) -> bool + Shared) -> Self {
         Self { write: Box::new(move |value, out, _| write(value, out)), ..self }
     }
 
-    /// Reads a faulty value as `stand_in`, so that its name stays in a table of names.
+    /// Reads an invalid value as `stand_in`, so that its key stays in a table of named values.
     pub(super) fn recovering(self, stand_in: V) -> Self {
         let Self { shape, read, write, .. } = self;
         Self::new(shape, move |at| read(at).or_else(|| Some(stand_in.clone())), write)
     }
 }
 
-/// How a table uses the value. These calls come last: a derived codec does not inherit them.
+/// Options for the value's key in its table. Call these last: a derived codec does not inherit
+/// them.
 impl<V> Codec<V> {
     /// See [`Presence::Required`].
     pub(super) fn required(mut self) -> Self {

@@ -1,5 +1,5 @@
-//! The description of a value, without its Rust type: the input of the JSON Schema, the manual
-//! and the command words.
+//! Describes a value without its Rust type. The JSON Schema, the manual and the arguments of the
+//! editing commands are derived from this description.
 
 use std::ops::RangeInclusive;
 
@@ -9,10 +9,10 @@ use crate::document::write::Layout;
 pub(crate) enum Shape {
     Boolean,
     Integer(RangeInclusive<i64>),
-    /// A string, and what it holds: "an IP address".
+    /// A string, with a description of its content such as "an IP address".
     Text(&'static str),
     Choice(Vec<&'static str>),
-    /// A lower-case word from a choice that depends on another setting.
+    /// A lower-case word whose allowed values depend on another setting.
     Word,
     List(Box<Shape>),
     /// A table whose keys are names that the user chooses.
@@ -20,7 +20,8 @@ pub(crate) enum Shape {
     Table(Table),
     /// A short and a long form, of different TOML types.
     Either(Box<Shape>, Box<Shape>),
-    /// One of several tables, told apart by their first key. `merged` has the keys of them all.
+    /// One of several tables, selected by the value of the first key. `merged` has the keys of all
+    /// variants.
     Variants {
         merged: Table,
         each: Vec<(&'static str, Table)>,
@@ -29,7 +30,7 @@ pub(crate) enum Shape {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
-    /// Its name in messages: "a real server".
+    /// The table's name in messages, such as "a real server".
     pub(crate) noun: &'static str,
     pub(crate) keys: Vec<Key>,
     pub(crate) short: Short,
@@ -41,7 +42,7 @@ pub(crate) struct Key {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
     pub(crate) shape: Shape,
-    /// As TOML, if the default is a fixed string, number or boolean.
+    /// The default as TOML text, if it is a fixed string, number or boolean.
     pub(crate) default: Option<String>,
     pub(crate) usage: Usage,
 }
@@ -51,8 +52,8 @@ pub(crate) struct Usage {
     pub(crate) presence: Presence,
     pub(crate) layout: Layout,
     pub(crate) default_means: Option<&'static str>,
-    /// keepalived's keywords, which commands accept for the setting. They count in seconds where
-    /// the key ends in `_ms` or `_us`, and `noKEY` negates `KEY`.
+    /// keepalived keywords that the editing commands accept for this setting. An alias takes
+    /// seconds if the key ends in `_ms` or `_us`. The alias `noKEY` negates `KEY`.
     pub(crate) aliases: Vec<String>,
 }
 
@@ -61,28 +62,28 @@ pub(crate) enum Presence {
     /// Written only if it differs from its default.
     #[default]
     Optional,
-    /// Optional in a document, but written whatever its value.
+    /// Optional in a document, but always written, even if it has the default value.
     AlwaysWritten,
-    /// If it is missing or faulty, the table's default stands in, and the rest is still checked.
+    /// If the setting is missing or invalid, its default is used and the rest is still validated.
     Required,
-    /// Required, and without it the whole table is dropped: no stand-in would make sense.
+    /// Required, and has no usable default: without this setting the whole table is dropped.
     Essential,
 }
 
-/// How a command gives a whole table in one word.
+/// The short form with which an editing command sets a whole table in one argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Short {
     Never,
-    /// The value of this key, as in the document: `notify=/bin/tell`.
+    /// The value of this key represents the table, as in the document: `notify=/bin/alert`.
     Value(&'static str),
-    /// The same, and the table is kept when its last key is unset.
+    /// Like `Value`, but the table is kept when its last key is unset.
     ValueOrEmpty(&'static str),
-    /// `true` for a table of defaults.
+    /// `true` means a table with all defaults.
     Boolean,
     /// `NAT`, `DR`, or `TUN` for an IPIP tunnel.
     Forward,
-    /// The value of this key, which also identifies the table in a list: `check=tcp`. The document
-    /// has no such form.
+    /// The value of this key, which also identifies the table in a list: `check=tcp`. Only commands
+    /// have this form; the document does not.
     Identity(&'static str),
     /// `10.0.0.1/24@eth0`, or keepalived's `10.0.0.1/24 dev eth0`.
     Vip,
@@ -91,7 +92,7 @@ pub(crate) enum Short {
 }
 
 impl Shape {
-    /// The table that this is, or is a collection or the short form of.
+    /// The table in this shape, looking through lists, named values and long forms.
     pub(crate) fn table(&self) -> Option<&Table> {
         match self {
             Self::Table(table) | Self::Variants { merged: table, .. } => Some(table),
@@ -106,7 +107,7 @@ impl Shape {
         names.try_fold(self, |shape, name| Some(&shape.table()?.key(name)?.shape))
     }
 
-    /// As the TOML parser names it; of two forms, the long one's.
+    /// The TOML parser's name for this type. For `Either`, the type of the long form.
     pub(super) fn toml_type(&self) -> &'static str {
         match self {
             Self::Boolean => "boolean",
@@ -128,7 +129,7 @@ impl Table {
         self.keys.iter().map(|key| key.name).collect()
     }
 
-    /// Adds the keys that only `other` has, each before the key that follows it there.
+    /// Adds the keys that only `other` has, keeping the order that they have in `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         let mut next = self.keys.len();
         for key in other.keys.iter().rev() {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::{At, Codec, Key, Presence, Shape, Shared, Short, Table, Value, choice};
 use crate::document::write::{Entries, Layout, Out};
 
-/// Defines [`Settings`]: first the struct with its defaults, then one row for each field, in the
-/// order in which they are written.
+/// Defines [`Settings`]. The first argument is the struct with its defaults. One row per field
+/// follows, in the order in which the keys are written.
 ///
 /// A row is `field: definition`, or `field as "key": definition` if the names differ. Its doc
 /// comment is the help in the manual and the schema. See [`Definition`] for the right-hand side.
@@ -29,7 +29,7 @@ pub(crate) use settings;
 type ReadStep<T> = Box<dyn Fn(&mut T, &At<'_>) -> bool + Send + Sync>;
 type WriteStep<T> = Box<dyn Fn(&T, &mut Entries<'_, 'static>) + Send + Sync>;
 
-/// The keys that make up a `T`: a table of their own, or a part of another table.
+/// The keys that make up a `T`. They form either a table of their own or a part of another table.
 pub(crate) struct Settings<T> {
     pub(crate) defaults: T,
     keys: Vec<Key>,
@@ -43,7 +43,7 @@ impl<T: Value> Settings<T> {
         Self { defaults, keys: vec![], guard: |_, _| true, readers: vec![], writers: vec![] }
     }
 
-    /// One row of [`settings!`].
+    /// Adds one row of [`settings!`].
     pub(crate) fn with<V>(
         mut self,
         key: &'static str,
@@ -61,7 +61,8 @@ impl<T: Value> Settings<T> {
         Self { guard, ..self }
     }
 
-    /// Runs after reading: makes the value canonical, or warns of keys that have no effect.
+    /// Adds a step that runs after reading, to make the value canonical or to warn about unused
+    /// keys.
     pub(crate) fn finish(mut self, finish: impl Fn(&mut T, &At<'_>) + Shared) -> Self {
         self.readers.push(Box::new(move |value, at| {
             finish(value, at);
@@ -70,7 +71,8 @@ impl<T: Value> Settings<T> {
         self
     }
 
-    /// The same keys for another type. Nothing is written if `back` returns `None`.
+    /// Converts to settings for `U` that have the same keys. Nothing is written if `back` returns
+    /// `None`.
     pub(crate) fn map<U: Value>(self, into: fn(T) -> U, back: fn(&U) -> Option<T>) -> Settings<U> {
         let mut mapped = Settings::new(into(self.defaults.clone()));
         mapped.include(
@@ -85,12 +87,12 @@ impl<T: Value> Settings<T> {
         mapped
     }
 
-    /// A table of these keys and no others. `noun` is its name in messages.
+    /// Makes a codec for a table with only these keys. `noun` names the table in messages.
     pub(crate) fn table(self, noun: &'static str) -> Codec<T> {
         self.short_table(noun, Short::Never)
     }
 
-    /// A table that commands can give in one word.
+    /// Like `table`, with a short form that editing commands accept as one argument.
     pub(crate) fn short_table(self, noun: &'static str, short: Short) -> Codec<T> {
         let shape = Shape::Table(Table { noun, keys: self.keys.clone(), short });
         let names = self.names();
@@ -115,7 +117,7 @@ impl<T: Value> Settings<T> {
         self.writers.iter().for_each(|write| write(value, entries));
     }
 
-    /// Goes on after a fault, so that one run reports them all.
+    /// Continues after an error, so that one run reports all errors.
     fn read(&self, at: &At<'_>) -> Option<T> {
         if !(self.guard)(at, &self.keys) {
             return None;
@@ -140,7 +142,7 @@ impl<T: Value> Settings<T> {
         self.writers.push(Box::new(move |table, entries| write(table, &writer, entries)));
     }
 
-    /// Adds one key. `dependent` replaces `codec` for reading and writing.
+    /// Adds one key. If given, `dependent` replaces `codec` for reading and writing.
     fn add<V: Value>(
         &mut self,
         field: Field<T, V>,
@@ -161,7 +163,7 @@ impl<T: Value> Settings<T> {
             usage: usage.clone(),
         });
 
-        // Most keys are left out, and then need no codec.
+        // Most keys are absent, and an absent optional key needs no codec.
         let can_skip = presence == Presence::Optional && codec.default.is_none();
         let (reader, writer) = twice(codec);
         let make = dependent.map(|Dependent(make)| make);
@@ -193,7 +195,7 @@ impl<T: Value> Settings<T> {
     }
 }
 
-/// The left-hand side of a row: a field of type `V` in a `T`.
+/// The left-hand side of a `settings!` row: a field of type `V` in a `T`.
 pub(crate) struct Field<T, V> {
     key: &'static str,
     help: &'static str,
@@ -201,7 +203,7 @@ pub(crate) struct Field<T, V> {
     get_mut: fn(&mut T) -> &mut V,
 }
 
-/// The right-hand side of a row.
+/// The right-hand side of a `settings!` row.
 pub(crate) trait Definition<T, V> {
     fn add_to(self, settings: &mut Settings<T>, field: Field<T, V>);
 }
@@ -213,8 +215,8 @@ impl<T: Value, V: Value> Definition<T, V> for Codec<V> {
     }
 }
 
-/// One key whose codec depends on earlier rows, as the names of flags depend on the scheduler.
-/// Within one table, either all of its codecs have [`Codec::with_default`] or none.
+/// A key whose codec depends on earlier rows. For example, flag names depend on the scheduler.
+/// Within one table, the function must use [`Codec::with_default`] either always or never.
 pub(crate) struct Dependent<T, V>(pub(crate) fn(&T) -> Codec<V>);
 
 impl<T: Value, V: Value> Definition<T, V> for Dependent<T, V> {
@@ -223,7 +225,7 @@ impl<T: Value, V: Value> Definition<T, V> for Dependent<T, V> {
     }
 }
 
-/// A struct whose keys stand directly in the outer table.
+/// A nested struct whose keys are flattened into the outer table.
 impl<T: Value, V: Value> Definition<T, V> for Settings<V> {
     fn add_to(self, settings: &mut Settings<T>, Field { get, get_mut, .. }: Field<T, V>) {
         let store = move |table: &mut T, value| {
@@ -247,7 +249,7 @@ impl<T, V, D: Definition<T, V>> Definition<T, V> for Option<D> {
 }
 
 pub(crate) struct Variant<T> {
-    /// The value of the tag.
+    /// The value of the tag key that selects this variant.
     pub(crate) word: &'static str,
     pub(crate) noun: &'static str,
     pub(crate) help: &'static str,
@@ -290,7 +292,7 @@ pub(crate) fn variants<T: Value>(
     Codec::new(Shape::Variants { merged, each }, read, write)
 }
 
-/// One handle for the closure that reads, and one for the closure that writes.
+/// Returns two handles to `value`: one for the reading closure and one for the writing closure.
 fn twice<T>(value: T) -> (Arc<T>, Arc<T>) {
     let shared = Arc::new(value);
     (Arc::clone(&shared), shared)

@@ -40,7 +40,7 @@ pub(crate) fn text() -> Codec<String> {
     from_str("text")
 }
 
-/// A string with a syntax. `parse` reports its own faults.
+/// A string with its own syntax. `parse` reports the errors.
 pub(crate) fn custom_text<V: Value>(
     shape: Shape,
     parse: impl Fn(&str, &At<'_>) -> Option<V> + Shared,
@@ -51,7 +51,7 @@ pub(crate) fn custom_text<V: Value>(
     Codec::new(shape, read, move |value, out, _| show(value).is_some_and(|text| out.string(&text)))
 }
 
-/// A string whose error is `"x" is not WHAT`.
+/// A string that is parsed by `parse`. The error message is `"x" is not WHAT`.
 pub(crate) fn parsed<V: Value>(
     what: &'static str,
     parse: fn(&str) -> Option<V>,
@@ -68,7 +68,7 @@ pub(crate) fn from_str<V: Value + FromStr + Display>(what: &'static str) -> Code
     parsed(what, |text| text.parse().ok(), V::to_string)
 }
 
-/// A string whose error is `"x" is no NOUN`, with a hint at the format.
+/// A string that is parsed by `parse`. The error is `"x" is not a valid NOUN`, followed by `hint`.
 pub(crate) fn formatted<V: Value>(
     noun: &'static str,
     hint: &'static str,
@@ -100,8 +100,8 @@ pub(crate) fn choice<V: Value>(choices: impl IntoIterator<Item = (&'static str, 
     })
 }
 
-/// Two forms of one value. `short` is written if it can express the value, and it reports a TOML
-/// type that fits neither.
+/// A value with a short and a long form. `short` is written if it can express the value. `short`
+/// also reports a TOML type that fits neither form.
 pub(crate) fn either<V: Value>(short: Codec<V>, long: Codec<V>) -> Codec<V> {
     let long_type = long.shape.toml_type();
     Codec::new(
@@ -119,20 +119,20 @@ pub(crate) fn list<V: Value>(item: Codec<V>) -> Codec<Vec<V>> {
 
 fn read_list<V>(at: &At<'_>, read: &super::Read<V>) -> Option<Vec<V>> {
     let values = at.array()?;
-    // Most lists are short, and a growing vector starts with room for four large items.
+    // Most lists are short, and a growing vector would reserve space for four large items.
     let mut items = Vec::with_capacity(values.len().min(4));
     for (index, value) in values.iter().enumerate().take_while(|_| at.goes_on()) {
         match read(&at.child(&index.to_string(), value)) {
             Some(item) => items.push(item),
-            // Later items move up, so their faults would be reported at the wrong places.
+            // Later items shift down by one, so their errors would be reported at wrong positions.
             None => at.mark_unread(),
         }
     }
     Some(items)
 }
 
-/// A top-level list that is sorted by key. Faults name an item by its position in the sorted list, so
-/// the places move along.
+/// A top-level list that is sorted by key. Errors refer to an item by its index in the sorted list,
+/// so the recorded file positions are reordered too.
 pub(crate) fn sorted<V: Value + Keyed>(item: Codec<V>) -> Codec<Sorted<V>> {
     let read = move |at: &At<'_>| {
         let items = read_list(at, &item.read)?;
@@ -145,7 +145,7 @@ pub(crate) fn sorted<V: Value + Keyed>(item: Codec<V>) -> Codec<Sorted<V>> {
     Codec::new(shape, read, move |items, out, layout| out.list(layout, items, &item.write))
 }
 
-/// A list of strings, sorted and without duplicates. Paths name an item by its text.
+/// A list of strings, sorted and without duplicates. A path refers to an item by its text.
 pub(crate) fn set<V: Value + Ord>(item: Codec<V>) -> Codec<Vec<V>> {
     sequence(item, |at, read| {
         let mut items = Vec::new();

@@ -1,4 +1,4 @@
-//! Checks of every kind, and what single settings of them are told.
+//! Generators for every kind of health check, and tests of individual check settings.
 
 use std::net::IpAddr;
 
@@ -118,7 +118,7 @@ pub(super) fn any_check() -> impl Strategy<Value = Check> {
     )
 }
 
-/// The one check of a real server of 10.0.0.9:80, written so, and what was said of it.
+/// Parses `check` as the only check of real server 10.0.0.9:80. Returns it with the diagnostics.
 fn read(check: &str) -> (Option<Check>, Vec<String>) {
     let text = format!(
         "file.drain = {{ file = \"/run/drain\" }}\n\
@@ -137,7 +137,7 @@ fn read(check: &str) -> (Option<Check>, Vec<String>) {
     (check, told.filter(|line| !line.starts_with("nothing tracks")).collect())
 }
 
-/// keepalived's: check_api.c, check_http.c, check_dns.c, check_misc.c.
+/// The defaults come from keepalived's check_api.c, check_http.c, check_dns.c and check_misc.c.
 #[test]
 fn what_is_left_out_is_as_in_keepalived() {
     let cases = [

@@ -1,4 +1,4 @@
-//! Virtual servers of every form, and what single settings of them are told.
+//! Generators for virtual servers, and tests of individual virtual server settings.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -132,7 +132,7 @@ pub(super) fn any_servers() -> impl Strategy<Value = Vec<VirtualServer>> {
 }
 
 pub(super) fn any_groups() -> impl Strategy<Value = BTreeMap<String, VirtualServerGroup>> {
-    // Both ends are of one family, as an IPv4 address and an IPv6 one can't be written together.
+    // Both ends of a range have the same address family, since a mixed range can't be written.
     let range =
         (any::<IpAddr>(), any::<[u8; 16]>(), any::<u16>()).prop_map(|(first, end, port)| {
             let last = match first {
@@ -215,7 +215,7 @@ fn what_means_the_same_reads_the_same() {
     assert_ne!(url("[\"200\"]"), url("[]"));
 }
 
-/// What one kernel can't serve is told also when the file leaves the choice to each director.
+/// `check_backend` reports unsupported settings even if the document has `dataplane = "auto"`.
 #[test]
 fn a_dataplane_is_checked_when_asked_for() {
     let mut config = small();

@@ -1,4 +1,4 @@
-//! VRRP, tracking and notification of every form, and what single settings of them are told.
+//! Generators for VRRP, tracking and notification settings, and tests of individual settings.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -51,7 +51,7 @@ fn any_vmac() -> impl Strategy<Value = Vmac> {
     (of(".{0,5}"), any::<bool>()).prop_map(|(name, xmit_base)| Vmac { name, xmit_base })
 }
 
-/// Canonical where `otherwise` is the weight that is left out.
+/// If `otherwise` is given, the weight is made canonical with that default.
 fn any_weight(most: i16, otherwise: Option<i16>) -> impl Strategy<Value = Weight> {
     (of(-most..=most), any::<bool>()).prop_map(move |(weight, reverse)| {
         let mut one = Weight { weight, reverse };
@@ -149,7 +149,7 @@ fn any_rule() -> impl Strategy<Value = Rule> {
     })
 }
 
-/// An instance of which only what this file is about matters.
+/// An instance with random routing, advert, tracking and notify settings, and defaults otherwise.
 pub(super) fn any_rest() -> impl Strategy<Value = Instance> {
     let routing = (vec(any_route(), 0..3), vec(any_rule(), 0..3));
     let excluded = vec(super::any_vip(), 0..3);
@@ -227,7 +227,7 @@ fn any_sync_group() -> impl Strategy<Value = SyncGroup> {
     )
 }
 
-/// A configuration with what instances track and with their groups.
+/// A configuration with only sync groups and tracked scripts, processes and files.
 pub(super) fn any_tracked() -> impl Strategy<Value = Config> {
     let names = ".{0,6}";
     (
@@ -282,7 +282,7 @@ fn any_alerts() -> impl Strategy<Value = Alerts> {
     )
 }
 
-/// `[global]` of which only what this file is about matters.
+/// A `[global]` with random VRRP and alert settings, and defaults otherwise.
 pub(super) fn any_global() -> impl Strategy<Value = Global> {
     let groups = (of(any::<Ipv4Addr>()), of(any::<Ipv6Addr>()));
     let pacing = (of(1..=1_000_000u32), of(1..=1_000_000u32));

@@ -1,8 +1,8 @@
-//! Commands that are refused, each with its whole message.
+//! Commands that are refused, each with its complete error message.
 
 use super::*;
 
-/// Whatever the configuration.
+/// Commands that are invalid with any configuration.
 const NO_COMMAND: &[(&str, &str)] = &[
     ("vs add", "name the virtual server: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME"),
     ("vs set 192.168.1.100:80", "nothing is said that it should set: KEY=VALUE"),
@@ -57,7 +57,7 @@ const NO_COMMAND: &[(&str, &str)] = &[
     ("global set ds1", "ds1 is no KEY=VALUE"),
 ];
 
-/// Of [`BASE`].
+/// Commands that are refused when they are applied to [`BASE`].
 const NO_CONFIGURATION: &[(&str, &str)] = &[
     (
         "vs set 192.168.1.100:80 lb_kind.port=7000",
@@ -165,7 +165,7 @@ const NO_CONFIGURATION: &[(&str, &str)] = &[
     ),
 ];
 
-/// Those that are refused otherwise than they should be.
+/// The cases whose error message differs from the expected one.
 fn otherwise(all: &[(&str, &str)], prefix: &str) -> Vec<(String, String)> {
     let base = config(BASE);
     let said = all.iter().map(|(line, message)| {

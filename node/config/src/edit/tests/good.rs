@@ -1,10 +1,10 @@
-//! Words, and the document that comes of them.
+//! Valid commands, and the documents that they produce.
 
 use leasehold_model::Config;
 
 use super::*;
 
-/// The lines that are new in the document, and those that are gone.
+/// The lines that were added to the document, and the lines that were removed.
 fn difference(before: &Config, after: &Config) -> (Vec<String>, Vec<String>) {
     let lines = |config: &Config| -> Vec<String> {
         let text = document::to_toml(config);
@@ -17,7 +17,7 @@ fn difference(before: &Config, after: &Config) -> (Vec<String>, Vec<String>) {
     (only(&after, &before), only(&before, &after))
 }
 
-/// What a line adds to the document of [`BASE`].
+/// Asserts that the command `line` adds the `expected` lines to [`BASE`].
 fn adds(line: &str, expected: &[&str]) {
     let base = config(BASE);
     let now = edited(&base, line).config;
@@ -243,14 +243,14 @@ fn a_route_or_a_rule_goes_however_it_is_written() {
     }
     let rule = "instance set VI_1 'virtual_rules-=priority 7 from 192.168.1.100/32 table 100'";
     assert_eq!(left(rule), (2, 0));
-    // What differs in anything is another.
+    // A route that differs in any setting does not match.
     let other = "instance set VI_1 'virtual_routes-=default via 192.168.1.254 table 101'";
     assert_eq!(
         refused(&base, other),
         "virtual_routes-=default via 192.168.1.254 table 101: default via 192.168.1.254 table 101 \
          is not in virtual_routes"
     );
-    // Nor is one with a word that says nothing.
+    // A route with an unknown key does not match either.
     let typo =
         "instance set VI_1 'virtual_routes-={ to = \"10.8.0.0/16\", dev = \"eth0\", vai = 1 }'";
     assert!(refused(&base, typo).contains("is not in virtual_routes"));
@@ -280,7 +280,7 @@ fn what_is_taken_away() {
     assert!(now.instances.is_empty());
 }
 
-/// What stays when the last setting of a table goes, where being there says something.
+/// A table whose presence has a meaning is kept when its last setting is unset.
 #[test]
 fn what_is_left_of_a_table() {
     let base = config(BASE);
@@ -349,7 +349,7 @@ fn nothing_else_changes() {
     }
 }
 
-/// What importing each site's files gives, by commands alone.
+/// Commands alone can build the same configuration as importing a site's keepalived.conf files.
 #[test]
 fn sites_from_nothing() {
     let tunnels = [
@@ -381,7 +381,7 @@ fn sites_from_nothing() {
     }
 }
 
-/// Only what is new is warned of, and of its word.
+/// An edit reports only new warnings, each with the argument that caused it.
 #[test]
 fn warnings() {
     let base = config(BASE);

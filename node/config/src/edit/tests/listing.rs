@@ -1,9 +1,9 @@
-//! The words that `list` prints rebuild the configuration.
+//! Tests that the arguments printed by `list` rebuild the configuration.
 
 use super::super::{Listed, list};
 use super::*;
 
-/// Every document that another test expects of a file.
+/// The configurations of all `expected.toml` files in the test data.
 fn documents() -> Vec<Config> {
     let data = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
     let folders = ["toml", "keepalived"].map(|name| data.join(name).read_dir().unwrap());
@@ -18,7 +18,7 @@ fn line(command: &str, one: &Listed, name: &str) -> String {
     format!("{command} {name} {}", words.join(" "))
 }
 
-/// Takes a virtual server away and makes it again; how many commands that took.
+/// Removes a virtual server and recreates it from its listing. Returns the number of commands used.
 fn server_again(whole: &Config, nth: usize, one: &Listed) -> usize {
     let mut now = whole.clone();
     now.virtual_servers.remove(&now.virtual_servers[nth].key());
@@ -38,7 +38,8 @@ fn server_again(whole: &Config, nth: usize, one: &Listed) -> usize {
     1 + one.below.len()
 }
 
-/// Whatever a document says can be said in words; and what is listed can be pasted.
+/// Every document can be expressed as command arguments, and the listing can be pasted into a
+/// shell.
 #[test]
 fn what_is_listed_makes_it_again() {
     let mut count = 0;

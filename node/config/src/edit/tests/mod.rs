@@ -1,4 +1,4 @@
-//! What words make of a configuration.
+//! Tests of the editing commands.
 
 mod bad;
 mod good;
@@ -9,7 +9,7 @@ use leasehold_model::Config;
 use super::*;
 use crate::document;
 
-/// What most tests begin with.
+/// The configuration that most tests start from.
 const BASE: &str = r#"
 [instance.VI_1]
 virtual_router_id = 51
@@ -32,7 +32,7 @@ fn config(text: &str) -> Config {
     config.unwrap_or_else(|| panic!("{faults:?}"))
 }
 
-/// A command line as a shell and clap take it apart.
+/// Splits a command line as a shell and clap would.
 fn read(line: &str) -> (Noun, Verb, Vec<Word>) {
     let mut words = crate::words::split(line).unwrap().into_iter();
     let noun = match words.next().unwrap().as_str() {
@@ -70,14 +70,15 @@ fn read(line: &str) -> (Noun, Verb, Vec<Word>) {
     (noun, verb, all)
 }
 
-/// What becomes of `before`, and what was said.
+/// Applies the command `line` to `before`. Panics if the command is refused.
 fn edited(before: &Config, line: &str) -> Edited {
     let (noun, verb, words) = read(line);
     let edit = Edit::of(noun, verb, &words).unwrap_or_else(|why| panic!("{line}: {why}"));
     edit.of_config(before).unwrap_or_else(|why| panic!("{line}: {why}"))
 }
 
-/// Why it is refused, and whether whatever the configuration.
+/// The error message for `line`. It starts with "usage: " if `line` is invalid with any
+/// configuration.
 fn refused(before: &Config, line: &str) -> String {
     let (noun, verb, words) = read(line);
     match Edit::of(noun, verb, &words) {

@@ -20,7 +20,7 @@ pub enum Status {
     Served,
     /// Not implemented yet: ignored with a warning.
     NotYet,
-    /// Configures something that Leasehold does not have: ignored with a warning.
+    /// Does not apply to Leasehold: ignored with a warning.
     NoMeaning,
 }
 
@@ -68,7 +68,7 @@ pub struct Keyword {
 }
 
 impl Keyword {
-    /// The message for a use of this keyword that is ignored.
+    /// The warning that this keyword is ignored.
     pub(super) fn warning(&self) -> String {
         let what = match self.status {
             Status::Served | Status::NotYet => "is not served yet",
@@ -78,7 +78,7 @@ impl Keyword {
     }
 }
 
-/// Names that share a status and a note, separated by spaces.
+/// Space-separated keywords, with the status and the note that they share.
 type Row = (&'static str, Status, &'static str);
 type Table = &'static [(Block, &'static [Row])];
 
@@ -99,13 +99,13 @@ pub(super) fn find(block: Block, name: &str) -> Option<Keyword> {
     KNOWN.get(&(block, name)).copied()
 }
 
-/// Whether a keyword of this name is served in any block.
+/// Whether a keyword of this name is supported in any block.
 pub(super) fn is_served(name: &str) -> bool {
     SERVED.contains(name)
 }
 
-/// The TOML key of the setting that `keyword` sets; most have the same name. The import uses it to
-/// locate validation errors, the export to name what it leaves out.
+/// The TOML key of the setting that `keyword` sets; most have the same name. The import uses the
+/// key to locate validation errors, and the export to name omitted settings.
 pub(super) fn toml_key(keyword: &str) -> &str {
     match keyword {
         "vrrp_garp_interval" => "garp_interval_us",
@@ -136,7 +136,7 @@ pub(super) fn toml_key(keyword: &str) -> &str {
     }
 }
 
-/// What a message about a keepalived.conf calls the setting with this TOML key.
+/// The name to use for the TOML setting `key` in a message about a keepalived.conf.
 pub(super) fn of_toml_key(key: &str) -> &str {
     match key {
         "garp" => "a garp setting",
@@ -152,7 +152,7 @@ pub(super) fn of_toml_key(key: &str) -> &str {
     }
 }
 
-/// Whether keepalived keeps the first of several lines with this keyword. Of most it keeps the last.
+/// Whether keepalived uses the first line if this keyword is repeated. Usually it uses the last.
 pub(super) fn first_counts(block: Block, name: &str) -> bool {
     match name {
         "notify_priority_changes" => false,
@@ -176,7 +176,7 @@ static SERVED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     served.map(|keyword| keyword.name).collect()
 });
 
-/// A hint for an unknown keyword: a similar one in `block`, or the block where it is valid.
+/// A hint for an unknown keyword: a similar keyword in `block`, or the block where `name` is valid.
 pub(super) fn suggest(block: Block, name: &str) -> Option<String> {
     // Many keywords of an instance have a global default with the prefix `vrrp_`.
     let twin = name.strip_prefix("vrrp_").map_or_else(|| format!("vrrp_{name}"), str::to_owned);

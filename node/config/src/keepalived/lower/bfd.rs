@@ -1,7 +1,9 @@
-//! Rewrites BFD as scripts that ask the routing daemon, before the rest of the file is read.
+//! Rewrites BFD settings as scripts that query the routing daemon, before the rest of the file is
+//! read.
 //!
 //! `bfd_instance` becomes a `vrrp_script`, `track_bfd` a `track_script` and `BFD_CHECK` a
-//! `MISC_CHECK`, which weigh and fail in the same way. The new lines keep the places of the old.
+//! `MISC_CHECK`. Weights and failures have the same effect as before. The new lines keep the source
+//! positions of the old lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,7 +14,7 @@ use crate::keepalived::keywords::Block;
 use crate::keepalived::report::Pos;
 use crate::keepalived::syntax::{Statement, Word};
 
-/// The `bfd_instance`s of a file by name; `None` for one that is left out, with a warning.
+/// The `bfd_instance`s of a file by name. `None` means that it was ignored with a warning.
 type Sessions = BTreeMap<String, Option<Session>>;
 
 struct Session {
@@ -21,11 +23,12 @@ struct Session {
     weight: Option<Statement>,
     for_vrrp: bool,
     for_checkers: bool,
-    /// The values of `reverse` that its trackers have. Each needs a script: see [`command`].
+    /// The values of `reverse` with which the session is tracked. Each value needs its own script:
+    /// see [`command`].
     tracked: BTreeSet<bool>,
 }
 
-/// The addresses that a file gives to its own director and to the other ones.
+/// The addresses of directors that a file mentions: its source addresses and unicast peers.
 pub(in crate::keepalived) fn directors(file: &[Statement]) -> impl Iterator<Item = IpAddr> {
     let blocks = file.iter().filter(|one| matches!(one.name(), "vrrp_instance" | "bfd_instance"));
     let words = blocks.flat_map(lines).flat_map(|one| match one.name() {
@@ -52,7 +55,8 @@ impl Lower<'_> {
             if sessions.contains_key(&name.text) {
                 self.warn_repeated(&one, &format!("bfd_instance {}", name.text), "first");
             } else {
-                // No lease tells that a real server is gone, even if it is a director.
+                // The lease makes a session to a director redundant, unless a `BFD_CHECK` uses it
+                // to check a real server.
                 let is_needless = |at| directors.contains(&at) && !checked.contains(&name.text);
                 sessions.insert(name.text.clone(), self.session(&one, name, is_needless));
             }
@@ -144,7 +148,7 @@ impl Lower<'_> {
         }
     }
 
-    /// False if the check is left out.
+    /// Rewrites a `BFD_CHECK` as a `MISC_CHECK`. Returns false if the check has to be dropped.
     fn rewrite_check(&mut self, one: &mut Statement, sessions: &Sessions) -> bool {
         let at = one.keyword.at;
         let Some(block) = self.block(one) else { return false };
@@ -166,7 +170,8 @@ impl Lower<'_> {
         true
     }
 
-    /// The session `name`, if it `serves` this use. Warns unless its definition had a warning.
+    /// Looks up the session `name`, if `serves` accepts it for this use. Otherwise warns, unless
+    /// the session's definition was already warned about.
     fn session_for<'s>(
         &mut self,
         name: &Word,
@@ -188,8 +193,8 @@ impl Lower<'_> {
     }
 }
 
-/// Until a routing daemon has the session, it has the state that is no fault. Otherwise an import
-/// would take the VIP from every director.
+/// The command that queries a session. A session that the routing daemon does not have yet counts
+/// as healthy. Otherwise an import would take the VIP from every director.
 fn command(session: &Session, reverse: bool) -> String {
     let missing = if reverse { "down" } else { "up" };
     format!("leasehold bfd {} --missing {missing}", session.neighbour)

@@ -13,7 +13,8 @@ use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::report::{At, Pos};
 use crate::keepalived::syntax::Statement;
 
-/// The keywords of health checks. `BFD_CHECK` has become a `MISC_CHECK` by now.
+/// The keywords of health checks. `BFD_CHECK` is absent because it is rewritten to `MISC_CHECK`
+/// first.
 pub(super) const CHECKERS: [(&str, Kind); 9] = [
     ("TCP_CHECK", Kind::Tcp),
     ("HTTP_GET", Kind::Http),
@@ -56,7 +57,8 @@ impl Timers {
 /// A health check in one director's file.
 pub(super) struct LoweredCheck {
     pub(super) check: Check,
-    /// Whether the real server is down until this check passes; `None` inherits the real server's.
+    /// Whether the real server is down until this check passes. `None` inherits the real server's
+    /// setting.
     pub(super) alpha: Option<bool>,
     pub(super) at: Pos,
     /// Where each setting was written, by its TOML path below the check.
@@ -83,7 +85,7 @@ impl Connection {
 
 /// What a check inherits from its real server and virtual server.
 pub(super) struct Inherited<'a> {
-    /// The real server's timers, completed from the virtual server's.
+    /// The real server's timers, with unset values taken from the virtual server.
     pub(super) times: &'a Timers,
     pub(super) draft: &'a ServerDraft,
     /// The real server's address, which is the check's default destination.

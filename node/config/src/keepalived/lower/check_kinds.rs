@@ -43,8 +43,8 @@ impl Lower<'_> {
                 _ => {}
             }
         }
-        // Beside `host` blocks, keepalived checks the outer block's address only if that block has
-        // a connection option of its own.
+        // If there are `host` blocks, keepalived checks the outer block's address only if the outer
+        // block has a connection option of its own.
         if lines.connection.is_given() && !hosts.is_empty() {
             let connect = lines.connection.connect(target);
             hosts.insert(0, SmtpHost { connect, source: lines.connection.source.clone() });

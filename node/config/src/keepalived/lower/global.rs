@@ -100,8 +100,8 @@ impl Lower<'_> {
         places.add("garp", one.keyword.at);
     }
 
-    /// Reads the pause between gratuitous ARP or NA messages. 0, which keepalived's sample file
-    /// has, means no pause.
+    /// Reads the pause between gratuitous ARP or NA messages. 0 means no pause, as in keepalived's
+    /// sample file.
     fn pacing(&mut self, one: &Statement) -> Option<u32> {
         let read = |text: &str| microseconds(text).filter(|pacing| *pacing <= MAX_PACING_US);
         let pacing = self.value(one, "0 to 1 seconds", read)?;

@@ -25,7 +25,7 @@ pub(crate) struct Router {
     pub(crate) priority: Option<At<u8>>,
     pub(crate) advert_int_ms: Option<At<u32>>,
     pub(crate) version: Option<At<VrrpVersion>>,
-    /// Adverts are VRRPv3, because of `version` or for another reason.
+    /// Whether adverts use VRRPv3, because of `version`, IPv6 or a fractional `advert_int`.
     pub(crate) is_v3: bool,
     pub(crate) authentication: Option<At<Auth>>,
     pub(crate) nopreempt: Option<Pos>,
@@ -44,7 +44,8 @@ pub(crate) struct Router {
 /// scripts. All but the notify settings are shared by all directors.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The fields that [`Router`] holds itself are placeholders here until the files are merged.
+    /// Fields that [`Router`] stores separately have placeholder values here until the files are
+    /// merged.
     pub(crate) value: Instance,
     pub(crate) places: Positions,
     pub(crate) xmit_base: Option<Pos>,
@@ -256,8 +257,8 @@ impl Lower<'_> {
         }
     }
 
-    /// Applies the settings that depend on other lines: the global `v3_checksum_as_v2`, and
-    /// `vmac_xmit_base`, which needs `use_vmac` and which unicast implies.
+    /// Applies settings that depend on other lines. `v3_checksum_as_v2` defaults to the global
+    /// value. `vmac_xmit_base` needs `use_vmac`, and is implied by unicast.
     fn complete(&mut self, router: &mut Router, file: &NodeFile) {
         let fraction =
             router.advert_int_ms.as_ref().is_some_and(|every| !every.value.is_multiple_of(1000));
@@ -341,7 +342,8 @@ impl Lower<'_> {
         }
     }
 
-    /// Parses a route or rule. `read` locates problems by word index, which becomes a position.
+    /// Parses a route or rule. `read` reports problems by word index, which is mapped to a file
+    /// position.
     fn routing_line<T>(
         &mut self,
         line: &Statement,

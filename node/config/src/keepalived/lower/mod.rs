@@ -1,7 +1,7 @@
 //! Interprets the statements of one director's file as typed values with their positions.
 //!
-//! Most modules here read one kind of block. `statement` and `value` are their shared tools, and
-//! `unserved` warns of the keywords that none of them reads.
+//! Most modules here read one kind of block. `statement` and `value` have shared helpers.
+//! `unsupported` warns about the keywords that no module reads.
 
 mod bfd;
 mod check;
@@ -58,7 +58,7 @@ pub(super) struct NodeFile {
     pub(super) priority_changes: Option<bool>,
     /// The first script that names no user.
     pub(super) script_without_user: Option<Pos>,
-    /// `enable_script_security`, with which keepalived never falls back to root.
+    /// Whether `enable_script_security` is set. keepalived then never falls back to root.
     pub(super) script_security: bool,
     smtp_alerts: SmtpAlerts,
     /// The default of `log_all_failures` for health checks.
@@ -107,7 +107,7 @@ impl Positions {
     }
 }
 
-/// `directors` are the directors' addresses, as far as the files of this import give them.
+/// Interprets one file. `directors` are the director addresses found in all files of this import.
 pub(super) fn lower(
     mut statements: Vec<Statement>,
     directors: &BTreeSet<IpAddr>,
@@ -151,7 +151,7 @@ struct Lower<'a> {
     report: &'a mut Report,
     /// The weight in the definition of each tracked script, process and file.
     weights: BTreeMap<(Tracked, String), Weight>,
-    /// The definitions whose `reverse` some tracker turns off with `noreverse`.
+    /// The definitions with `reverse` that some `track_*` line overrides with `noreverse`.
     unreversed: BTreeSet<(Tracked, String)>,
     /// The scripts that are defined below the instance being read.
     scripts_below: BTreeSet<String>,

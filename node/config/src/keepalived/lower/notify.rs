@@ -153,8 +153,8 @@ impl Lower<'_> {
         alerts.notification_email.dedup();
     }
 
-    /// keepalived passes any word to its relay, which takes a name without a domain, such as
-    /// `root`, for one of its own users. So a bad address is only a warning.
+    /// An invalid address is only a warning, because keepalived passes any word to its relay. The
+    /// relay treats a name without a domain, such as `root`, as a local user.
     fn mail_address(&mut self, word: &Word) -> Option<String> {
         let text = &word.text;
         if mail::is_address(text) {
@@ -169,7 +169,7 @@ impl Lower<'_> {
         local
     }
 
-    /// `smtp_server HOST [PORT]`.
+    /// Reads `smtp_server HOST [PORT]`.
     fn smtp_server(&mut self, one: &Statement) -> Option<SmtpServer> {
         self.no_block(one);
         let host = self.first_argument(one, "a host, and a port")?;

@@ -17,7 +17,7 @@ use crate::keepalived::syntax::{Statement, Word};
 /// A `real_server` in one director's file.
 pub(super) struct LoweredRealServer {
     pub(super) value: RealServer,
-    /// Whether the file gives it a port.
+    /// Whether the `real_server` line has a port.
     pub(super) has_port: bool,
     pub(super) alpha: Option<bool>,
     pub(super) inhibit_on_failure: Option<bool>,

@@ -1,5 +1,6 @@
-//! Expresses `noreverse`. In the model, a definition's `reverse` applies to all that track it, so
-//! it moves from the definition to the trackers that keep it.
+//! Implements `noreverse`, which the model lacks. In the model, `reverse` on a definition applies
+//! to all its trackers. To exempt one tracker, `reverse` is moved from the definition to the other
+//! trackers.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use leasehold_model::{CheckKind, Weight};
 use super::NodeFile;
 use crate::document::tracks::Tracked;
 
-/// `unreversed` has the reversed definitions that some tracker says `noreverse` of.
+/// `unreversed` lists the definitions whose `reverse` is overridden by a tracker's `noreverse`.
 pub(super) fn move_to_trackers(unreversed: &BTreeSet<(Tracked, String)>, file: &mut NodeFile) {
     let moves = |kind, name: &String| unreversed.contains(&(kind, name.clone()));
     let clear = |kind, name: &String, weight: &mut Weight| weight.reverse &= !moves(kind, name);
@@ -20,7 +21,7 @@ pub(super) fn move_to_trackers(unreversed: &BTreeSet<(Tracked, String)>, file: &
     }
     file.files.iter_mut().for_each(|one| clear(Tracked::File, &one.name, &mut one.value.weight));
 
-    // A tracker with a weight of its own has its direction already.
+    // A tracker with its own weight inherited `reverse` when its line was read.
     let inherit = |kind, (name, weight): (&String, &mut Weight)| {
         weight.reverse |= weight.weight.is_none() && moves(kind, name);
     };

@@ -1,4 +1,4 @@
-//! Reads the command lines of scripts, and who runs them. Escapes are those of C.
+//! Reads the command lines of scripts, and the user that runs them. Commands use C escapes.
 
 use leasehold_model::Script;
 
@@ -9,7 +9,7 @@ use crate::keepalived::syntax::{Statement, Word};
 
 const QUOTES: &str = "put quotes around a command and its arguments";
 
-/// A user, and perhaps a group.
+/// A user and an optional group.
 type Who = (String, Option<String>);
 
 impl Lower<'_> {
@@ -34,7 +34,7 @@ impl Lower<'_> {
     }
 
     /// Reads the `script` of a `vrrp_script`. keepalived ignores a user and group after the quoted
-    /// command. They count here, because the script would otherwise run as root.
+    /// command. Leasehold applies them, because the script would otherwise run as root.
     pub(super) fn tracked_command(&mut self, one: &Statement) -> (String, Option<Who>) {
         if let [first, user, rest @ ..] = one.arguments.as_slice()
             && is_whole(first)
@@ -50,7 +50,8 @@ impl Lower<'_> {
         (self.command(one).unwrap_or_default(), None)
     }
 
-    /// Reads a line that has only a command. keepalived takes the first word for all of it.
+    /// Reads a line that has only a command. keepalived uses only the first word, which may be
+    /// quoted.
     pub(super) fn command(&mut self, one: &Statement) -> Option<String> {
         self.no_block(one);
         let first = self.first_argument(one, "the path of a program")?;
@@ -71,13 +72,14 @@ impl Lower<'_> {
         Some(self.startable(command, first.at))
     }
 
-    /// Rewrites the two forms of command that keepalived runs and a document does not have.
+    /// Rewrites two forms of command that only keepalived accepts: `</dev/tcp/...` and a relative
+    /// path.
     fn startable(&mut self, command: String, at: Pos) -> String {
         let program = command.split_whitespace().next().unwrap_or_default();
         let is_relative = program.contains('/')
             && program.starts_with(|c: char| c == '.' || c.is_ascii_alphanumeric());
         if program.starts_with("</") {
-            // keepalived gives this to sh, but `</dev/tcp/HOST/PORT` works only in bash.
+            // keepalived passes this command to sh, but `</dev/tcp/HOST/PORT` works only in bash.
             self.report.warn(at, "a command that begins with </ is run by /bin/bash", "");
             shell_join(&["/bin/bash".to_owned(), "-c".to_owned(), command])
         } else if is_relative {
@@ -89,7 +91,7 @@ impl Lower<'_> {
         }
     }
 
-    /// Makes a script for the user and group `who`, and remembers the first one without a user.
+    /// Makes a script that runs as `who`. Records the position of the first script without a user.
     pub(super) fn script(&mut self, command: String, who: Option<Who>, at: Pos) -> Script {
         if who.is_none() {
             self.without_user.get_or_insert(at);

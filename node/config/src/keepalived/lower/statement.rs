@@ -1,7 +1,7 @@
 //! Reads the parts of a statement (name, value, block) and reports those that are malformed.
 //!
-//! In all of these, `read` parses a word and `wanted` completes the error message if it fails:
-//! "priority 300 is not `wanted`".
+//! In these functions, `read` parses a word. If that fails, `wanted` completes the error message:
+//! "invalid priority 300: expected `wanted`".
 
 use std::collections::BTreeSet;
 
@@ -24,14 +24,14 @@ impl Lower<'_> {
         }
     }
 
-    /// Stores a value, with a warning if it replaces an earlier one.
+    /// Stores a value in `slot`, with a warning if it replaces an earlier value.
     pub(super) fn set<T>(&mut self, one: &Statement, slot: &mut Option<At<T>>, value: At<T>) {
         if slot.replace(value).is_some() {
             self.warn_repeated(one, one.name(), "last");
         }
     }
 
-    /// `which` is the line that counts: the first or the last.
+    /// Warns that `what` is repeated. `which` names the line that is used: "first" or "last".
     pub(super) fn warn_repeated(&mut self, one: &Statement, what: &str, which: &str) {
         let message = format!("{what} is given twice: the {which} counts, as in keepalived");
         self.report.warn(one.keyword.at, message, "remove one");
@@ -50,7 +50,7 @@ impl Lower<'_> {
         self.first_argument(one, "")
     }
 
-    /// The first argument; an error with `hint` if there is none.
+    /// Returns the first argument, or reports an error with `hint` if there is none.
     pub(super) fn first_argument<'s>(
         &mut self,
         one: &'s Statement,
@@ -156,15 +156,15 @@ impl Lower<'_> {
         self.switch(one) == Some(true)
     }
 
-    /// `user USER [GROUP]`.
+    /// Reads `user USER [GROUP]`.
     pub(super) fn user(&mut self, one: &Statement) -> Option<(String, Option<String>)> {
         self.no_block(one);
         let user = self.first_argument(one, "a user, and a group")?;
         Some((user.text.clone(), one.arguments.get(1).map(|group| group.text.clone())))
     }
 
-    /// The lines of a block that keepalived takes: without unknown keywords, and without repeats of
-    /// a keyword whose first line counts. Warns of all repeats.
+    /// The lines of a block that keepalived uses. Drops unknown keywords, and repeats of a keyword
+    /// for which keepalived keeps the first line. Warns about repeated keywords.
     pub(super) fn counted<'s>(
         &mut self,
         block: Block,
@@ -173,7 +173,8 @@ impl Lower<'_> {
         let mut seen = BTreeSet::new();
         let counts = |one: &&'s Statement| {
             let name = one.name();
-            // Each kind of check has further keywords, in a table of its own.
+            // Unknown keywords are kept in a check, since each kind of check has its own keyword
+            // table.
             if block != Block::Checker && keywords::find(block, name).is_none() {
                 return false;
             }

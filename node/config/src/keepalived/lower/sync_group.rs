@@ -51,8 +51,9 @@ impl Lower<'_> {
         Some(lowered)
     }
 
-    /// Warns of weights that keepalived ignores and Leasehold applies: those that the members of a
-    /// sync group without `sync_group_tracking_weight` track. The group's own count in both.
+    /// Warns about tracking weights that Leasehold applies but keepalived ignores. keepalived
+    /// ignores the weights of a sync group's members unless the group has
+    /// `sync_group_tracking_weight`. Both apply the group's own weights.
     pub(super) fn warn_of_group_weights(&mut self, file: &NodeFile) {
         let weighted =
             file.routers.iter().filter(|one| self.is_weighted(&one.settings.value.tracking));
@@ -91,8 +92,8 @@ impl Lower<'_> {
         }
     }
 
-    /// Whether a tracked item has a weight that keepalived ignores in a sync group: any but a
-    /// process's.
+    /// Whether a tracked interface, script or file has a weight. keepalived ignores these weights
+    /// in a sync group, but not those of processes.
     fn is_weighted(&self, tracking: &Tracking) -> bool {
         let own = |kind: Tracked, name: &str| {
             let defined = self.weights.get(&(kind, name.to_owned()))?;

@@ -150,7 +150,7 @@ impl Lower<'_> {
         Some(file)
     }
 
-    /// `init_file [VALUE] [overwrite]`; without a value, 0.
+    /// Reads `init_file [VALUE] [overwrite]`. The value defaults to 0.
     fn init_file(&mut self, line: &Statement, file: &mut TrackFile) {
         self.no_block(line);
         file.init = Some(0);
@@ -204,7 +204,8 @@ impl Lower<'_> {
         }
     }
 
-    /// Whether the file defines the tracked `name`. Warns if it doesn't, or only further down.
+    /// Whether the file defines the tracked `name`. Warns if the definition is missing or comes
+    /// later.
     fn is_defined(&mut self, kind: Tracked, name: &Word) -> bool {
         let block = format!("{} {}", kind.keyword(), name.text);
         if kind != Tracked::Interface && !self.weights.contains_key(&(kind, name.text.clone())) {
@@ -219,8 +220,8 @@ impl Lower<'_> {
         true
     }
 
-    /// Whether the definition of `name` says `reverse` and the tracker's `options` don't say
-    /// `noreverse`. Remembers a definition that is overruled.
+    /// Whether the definition of `name` has `reverse` and the tracker's `options` do not have
+    /// `noreverse`. Records in `unreversed` a definition that `noreverse` overrides.
     pub(super) fn inherits_reverse(&mut self, kind: Tracked, name: &str, options: &[Word]) -> bool {
         let key = (kind, name.to_owned());
         let reversed = self.weights.get(&key).is_some_and(|weight| weight.reverse);

@@ -10,7 +10,7 @@ use crate::keepalived::report::Pos;
 use crate::keepalived::syntax::Statement;
 
 impl Lower<'_> {
-    /// Reports a top-level block inside another block. This finds a missing `}` even if a stray one
+    /// Reports a top-level block inside another block. This finds a missing `}` even if a stray `}`
     /// further down balances the braces.
     fn is_misplaced(&mut self, block: Block, one: &Statement) -> bool {
         let name = one.name();

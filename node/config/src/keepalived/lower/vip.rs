@@ -21,8 +21,8 @@ pub(super) fn addresses(lower: &mut Lower<'_>, block: &Statement) -> Vec<At<Vip>
     lines.iter().filter_map(|line| address(lower, line)).collect()
 }
 
-/// Keeps the first line of a repeated address, as the kernel does when keepalived adds both. Each
-/// link may have the same link-local address.
+/// Keeps only the first line of a repeated address, as the kernel does when keepalived adds both.
+/// The same link-local address on different links is not a repeat.
 pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
     let (interface, mut seen) = (router.interface_name().to_owned(), BTreeSet::new());
     for list in [&mut router.addresses, &mut router.excluded] {
@@ -49,7 +49,7 @@ pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
     }
 }
 
-/// Warns of an instance without VIPs: an empty include or a typing error may have lost them.
+/// Warns about an instance without VIPs, which may be caused by an empty include or a typo.
 pub(super) fn warn_of_none(lower: &mut Lower<'_>, router: &Router, lines: &[Statement]) {
     let is_meant = lines.iter().any(|one| one.name() == "no_virtual_ipaddress");
     if router.addresses.is_empty() && router.excluded.is_empty() && !router.broken && !is_meant {
@@ -138,7 +138,7 @@ fn broadcast(
             lower.report.warn(option.at, message, "give a prefix, or the address");
             None
         }
-        // All host bits set, and all clear.
+        // As in `ip address`, `+` sets all host bits and `-` clears them.
         ("+", IpAddr::V4(v4)) => Some(Ipv4Addr::from_bits(v4.to_bits() | hosts)),
         ("-", IpAddr::V4(v4)) => Some(Ipv4Addr::from_bits(v4.to_bits() & !hosts)),
         (text, IpAddr::V4(_) | IpAddr::V6(_)) => {

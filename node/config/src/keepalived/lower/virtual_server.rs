@@ -18,7 +18,7 @@ use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::report::{At, Pos};
 use crate::keepalived::syntax::Statement;
 
-/// By name of a `virtual_server_group`, the port that all its entries share, if they do.
+/// For each `virtual_server_group`, the port that all its entries share, or `None` if they differ.
 type Ports = BTreeMap<String, Option<u16>>;
 
 /// A `virtual_server` in one director's file.

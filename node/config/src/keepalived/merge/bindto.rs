@@ -11,11 +11,12 @@ use leasehold_model::{CheckKind, Source, VirtualServer};
 use crate::keepalived::lower::LoweredServer;
 use crate::keepalived::report::Report;
 
-/// Identifies a `bindto`: the real server, the index of the check, and 0 for the check itself or n
-/// for its nth SMTP `host`.
+/// Identifies a `bindto` by real server, check index and host. The host is 0 for the check itself,
+/// and n for its nth SMTP `host`.
 type SourceId = (SocketAddr, usize, usize);
 
-/// Each file's version of a virtual server, without the `bindto` settings on which they disagree.
+/// Each file's version of a virtual server, without the `bindto` settings that differ between
+/// files.
 pub(super) fn without_own_addresses(
     members: &[&LoweredServer],
     report: &mut Report,

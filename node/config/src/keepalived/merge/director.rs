@@ -37,8 +37,8 @@ impl Merge<'_> {
         instance.directors.insert(node.to_owned(), candidate);
     }
 
-    /// Takes the preemption settings from the director with the highest priority, since that is the
-    /// one that would preempt.
+    /// Takes the preemption settings from the director with the highest priority, since that
+    /// director is the one that would preempt.
     pub(super) fn preemption(&mut self, members: &[Member<'_>], instance: &mut Instance) {
         for Member { router, .. } in members {
             if let Some(at) = router.nopreempt
@@ -81,8 +81,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Builds one `unicast_peer` list from the peers and source addresses of all files, each of
-    /// which lists only the other directors.
+    /// Builds one `unicast_peer` list from the peers and source addresses in all files. A single
+    /// file lists only the other directors as peers.
     pub(super) fn peers(&mut self, members: &[Member<'_>], instance: &mut Instance) {
         let unicast = members.iter().any(|member| !member.router.peers.is_empty());
         for Member { node, router } in members {
@@ -103,7 +103,7 @@ impl Merge<'_> {
         instance.adverts.unicast_peer.dedup();
     }
 
-    /// Puts the notify settings that all files share on the instance, and the others on each
+    /// Stores the notify settings that are equal in all files on the instance, and the rest per
     /// director.
     pub(super) fn notify(&mut self, members: &[Member<'_>], instance: &mut Instance) {
         let notify = |member: &Member<'_>| member.router.settings.value.notify.clone();

@@ -8,7 +8,7 @@ use crate::keepalived::keywords::values::timeouts_text;
 use crate::keepalived::lower::{LoweredSyncDaemon, NodeFile};
 use crate::keepalived::report::At;
 
-/// The defaults of scripts and instances, which are compared where they take effect.
+/// Global defaults that are not compared here, but in the scripts and instances that use them.
 const DEFAULTS: [&str; 3] = ["script_user", "script_group", "vrrp_version"];
 
 impl Merge<'_> {

@@ -58,12 +58,14 @@ impl Merge<'_> {
             for address in addresses {
                 let others = seen.entry((vrid.value, address)).or_default();
                 twin = twin.or_else(|| others.iter().find(|one| one.is_twin_of(member)).copied());
-                // Two entries per node suffice: at least one differs in name from any later member.
+                // Two entries per node suffice: at least one of them has a different name than any
+                // later member.
                 if others.iter().filter(|one| one.node == member.node).count() < 2 {
                     others.push(*member);
                 }
             }
-            // A node that has both names has two routers, such as one with fe80::1 on each link.
+            // A node that has both names really has two routers, for example with fe80::1 on two
+            // links.
             let has_both = |twin: &Member<'_>| {
                 members[twin.router.name.as_str()].iter().any(|one| one.node == member.node)
             };
@@ -90,7 +92,7 @@ impl Merge<'_> {
         for other in &members[1..] {
             self.compare_routers(first, other.router);
         }
-        // Skip a faulty instance: validating what is left of it would give false errors.
+        // Skip an instance that has errors: validating the remainder would give false errors.
         if self.report.errors > errors || members.iter().any(|member| member.router.broken) {
             return;
         }
@@ -104,7 +106,8 @@ impl Merge<'_> {
             ..first.shared_settings(&interface.value)
         };
         instance.adverts.version = first.version.map(|version| version.value);
-        // The instance's file may have another vrrp_version than the first file.
+        // The file that defines this instance may have a different `vrrp_version` than the first
+        // file.
         if instance.family() == Family::Inet
             && instance.version(&self.config.global) != first.spoken()
         {
@@ -142,7 +145,7 @@ impl Merge<'_> {
         };
         if auth(first) != auth(other) {
             let at = |router: &Router| router.authentication.as_ref().map_or(router.at, |a| a.at);
-            // The password itself stays out of logs.
+            // The message must not include the password, which would end up in logs.
             let place = self.report.place(at(first));
             let message = format!("authentication of {} differs from {place}", first.name);
             self.report.error(at(other), message, "the same on every node, or none");

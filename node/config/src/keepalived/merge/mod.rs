@@ -2,8 +2,8 @@
 //!
 //! keepalived nodes never compare their files, so a mismatch shows up at run time, for example as
 //! two masters. Here such a mismatch is an error that names both positions. Priority, interface,
-//! source address, `router_id`, notify settings and tracked commands are kept per director. Of any
-//! other setting, the first file counts, with a warning.
+//! source address, `router_id`, notify settings and tracked commands are kept per director. For any
+//! other setting that differs, the first file's value is used, with a warning.
 
 mod bindto;
 mod director;
@@ -28,8 +28,8 @@ type Files<'a> = [(Option<&'a str>, NodeFile)];
 
 const SAME: &str = "the same on every node";
 
-/// The TOML keys on which the files must agree. Otherwise the nodes would not hear each other, or
-/// one node's value would misdirect the traffic of another or give its scripts more rights.
+/// The TOML keys on which the files must agree. A difference would make nodes miss each other's
+/// adverts, misdirect a node's traffic, or give a node's scripts more privileges.
 const MUST_AGREE: [&str; 13] = [
     "virtual_router_id",
     "advert_int",
@@ -84,8 +84,8 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    /// Merges one kind of named block into the TOML table `section`. The first definition of a
-    /// name is kept, and `compare` reports how a later one differs from it.
+    /// Merges one kind of named block into the TOML table `section`. The first definition of a name
+    /// is kept, and `compare` reports how later definitions differ from it.
     fn named<T: Clone>(
         &mut self,
         files: &Files<'_>,
@@ -139,14 +139,15 @@ impl Merge<'_> {
         }
     }
 
-    /// Reports that the setting with this TOML key is `mine` in the first file and `theirs` in another.
+    /// Reports that the TOML setting `key` has the value `mine` in the first file and `theirs` in
+    /// another.
     fn report_difference(&mut self, key: &str, mine: &str, first: Pos, theirs: &str, other: Pos) {
         let name = keywords::of_toml_key(key);
         if !MUST_AGREE.contains(&key) {
             return self.warn_first_counts(name, first, other);
         }
         let place = self.report.place(first);
-        // A list or table would be shown as TOML, which is not what the file has.
+        // Do not quote a list or table: it would be shown as TOML, not in the file's syntax.
         let message = if [mine, theirs].iter().any(|value| value.starts_with(['[', '{'])) {
             format!("{name} differs from {place}")
         } else {

@@ -1,4 +1,4 @@
-//! Decides who runs the scripts, and keeps each director's own tracked commands.
+//! Decides which user runs the scripts, and keeps each director's own tracked commands.
 
 use leasehold_model::{Script, TrackScript};
 
@@ -11,12 +11,12 @@ use crate::keepalived::report::{At, Pos};
 /// keepalived runs scripts as this user if it exists, and otherwise as root.
 const DEFAULT_USER: &str = "keepalived_script";
 
-/// A user and a group. Without a user, each director takes [`DEFAULT_USER`] or else nobody.
+/// A user and a group. Without a user, each director uses [`DEFAULT_USER`], or else `nobody`.
 type Who<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl Merge<'_> {
-    /// Decides who runs the scripts that name no user. The files must agree on that, whether they
-    /// write `script_user` or rely on keepalived's default.
+    /// Decides which user runs the scripts that name no user. The files must agree on this user,
+    /// whether they set `script_user` or rely on keepalived's default.
     pub(super) fn script_user(&mut self, files: &Files<'_>, machine: &dyn Includes) {
         let default = self.default_user(files, machine);
         let mut all = files.iter().filter_map(|(_, file)| {
@@ -39,14 +39,15 @@ impl Merge<'_> {
         alerts.script_group = first.value.1.map(str::to_owned);
     }
 
-    /// keepalived's default user, with a warning, if a file relies on it. It is written into the
-    /// configuration, whose own default is never root.
+    /// Returns keepalived's default user, with a warning, if a file relies on that default. The
+    /// user is written into the configuration, because Leasehold's own default is never root.
     fn default_user(&mut self, files: &Files<'_>, machine: &dyn Includes) -> Option<&'static str> {
         let files = files.iter().map(|(_, file)| file);
         let mut without = files.filter(|file| file.global.alerts.script_user.is_none());
         let at = without.clone().find_map(|file| file.script_without_user)?;
         if without.any(|file| file.script_security) {
-            // Naming the user would switch the scripts off on a director that lacks it.
+            // Writing the user into the configuration would disable scripts on a director without
+            // that user.
             let message =
                 format!("no script_user: scripts run as {DEFAULT_USER}, or else as nobody");
             self.report.warn(at, message, "keepalived runs none of them without that user");
@@ -80,7 +81,7 @@ impl Merge<'_> {
         by_settings(others)(self, first, other);
     }
 
-    /// Refuses the scripts of `key` if two files both have some, and run them as different users.
+    /// Reports an error if both files have scripts for `key` and run them as different users.
     pub(super) fn compare_users<'s>(
         &mut self,
         key: &str,
@@ -103,7 +104,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Keeps the command of a `vrrp_script` that differs from the first file's.
+    /// Stores a `vrrp_script` command per director if it differs from the command in the first
+    /// file.
     pub(super) fn own_commands(&mut self, files: &Files<'_>) {
         for (node, file) in files {
             let Some(node) = node else { continue };
@@ -121,7 +123,7 @@ impl Merge<'_> {
     }
 }
 
-/// Equal texts mean equal rights.
+/// Formats a user and group so that equivalent privileges give equal text.
 fn shown(who: &Who<'_>) -> String {
     match *who {
         (None, _) => format!("{DEFAULT_USER} or nobody"),

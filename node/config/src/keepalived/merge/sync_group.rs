@@ -9,14 +9,16 @@ use crate::document::write::sync_group_settings;
 use crate::keepalived::lower::{LoweredSyncGroup, Named};
 use crate::keepalived::report::Report;
 
-/// The scripts that are called alike for a group and for its members. `notify` is not among them:
-/// its arguments say whose it is.
+/// The notify scripts that are called the same way for a sync group and for its members. `notify`
+/// is excluded, because its arguments name the group or instance.
 const ALIKE: [&str; 4] = ["notify_master", "notify_backup", "notify_fault", "notify_stop"];
 
-/// Moves each notify script of a group that differs between the files to a member instance without
-/// one. There each director keeps its own, and the members change state together.
+/// Moves a sync group's notify script that differs between the files to a member instance that has
+/// no such script. An instance can have a different script per director, and members change state
+/// together.
 pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
-    // For each group, the index of every file that has it, and its index in that file.
+    // For each sync group: the index of every file that defines it, and the group's index in that
+    // file.
     let mut groups: BTreeMap<String, Vec<(usize, usize)>> = BTreeMap::new();
     let mut routers = Vec::new();
     for (number, (_, file)) in files.iter().enumerate() {
@@ -63,7 +65,8 @@ pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
 }
 
 impl Merge<'_> {
-    /// A group has one set of notify scripts, and another director's could move an address there.
+    /// Differing notify scripts are an error. A sync group has only one set of scripts, and running
+    /// another director's script could move an address to that director.
     pub(super) fn compare_sync_groups(
         &mut self,
         first: &Named<LoweredSyncGroup>,

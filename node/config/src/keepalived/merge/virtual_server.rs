@@ -1,5 +1,5 @@
-//! Merges the virtual servers of all files. Each keepalived node serves its own list; in Leasehold
-//! every holder of a VIP serves the same one, so the files must have the same real servers.
+//! Merges the virtual servers of all files. Each keepalived node has its own list of real servers.
+//! In Leasehold every holder of a VIP uses the same list, so the files must agree on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,7 @@ impl Merge<'_> {
         }
     }
 
-    /// Chooses the instance whose holder serves a firewall mark, or an address that is no VIP.
+    /// Chooses the instance whose holder serves a firewall mark, or an address that is not a VIP.
     /// keepalived.conf can't express this, since every keepalived node serves everything. The order
     /// of preference: the instance of the server's other addresses, the first instance of the same
     /// family, the first instance.

@@ -7,9 +7,9 @@ use std::str::Chars;
 use super::lex::Word;
 
 impl Word {
-    /// The word as keepalived reads it after `script`, `notify`, `process` or `regex`: escapes
-    /// are those of C, inside quotes or not (`alloc_strvec_quoted_escaped`), so that `\\d` is
-    /// what PCRE2 sees as `\d`.
+    /// The word with its C escapes interpreted, inside and outside quotes. keepalived does this
+    /// after `script`, `notify`, `process` and `regex` (`alloc_strvec_quoted_escaped`). For
+    /// example, `\\d` reaches PCRE2 as `\d`.
     pub(crate) fn unescaped(&self) -> String {
         let Some(source) = &self.escaped else { return self.text.clone() };
         let mut out = String::new();

@@ -19,7 +19,7 @@ const MAX_SUBSTITUTIONS: usize = 1000;
 const MAX_WORK: usize = 128 << 20;
 /// The fixed cost of a line, counted toward `MAX_WORK`.
 const LINE_WORK: usize = 64;
-/// The same for an include, which asks the file system.
+/// The fixed cost of an include, which accesses the file system.
 const INCLUDE_WORK: usize = 1024;
 /// The longest line after substitution, in characters.
 const MAX_LINE: usize = 1 << 20;
@@ -67,7 +67,7 @@ struct Expander<'a> {
     out: Vec<Char>,
     /// The total length of all definitions, in characters.
     defined: usize,
-    /// The total length of the lines whose expansion has begun and not ended.
+    /// The total length of the lines that are currently being expanded.
     pending: usize,
     work: usize,
     /// A limit was exceeded and reported; the remaining input is skipped.
@@ -130,7 +130,7 @@ impl Expander<'_> {
         self.holding(at, line.len(), |this| this.statement(line.to_vec(), depth));
     }
 
-    /// Runs `expand`, which keeps so many characters in memory meanwhile.
+    /// Runs `expand`, and counts `characters` toward the memory limit while it runs.
     fn holding(&mut self, at: Pos, characters: usize, expand: impl FnOnce(&mut Self)) {
         self.pending += characters;
         if self.pending > MAX_CHARS {
@@ -256,8 +256,8 @@ impl Expander<'_> {
         }
     }
 
-    /// Returns `rest` of `@id rest` or the negated `@^id rest` if the condition holds for this
-    /// node.
+    /// Evaluates `@id rest` or the negated `@^id rest`. Returns `rest` if the condition holds for
+    /// this node.
     fn condition(&mut self, line: &[Char]) -> Option<Vec<Char>> {
         let end = line.iter().position(|one| one.c.is_whitespace()).unwrap_or(line.len());
         let word: String = line[1..end].iter().map(|one| one.c).collect();
@@ -391,7 +391,7 @@ impl Expander<'_> {
     }
 }
 
-/// `$NAME=value` at the beginning of a line.
+/// Parses `$NAME=value` at the beginning of a line.
 fn definition(line: &[Char]) -> Option<(String, &[Char])> {
     let (dollar, rest) = line.split_first()?;
     let length = rest.iter().take_while(|one| is_name(one.c)).count();

@@ -1,10 +1,10 @@
 //! Evaluates the arguments of the `~SEQ` and `~LST` generators. `~SEQ(N, 3)` has three rounds, in
 //! which `$N` is 1, 2 and 3.
 
-/// The most rounds of one generator. The largest example in keepalived's manual makes 65024 with
-/// three nested generators.
+/// The limit on rounds of one generator. The largest example in keepalived's manual produces 65024
+/// rounds with three nested generators.
 const MAX_GENERATED: usize = 70_000;
-/// The most variables of one generator.
+/// The limit on variables of one generator.
 const MAX_NAMES: usize = 64;
 
 /// The variables and their values in one iteration.
@@ -20,7 +20,7 @@ pub(super) fn rounds(kind: &str, text: &str) -> Result<Vec<Round>, String> {
     }
 }
 
-/// `NAME, end`, `NAME, start, end` or `NAME, start, step, end`.
+/// Parses `NAME, end`, `NAME, start, end` or `NAME, start, step, end`.
 fn sequence(text: &str, hex: bool) -> Result<Vec<Round>, String> {
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
     let usage = || "~SEQ(NAME, start, step, end)".to_owned();
@@ -68,7 +68,7 @@ fn number(text: &str) -> Option<i64> {
     value.ok().filter(|value| (0..=i64::from(u32::MAX)).contains(value)).map(|value| sign * value)
 }
 
-/// `NAME, a, b` or `{A, B}, {1, 2}, {3, 4}`; values that are missing are empty.
+/// Parses `NAME, a, b` or `{A, B}, {1, 2}, {3, 4}`. Missing values are empty.
 fn list(text: &str) -> Result<Vec<Round>, String> {
     let items = split_list(text).ok_or("a brace is missing")?;
     let usage = "~LST(NAME, a, b, ...) or ~LST({A, B}, {1, 2}, ...)";
@@ -89,7 +89,7 @@ fn list(text: &str) -> Result<Vec<Round>, String> {
     values.iter().map(round).collect()
 }
 
-/// `{A, B}, {1, 2}` or `A, 1, 2`: each item with its parts.
+/// Splits `{A, B}, {1, 2}` or `A, 1, 2` into items, and each item into its parts.
 fn split_list(text: &str) -> Option<Vec<Vec<String>>> {
     let mut items = Vec::new();
     let mut rest = text.trim();

@@ -41,8 +41,8 @@ const MAX_PATTERNS: usize = 1000;
 /// The limit on the total size of the files that one line includes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The variants for which a wildcard without a match is an error. keepalived's `includem` differs:
-/// it fails if the directory is missing, but not if the directory has only other files.
+/// The include keywords for which a wildcard without a match is an error. keepalived's `includem`
+/// differs: it fails if the directory is missing, but not if the directory has only other files.
 const STRICT: [&str; 3] = ["includem", "includew", "includea"];
 
 /// Splits an include line into keyword and pattern; `None` for any other line.

@@ -49,7 +49,7 @@ pub(super) struct Line {
     pub(super) blank: bool,
 }
 
-/// The lines of a file, one at a time: a [`Char`] is 16 times the size of its text.
+/// Yields the lines of a file one at a time, because a [`Char`] takes 16 bytes per character.
 pub(super) struct Lines<'a> {
     rest: std::str::Split<'a, char>,
     at: Pos,
@@ -100,15 +100,15 @@ fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Cha
         escaped = one.c == '\\' && !escaped;
         kept.push(one);
         if kept.len() > MAX_CHARS {
-            // The line will be refused.
+            // Stop collecting: the preprocessor will refuse a line this long.
             break;
         }
     }
     kept
 }
 
-/// The limit for one node's files together. It bounds memory: a token is many times the size of its
-/// text.
+/// The limit on tokens in all files of one node. It bounds memory, since a token is many times the
+/// size of its text.
 const MAX_TOKENS: usize = 3 << 19;
 
 /// Splits expanded text into words, braces and line ends.
@@ -147,8 +147,8 @@ pub(super) fn tokens(chars: &[Char], report: &mut Report) -> Vec<Token> {
     tokens
 }
 
-/// keepalived knows single quotes only in commands and patterns. Elsewhere, as in a password, an
-/// apostrophe is a character like any other.
+/// keepalived treats `'` as a quote only in commands and regular expressions. Elsewhere, as in a
+/// password, it is an ordinary character.
 pub(super) fn takes_single_quotes(keyword: &str) -> bool {
     ["script", "misc_path", "quorum_up", "quorum_down", "regex"].contains(&keyword)
         || (keyword.starts_with("notify") && keyword != "notify_fifo")
@@ -216,7 +216,8 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
     (Word { text, at, escaped, quoted }, index)
 }
 
-/// Whether a closing `'` follows on this line. If not, the first is an apostrophe, as in `it's`.
+/// Whether a closing `'` follows on this line. If not, the opening `'` is an apostrophe, as in
+/// `it's`.
 fn is_closed(rest: &[Char]) -> bool {
     rest.iter().take_while(|one| one.c != '\n').any(|one| one.c == '\'')
 }

@@ -32,8 +32,8 @@ pub(super) fn statements(
     parse::parse(tokens, report)
 }
 
-/// Whether the text has placeholders of Jinja or Go. Those in comments do no harm, and a command
-/// may have its own, as `docker inspect -f '{{.State.Running}}'` does.
+/// Whether the text has Jinja or Go template placeholders. Placeholders in comments are ignored,
+/// and so are those in a command's format option, as in `docker inspect -f '{{.State.Running}}'`.
 pub(super) fn is_template(text: &str) -> bool {
     text.lines().any(|line| {
         let Some(start) = line.find("{{").or_else(|| line.find("{%")) else { return false };

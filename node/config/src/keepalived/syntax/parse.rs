@@ -33,7 +33,7 @@ pub(super) fn parse(tokens: Vec<Token>, report: &mut Report) -> Vec<Statement> {
     while parser.next < parser.tokens.len() {
         root.extend(parser.statements(None, 0));
     }
-    // A part of the file would cause misleading errors.
+    // A partly parsed file would cause misleading errors.
     if parser.too_deep { Vec::new() } else { root }
 }
 
@@ -88,7 +88,7 @@ impl Parser<'_> {
             arguments.push(std::mem::replace(word, empty));
             self.next += 1;
         }
-        // The brace may stand on a later line.
+        // The opening brace may be on a later line.
         let after = self.tokens[self.next..].iter().position(|one| *one != Token::Newline);
         let open = after.map(|skip| self.next + skip);
         let block = match open.map(|index| &self.tokens[index]) {

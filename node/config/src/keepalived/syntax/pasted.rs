@@ -6,10 +6,11 @@ use super::lex::Char;
 use crate::keepalived::report::Report;
 use crate::text::Lookalike;
 
-/// Keywords that work in keepalived whatever characters their argument has.
+/// Keywords whose argument may contain any characters in keepalived.
 const FREE_TEXT: [&str; 3] = ["auth_pass", "router_id", "regex"];
 
-/// Returns the line as it was meant. `warned` has the characters that the file was warned of.
+/// Reports lookalike characters, and replaces typographic quotes that are errors with ASCII quotes.
+/// `warned` has the characters that were already reported for this file.
 pub(super) fn mended(
     mut line: Vec<Char>,
     warned: &mut BTreeSet<char>,
@@ -37,7 +38,7 @@ pub(super) fn mended(
             if !std::mem::replace(&mut refused, true) {
                 report.error(one.at, odd.to_string(), &odd.hint());
             }
-            // The rest of the line then causes no further errors.
+            // With a plain quote in its place, the rest of the line causes no further errors.
             one.c = odd.meant.unwrap_or(one.c);
         } else if (is_first || is_bare || !odd.is_visible()) && warned.insert(one.c) {
             let message = format!("{odd}: keepalived takes it for a part of the word");

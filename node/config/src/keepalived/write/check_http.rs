@@ -90,7 +90,7 @@ impl Writer<'_> {
 }
 
 /// The inverse of [`Options::inline`]: `(?i-u)ok` becomes `ok` with `caseless`. Tries the simplest
-/// candidates first, and returns the first that imports as `regex` again.
+/// candidates first, and returns the first whose import gives `regex` again.
 fn to_pcre(regex: &str) -> Option<Pcre> {
     let flags = regex.strip_prefix("(?").and_then(|rest| rest.split_once(')'));
     let known = |flags: &str| flags.chars().all(|c| "imsxU-u".contains(c));

@@ -64,7 +64,8 @@ impl Writer<'_> {
         let line = words::script(&command).map(|line| format!("misc_path {line}"));
         match line.filter(|line| self.fits(line)) {
             Some(line) => self.line(&line),
-            // Refuse the export: without its program the check would vanish and the server stay up.
+            // Refuse the export: keepalived would ignore a check without a program, and keep the
+            // server up.
             None => self.unwritable.push(format!("{:?}", script.command)),
         }
         let timeout = timeout_ms.unwrap_or(own);

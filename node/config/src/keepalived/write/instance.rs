@@ -260,7 +260,7 @@ impl Writer<'_> {
         line.trim_start().to_owned()
     }
 
-    /// Writes the notify settings; the director's own override the instance's.
+    /// Writes the notify settings. Per-director settings override the instance's.
     fn instance_notify(&mut self, name: &str, instance: &Instance) {
         let mut notify = instance.notify_at(self.director);
         let groups = self.config.sync_groups.values();

@@ -20,7 +20,8 @@ use std::fmt;
 
 use leasehold_model::{Config, Notify, Script};
 
-/// The longest line that keepalived reads whole (its `MAXBUF` is 1024), with room for its end.
+/// The longest line to write. keepalived's line buffer (`MAXBUF`) has 1024 bytes, including the
+/// line end.
 const MAX_LINE: usize = 1000;
 const INDENT: &str = "    ";
 /// The reason given for a value that can't be quoted or is too long.
@@ -43,7 +44,7 @@ pub struct Written {
     pub left_out: Vec<LeftOut>,
 }
 
-/// Names that no keepalived.conf can hold.
+/// Names that can't be written in a keepalived.conf.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "there is no keepalived.conf of it, as keepalived can't read these names: {}; rename them",
@@ -86,7 +87,8 @@ pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, Unwrita
     Ok(Written { text, left_out })
 }
 
-/// Looks at the instances' scripts of every director, since all files need the same `script_user`.
+/// Whether any instance has a notify script without a user, on any director. All directors are
+/// checked because all exported files need the same `script_user`.
 fn has_own_script_without_user(config: &Config) -> bool {
     let all = config
         .instances
@@ -110,7 +112,7 @@ struct Writer<'a> {
     path: Vec<Step>,
     left_out: Vec<LeftOut>,
     unwritable: Vec<String>,
-    /// A script without a user has been seen.
+    /// Whether a script without a user was written, so that `script_user` is needed.
     needs_user: bool,
 }
 

@@ -63,7 +63,7 @@ impl Writer<'_> {
         self.line(&format!("{word} {}", words::seconds(ms.min(most))));
     }
 
-    /// `user USER [GROUP]`, on a line of its own.
+    /// Writes `user USER [GROUP]` on a line of its own.
     pub(super) fn user(&mut self, script: &Script) {
         let who = [&script.user, &script.group].into_iter().flatten();
         let who: Option<Vec<String>> = who.map(|one| words::word(one)).collect();
@@ -76,7 +76,7 @@ impl Writer<'_> {
         }
     }
 
-    /// `otherwise` is the default weight, which must be spelled out before `reverse`.
+    /// `otherwise` is the default weight. keepalived needs an explicit weight before `reverse`.
     fn weight_line(&mut self, one: &Weight, otherwise: i16) {
         if *one == Weight::default() {
             return;
@@ -212,8 +212,8 @@ impl Writer<'_> {
         self.line(&format!("{word} weight {weight}{}", reverse(one)));
     }
 
-    /// `is_own` tells whether a script is set for this director only, which decides the TOML path
-    /// reported if it is left out.
+    /// `is_own` returns whether a script is set for this director only. That decides which TOML
+    /// path is reported if the script is omitted.
     pub(super) fn notify(&mut self, notify: &Notify, is_own: impl Fn(&str) -> bool) {
         for (word, script) in notify.scripts() {
             let Some(script) = script else { continue };

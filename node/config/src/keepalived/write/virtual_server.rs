@@ -109,7 +109,7 @@ impl Writer<'_> {
     }
 
     /// The address family of the service. For a group the first entry decides, since keepalived
-    /// needs the others to match it.
+    /// requires all entries to have the same family.
     fn family(&self, server: &VirtualServer) -> Family {
         match &server.service {
             Service::Address(at) => Family::of(at.ip()),
@@ -164,8 +164,8 @@ impl Writer<'_> {
     }
 }
 
-/// Chooses the virtual server's `delay_loop`: the interval of its first `FILE_CHECK`, which can
-/// only inherit one, or else of its first check.
+/// Chooses the virtual server's `delay_loop`. It is the interval of the first `FILE_CHECK`, since a
+/// `FILE_CHECK` can't set its own, or else the interval of the first check.
 fn delay_loop_ms(server: &VirtualServer) -> u32 {
     let checks = || server.real_servers.iter().flat_map(|real| &real.checks);
     let of_file = checks().find(|check| matches!(check.kind, CheckKind::File(_)));

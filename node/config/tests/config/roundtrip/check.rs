@@ -1,4 +1,4 @@
-//! Checks without an error, of every kind.
+//! Generates valid health checks of every kind.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,7 +13,7 @@ use super::valid::{byte, script};
 
 pub(super) struct Around<'a> {
     pub(super) config: &'a Config,
-    /// The real server's.
+    /// The real server's address.
     pub(super) address: SocketAddr,
     pub(super) family: Family,
 }
@@ -80,7 +80,7 @@ fn place(draw: &mut Draw, around: &Around<'_>, check: &mut Check) {
     }
 }
 
-/// As the document has it: what comes from around is not said again.
+/// Makes the check canonical: drops values that it would inherit anyway.
 pub(super) fn canonical(check: &mut Check, alpha: bool, host: Option<&String>) {
     check.alpha &= !alpha;
     if let CheckKind::Http(http) = &mut check.kind {

@@ -1,6 +1,7 @@
-//! Choices that a document is built of. A list of numbers is all there is to shrink, and to repeat.
+//! The random choices that a document is generated from. They are a plain list of numbers, which is
+//! easy to shrink and to replay.
 
-/// Hands out one number after the other; 0, the plainest choice, when there are no more.
+/// Yields the numbers in order. After the last it yields 0, which selects the simplest choice.
 pub(super) struct Draw {
     choices: std::vec::IntoIter<u32>,
 }
@@ -10,7 +11,8 @@ impl Draw {
         Self { choices: choices.into_iter() }
     }
 
-    /// The choices of a fixed seed (Knuth's generator of 64 bits).
+    /// Generates `count` choices from a fixed seed, with Knuth's 64-bit linear congruential
+    /// generator.
     pub(super) fn seeded(seed: u64, count: usize) -> Self {
         let mut state = seed;
         let next = || {
@@ -29,7 +31,7 @@ impl Draw {
         self.number(0, 1) == 1
     }
 
-    /// One time in `parts`.
+    /// True with a probability of 1 in `parts`.
     pub(super) fn rarely(&mut self, parts: u32) -> bool {
         self.number(0, parts - 1) == parts - 1
     }

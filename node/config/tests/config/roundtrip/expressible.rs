@@ -1,8 +1,9 @@
-//! The part of a document that keepalived.conf has words for: a pure projection, and a fixed list.
+//! Reduces a document to what keepalived.conf can express, so that a round trip can be compared.
 //!
-//! A document says some things once for all directors; a file of each node says them for each.
-//! [`spelled_out`] is the document said that way, and means the same. [`forget`] removes what the
-//! writer said it left out, and knows no other path: what the writer may leave out is this list.
+//! A document has some settings once for all directors, while each keepalived.conf has its own
+//! copy. [`spelled_out`] converts a document to the equivalent per-director form. [`forget`]
+//! removes a setting that the export reported as omitted. It panics on an unlisted path, so it also
+//! defines what the export may omit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use leasehold_model::{
 };
 use leasehold_node_config::words;
 
-/// What directors have of their own is said of each of `nodes`, and of no other.
+/// Makes the per-director settings explicit for each of `nodes`, and drops those of other
+/// directors.
 pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
     let mut config = config.clone();
     config.global.router_id.retain(|director, _| nodes.contains(director));
@@ -38,7 +40,7 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
         let kinds = [&mut tracking.scripts, &mut tracking.processes, &mut tracking.files];
         for (kind, reversed) in kinds.into_iter().zip(&reversed) {
             for (_, weight) in kind.iter_mut().filter(|(name, _)| reversed.contains(name)) {
-                // What is reversed once is reversed.
+                // A tracker with its own weight inherits `reverse` from the definition.
                 weight.reverse = weight.weight.is_some();
             }
         }
@@ -46,7 +48,8 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
     config
 }
 
-/// Where packets keep their port, and the group has one, 0 is that.
+/// With DR and TUN, a real server gets the group's port if all entries of the group have the same
+/// port.
 fn port_of_each_packet(server: &mut VirtualServer, groups: &BTreeMap<String, VirtualServerGroup>) {
     let Service::Group(name) = &server.service else { return };
     let ports = groups[name].entries.iter().map(|entry| match entry {
@@ -82,7 +85,7 @@ fn reversed(config: &Config) -> [Vec<String>; 3] {
     ]
 }
 
-/// A fraction means VRRPv3 here, and has to be said there.
+/// A fractional interval implies VRRPv3 in a document, but keepalived needs `version 3` explicitly.
 fn version(instance: &mut Instance, of_cluster: Option<VrrpVersion>) {
     let fraction = !instance.advert_int_ms.is_multiple_of(1000);
     let v4 = instance.family() == Family::Inet;
@@ -120,7 +123,7 @@ fn each(one: &Instance, nodes: &[String], told: Option<bool>) -> Instance {
     }
     let mut all: Vec<Notify> = nodes.iter().map(|node| one.notify_at(node)).collect();
     if told.is_some() {
-        // keepalived would take over the group's: what is not said has to be said.
+        // keepalived would inherit the sync group's value, so the default has to be explicit.
         let own = all.iter_mut().map(|notify| &mut notify.notify_priority_changes);
         own.for_each(|own| *own = own.or(Some(false)));
     }
@@ -142,7 +145,7 @@ fn each(one: &Instance, nodes: &[String], told: Option<bool>) -> Instance {
     each
 }
 
-/// What all of them run is the instance's.
+/// Moves the notify settings that are equal on all directors to the instance.
 fn common(instance: &mut Notify, all: &mut [Notify]) {
     for index in 0..instance.scripts().len() {
         let first = all[0].scripts()[index].1.clone();
@@ -162,7 +165,7 @@ fn common(instance: &mut Notify, all: &mut [Notify]) {
     }
 }
 
-/// A process's name and parameters, each quoted where it must be.
+/// Normalises a tracked process as the import does: quotes its arguments, and sets `full_command`.
 fn process(process: &mut TrackProcess) {
     let parts = words::split(&process.process).unwrap();
     let quoted = parts.iter().map(|word| {
@@ -177,10 +180,10 @@ fn process(process: &mut TrackProcess) {
     process.full_command |= process.param_match != ParamMatch::Exact;
 }
 
-/// Removes what stands at `path`.
+/// Removes the setting at `path`.
 ///
 /// # Panics
-/// Where the writer may not leave that out.
+/// If the export is not allowed to omit this setting.
 pub(super) fn forget(config: &mut Config, path: &[String]) {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     match path.as_slice() {
@@ -260,7 +263,7 @@ fn instance(one: &mut Instance, path: &[&str]) {
             let sources: Vec<_> = one.directors.values().filter_map(|own| own.src_ip).collect();
             one.adverts.unicast_peer.retain(|peer| !sources.contains(peer));
         }
-        // Written as it is, with a warning.
+        // The export writes `lo` unchanged and only warns.
         ["interface"] => assert_eq!(one.interface, "lo"),
         ["track_gateway"] => one.track_gateway.clear(),
         ["use_vmac", "name"] => one.use_vmac.as_mut().unwrap().name = None,

@@ -1,4 +1,4 @@
-//! Virtual servers without an error, and their groups.
+//! Generates valid virtual servers and virtual server groups.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,7 +14,7 @@ use super::valid::{byte, script};
 
 const GROUPS: [&str; 2] = ["web", "the group"];
 
-/// Addresses that no instance has and no director: they are routed there.
+/// The groups have addresses that are routed to the directors: neither VIPs nor director addresses.
 pub(super) fn groups(draw: &mut Draw, config: &mut Config) {
     for (third, name) in (1u8..).zip(GROUPS).take(usize::from(byte(draw) % 3)) {
         let family = draw.pick(&[Family::Inet, Family::Inet6]);
@@ -180,7 +180,8 @@ fn reals(
             Family::Inet6 => format!("fd00:aa:{number:x}::{last:x}").parse().unwrap(),
         }
     };
-    // Only NAT changes the port; a mark, or a group, has several.
+    // Only NAT changes the port. A mark or a group can cover several ports, so DR and TUN use port
+    // 0.
     let port_of = |draw: &mut Draw, kind: Forward| match (kind, port) {
         (Forward::Nat, _) => draw.pick(&[80, 8080, 0]),
         (Forward::Dr | Forward::Tun(_), Some(port)) => port,
@@ -212,7 +213,7 @@ fn reals(
     });
 }
 
-/// What each has that the virtual server has too is left out.
+/// Drops the values that real servers and the sorry server would inherit from the virtual server.
 fn canonical(one: &mut VirtualServer) {
     let kind = one.lb_kind;
     for real in &mut one.real_servers {

@@ -19,7 +19,7 @@ use leasehold_node_config::keepalived::{self, NoIncludes, Source, to_keepalived}
 use leasehold_node_config::{Diagnostic, document};
 use proptest::prelude::*;
 
-/// Far more than the largest document takes.
+/// The limit on random choices, far more than the largest document needs.
 const CHOICES: usize = 1500;
 
 proptest! {
@@ -42,7 +42,7 @@ proptest! {
         there_and_back(&valid::config(&mut Draw::new(choices)));
     }
 
-    /// What is said of each director is what the document means for it.
+    /// Making the per-director settings explicit does not change the settings that a director gets.
     #[test]
     fn spelling_out_keeps_the_meaning(
         choices in prop::collection::vec(0..30_000u32, 0..CHOICES),
@@ -57,7 +57,7 @@ proptest! {
                 prop_assert_eq!(one.priority_of(node), other.priority_of(node));
                 prop_assert_eq!(one.version(&config.global), other.version(&config.global));
                 let (mut own, mut same) = (one.notify_at(node), other.notify_at(node));
-                // None is no.
+                // An unset value means false.
                 own.notify_priority_changes.get_or_insert(false);
                 same.notify_priority_changes.get_or_insert(false);
                 prop_assert_eq!(own, same);
@@ -70,7 +70,7 @@ proptest! {
     }
 }
 
-/// The cases of the conformance tests, imported ones and those of TOML.
+/// Round-trips the expected configuration of every conformance case, both imported and TOML.
 #[test]
 fn every_case_goes_to_keepalived_and_back() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
@@ -90,7 +90,7 @@ fn every_case_goes_to_keepalived_and_back() {
     assert!(count > 20, "{count} cases");
 }
 
-/// Documents of fixed seeds, for keepalived itself to judge.
+/// Keeps `tests/data/generated` current. These documents are for tests against the real keepalived.
 #[test]
 fn the_generated_documents_are_those_in_the_data() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/generated");
@@ -121,11 +121,11 @@ fn is_valid(config: &Config) {
     assert_eq!(errors, Vec::<String>::new(), "{}", document::to_toml(config));
 }
 
-/// Every director that the document names, and one where it names none.
+/// The directors that the document names, or just `ds1` if it names none.
 fn nodes(config: &Config) -> Vec<String> {
     let of_instances = config.instances.values().flat_map(|one| one.directors.keys());
     let all = of_instances.chain(config.global.router_id.keys());
-    // No director can have a name of several words, and router_id is of no instance.
+    // Skip names with a space: `router_id` accepts such a key, but no director can have that name.
     let named: BTreeSet<&String> = all.filter(|name| !name.contains(' ')).collect();
     match named.is_empty() {
         true => vec!["ds1".to_owned()],
@@ -133,8 +133,8 @@ fn nodes(config: &Config) -> Vec<String> {
     }
 }
 
-/// A document to every director's keepalived.conf, and these to a document: the same, but for what
-/// the writer said.
+/// Exports every director's keepalived.conf and imports the files again. The result must equal the
+/// original, except for the settings that the export reported as omitted.
 fn there_and_back(config: &Config) {
     is_valid(config);
     let nodes = nodes(config);
@@ -166,7 +166,7 @@ fn there_and_back(config: &Config) {
     assert!(expected == read, "{}\n{}", differences(&expected, &read), shown());
 }
 
-/// The lines that only one of the two has.
+/// The TOML lines that are in only one of the two configurations.
 fn differences(expected: &Config, read: &Config) -> String {
     let (expected, read) = (document::to_toml(expected), document::to_toml(read));
     let only = |these: &str, those: &str, sign: &str| {

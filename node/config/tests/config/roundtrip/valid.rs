@@ -1,4 +1,4 @@
-//! Documents without an error, of every form: what all of a document has, and scripts.
+//! Generates valid documents: global settings, scripts, tracked objects and sync groups.
 
 use leasehold_model::{
     Alerts, Config, Dataplane, Garp, Global, LvsTimeouts, Notify, ParamMatch, Script, SmtpServer,
@@ -117,7 +117,7 @@ fn sync_daemon(draw: &mut Draw, config: &Config) -> SyncDaemon {
     }
 }
 
-/// A command, with who runs it or without.
+/// A script, with or without a user and group.
 pub(super) fn script(draw: &mut Draw) -> Script {
     let arguments = [
         "-x",
@@ -159,7 +159,7 @@ fn weight(draw: &mut Draw, most: u32, otherwise: Option<i16>) -> Weight {
 }
 
 fn track_script(draw: &mut Draw) -> TrackScript {
-    // Programs whose words keepalived reads otherwise can't be tracked there.
+    // Only commands that keepalived splits like a shell can be exported as tracked scripts.
     let command = draw.pick(&["/bin/true", "/usr/bin/test \"-e\" '/run/a b'", "/bin/true {#}"]);
     let Script { user, group, .. } = script(draw);
     let interval_ms = draw.pick(&[1000, 2000, 500, 4_294_000, 86_400_000]);

@@ -1,4 +1,4 @@
-//! Instances without an error: each on its own number and network.
+//! Generates valid instances, each with its own VRID and network.
 
 use std::net::IpAddr;
 
@@ -58,14 +58,14 @@ fn instance(draw: &mut Draw, config: &Config, number: u8) -> Instance {
     one.garp = garp(draw);
     one.tracking = tracking(draw, config);
     one.dont_track_primary = draw.rarely(4);
-    // No throw of its own: the documents in the data stay what they are in all else.
+    // This reuses an earlier choice: drawing a new one would change all documents in the test data.
     one.track_gateway.extend(one.dont_track_primary.then(|| address(family, number, 200, 1)));
     one.notify = notify(draw);
     canonical(&mut one);
     one
 }
 
-/// The one form of what directors say that the instance says already.
+/// Makes the instance canonical: drops per-director notify settings that equal the instance's.
 fn canonical(one: &mut Instance) {
     let all = one.notify.clone();
     for own in one.directors.values_mut().map(|one| &mut one.notify) {
@@ -108,7 +108,8 @@ fn adverts(draw: &mut Draw, family: Family, number: u8, one: &mut Instance) {
     };
     let own: Vec<IpAddr> = one.directors.values().filter_map(|own| own.src_ip).collect();
     let mut unicast_peer = Vec::new();
-    // Over IPv6 each needs its own, also one that the instance does not name.
+    // IPv6 unicast needs the source address of every director, including those the instance does
+    // not name.
     let all_known = own.len() == DIRECTORS.len();
     if draw.flag() && (family == Family::Inet || all_known) {
         unicast_peer.extend(own.iter().filter(|_| !draw.rarely(4)).copied());
