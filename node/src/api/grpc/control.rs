@@ -78,6 +78,13 @@ impl Control for ControlService {
         self.read_events(request.into_inner())
     }
 
+    async fn failover_preview(
+        &self,
+        _: Request<OutlookRequest>,
+    ) -> Result<Response<OutlookResponse>, Status> {
+        self.read_outlook()
+    }
+
     async fn outlook(
         &self,
         _: Request<OutlookRequest>,
@@ -152,6 +159,13 @@ impl Control for ControlService {
     async fn silence(&self, request: Request<SilenceRequest>) -> Result<Response<Done>, Status> {
         let author = self.authors.of(&request, "").await?;
         self.set_silence(request.into_inner(), &author).await
+    }
+
+    async fn measure_timing(
+        &self,
+        request: Request<SurveyRequest>,
+    ) -> Result<Response<SurveyResponse>, Status> {
+        self.answer_survey(request.into_inner()).await
     }
 
     async fn survey(

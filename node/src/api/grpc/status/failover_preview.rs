@@ -29,6 +29,7 @@ impl ControlService {
         }
         let fetch = async {
             let leader = self.peers.reach(leadership.leader?, leadership.leader_address.as_ref()?);
+            // The old name of `FailoverPreview`: an older leader knows no other.
             let answer = leader.await.ok()?.outlook(OutlookRequest {}).await.ok()?;
             serde_json::from_str(&answer.into_inner().json).ok()
         };

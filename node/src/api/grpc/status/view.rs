@@ -119,6 +119,7 @@ impl View {
         });
         let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
         let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
+        let faults = ways.map(|ways| placement::complaints(&ways, name));
         json!({
             "cluster": {
                 "id": state.cluster, "leader": last_leader.filter(|_| self.raft.has_leader()),
@@ -133,7 +134,8 @@ impl View {
                 "unreached": self.is_unreached(&leadership),
                 "lease_thread_late": self.lateness.borrow().json(),
                 "notice": self.address.notice(), "disk_full": full,
-                "lacks": ways.map(|ways| placement::complaints(&ways, name)),
+                // `lacks` is the old name of `connectivity_faults`.
+                "connectivity_faults": faults, "lacks": faults,
             },
             "nodes": self.nodes(presence, witnesses, outlook),
         })

@@ -28,8 +28,10 @@ impl ControlService {
             true => Survey { members: [(self.view.name.clone(), self.measure().await)].into() },
             false => self.survey_all().await,
         };
-        let json = json!({ "bears": survey.bears(), "members": survey.members }).to_string();
-        Ok(Response::new(SurveyResponse { json }))
+        let profile = survey.bears();
+        // `bears` is the old name of `recommended`.
+        let json = json!({ "recommended": profile, "bears": profile, "members": survey.members });
+        Ok(Response::new(SurveyResponse { json: json.to_string() }))
     }
 
     pub(super) async fn survey_all(&self) -> Survey {
@@ -50,6 +52,7 @@ impl ControlService {
 
     async fn ask(&self, node: NodeId, member: &Member) -> Option<Conditions> {
         let mut client = self.peers.reach(node, &member.address).await.ok()?;
+        // The old name of `MeasureTiming`: an older member knows no other.
         let answer = client.survey(SurveyRequest { local: true }).await.ok()?;
         let survey: Survey = serde_json::from_str(&answer.get_ref().json).ok()?;
         survey.members.into_values().next()?

@@ -18,10 +18,11 @@ pub(super) struct Checked<S>(pub(super) S);
 /// A call that is not listed here, such as one added later, is for administrators.
 fn needed(call: &str) -> Rights {
     match call {
-        "Status" | "KernelTable" | "Explain" | "Events" | "Outlook" | "History" | "Watch" => {
-            Rights::View
+        "Status" | "KernelTable" | "Explain" | "Events" | "FailoverPreview" | "Outlook"
+        | "History" | "Watch" => Rights::View,
+        "Move" | "Drain" | "OverrideRealServer" | "Silence" | "MeasureTiming" | "Survey" => {
+            Rights::Operate
         }
-        "Move" | "Drain" | "OverrideRealServer" | "Silence" | "Survey" => Rights::Operate,
         // `Export` too: the document has passwords and the URLs of webhooks.
         _ => Rights::Administer,
     }
