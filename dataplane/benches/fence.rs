@@ -1,7 +1,7 @@
 //! What the fence costs: nanoseconds a packet, and forwarded packets a second.
 //!
 //! `cargo bench -p leasehold-dataplane --bench fence [-- OBJECT]`, as root, with clang. `OBJECT` is
-//! the `fence.o` of another version, to be measured in turns with this one.
+//! the `fence.o` of another version, which is measured alternately with this version.
 
 #![allow(clippy::unwrap_used, reason = "a bench that fails has failed")]
 #![allow(clippy::print_stdout, reason = "its output is what it is for")]
@@ -29,7 +29,7 @@ const DESTINATIONS: [(&str, IpAddr); 4] = [
     ("IPv6, VIP", IpAddr::V6(Ipv6Addr::new(0xfd78, 0, 0, 0, 0, 0, 0, 0x100))),
 ];
 
-/// The fence has this many VIPs besides those two.
+/// The number of VIPs in the fence, in addition to the two in `DESTINATIONS`.
 const MORE_VIPS: u32 = 1000;
 const ROUNDS: usize = 25;
 const SENT_FOR: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ fn main() {
     time_forwarding(bed, fences);
 }
 
-/// Loads an object over the maps of the bed's fence.
+/// Loads a BPF object file that uses the maps of the test bed's fence.
 fn load(bed: &Bed, object: &[u8]) -> Ebpf {
     let mut loader = EbpfLoader::new();
     let pins: Vec<_> = fs::read_dir(bed.pin_dir.join("layout1")).unwrap().flatten().collect();
@@ -57,7 +57,7 @@ fn load(bed: &Bed, object: &[u8]) -> Ebpf {
     for (pin, name) in pins.iter().zip(&names) {
         loader.map_pin_path(name, pin.path());
     }
-    // A copy is aligned, as the parser needs it.
+    // Copy the bytes, because the parser needs aligned data.
     let aligned = object.to_vec();
     let mut loaded = loader.load(&aligned).unwrap();
     for (name, _) in PROGRAMS {
@@ -166,7 +166,7 @@ fn time_forwarding(bed: Bed, mut fences: Vec<(&'static str, Ebpf)>) {
     });
 }
 
-/// Attaches to both of the director's interfaces, until the result is dropped.
+/// Attaches the programs to both of the director's interfaces, until the result is dropped.
 fn attach(object: &mut Ebpf) -> Vec<impl Sized + use<>> {
     let places = PROGRAMS.into_iter().flat_map(|it| [(it, "eth0"), (it, "eth1")]);
     let link = |((name, side), interface)| {
@@ -177,7 +177,8 @@ fn attach(object: &mut Ebpf) -> Vec<impl Sized + use<>> {
     places.map(link).collect()
 }
 
-/// To be called in the director's namespace, whose `eth1` counts what was forwarded.
+/// Measures forwarded packets per second. Call it in the director's namespace, where `eth1` counts
+/// them.
 fn forwarding_rate(sender: &UdpSocket, to: IpAddr) -> u128 {
     let forwarded = || -> u128 {
         let table = fs::read_to_string("/proc/thread-self/net/dev").unwrap();

@@ -1,8 +1,7 @@
-//! What a check costs this machine: CPU time of the thread that asks, against Debian's nginx.
+//! The cost of a health check: CPU time of the probing thread, against Debian's nginx.
 //!
 //! `cargo bench -p leasehold-dataplane --bench health [-- CHECKS]`, as root. On loopback the
-//! thread that asks also carries each packet into nginx's socket, so the figures are the most that
-//! a check costs.
+//! probing thread also delivers each packet to nginx's socket, so the figures are upper bounds.
 #![expect(clippy::print_stdout, reason = "a benchmark's report is its output")]
 
 #[path = "../tests/dataplane/health_http/server.rs"]

@@ -1,4 +1,4 @@
-//! How long a takeover of many services takes, beside `ipvsadm` in the same kernel.
+//! How long a takeover of many services takes, compared with `ipvsadm` on the same kernel.
 //!
 //! Needs root and IPVS: `leasehold-jepsen vm -- PROGRAM`.
 #![expect(clippy::print_stdout, reason = "a benchmark's report is its output")]
@@ -23,7 +23,7 @@ const REAL: u8 = 10;
 
 fn main() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
-    // Without a table of local addresses, the kernel takes none for a real server's.
+    // The kernel rejects real servers until `lo` is up and the local routing table exists.
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
     assert!(up.expect("apt-get install iproute2").success());
     let mut balancer = Balancer::open(Dataplane::Ipvs).expect("IPVS: run it in the machine");
@@ -118,7 +118,7 @@ fn retire(balancer: &mut Balancer, table: &Table, what: &str) {
     row(what, begun, Some((before, counters(balancer))));
 }
 
-/// Messages, and system calls for them.
+/// The numbers of netlink messages and of system calls so far.
 fn counters(balancer: &mut Balancer) -> (u64, u64) {
     let Balancer::Ipvs(ipvs) = balancer else { return (0, 0) };
     let ipvs: &mut Ipvs = ipvs;

@@ -20,7 +20,7 @@ use leasehold_dataplane::frame::Arp;
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::{BootNanos, Zoned};
 
-/// How long each round keeps the VIP open, and how long after it the client goes on asking.
+/// How long each round keeps the VIP open, and how long the client keeps probing afterwards.
 const OPEN: Duration = Duration::from_millis(20);
 const AFTER: Duration = Duration::from_millis(20);
 

@@ -19,12 +19,12 @@ use crate::DataplaneError;
 use crate::links::{self, Link};
 use crate::netlink::{connect, dump};
 
-/// How many requests are on their way to the kernel at once.
+/// The most netlink requests in flight at once.
 const IN_FLIGHT: usize = 128;
 
-/// The longest lifetime of a VIP. A permanent address, or one with a DHCP lease's lifetime, was not
-/// bound by this or an earlier run of the director. The lifetime thus marks our addresses, and no
-/// crash can separate the mark from the address.
+/// The longest lifetime of a VIP. An address that is permanent, or has a DHCP lease's longer
+/// lifetime, was not bound by this or an earlier run of the director. So the lifetime marks our
+/// addresses, and this mark survives any crash.
 const OURS_AT_MOST_S: u32 = 60;
 
 /// The addresses of this network namespace.
@@ -40,7 +40,7 @@ impl Addresses {
     /// If the socket can't be opened.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// If called outside a tokio runtime.
     pub fn open() -> Result<Self, DataplaneError> {
         Ok(Self { handle: connect(false)? })
     }
@@ -51,10 +51,10 @@ impl Addresses {
         &self.handle
     }
 
-    /// Every address there is, ours or not, in the kernel's order.
+    /// All addresses, including those of other programs, in the kernel's order.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub async fn read(&self) -> Result<Vec<Bound>, DataplaneError> {
         let names: BTreeMap<u32, String> = links::list(&self.handle)
             .await?
@@ -74,8 +74,8 @@ impl Addresses {
     /// `valid_for` is rounded up to whole seconds; `None` makes the addresses permanent.
     ///
     /// # Errors
-    /// The first failure; the others have been tried all the same. To unbind what is not bound,
-    /// or to bind what is, is no failure.
+    /// The first failure. The other requests are still tried. Unbinding a missing address or
+    /// binding an existing address is not an error.
     pub async fn apply(
         &self,
         ops: &[AddressOp],
@@ -101,10 +101,10 @@ impl Addresses {
         outcomes.into_iter().chain(bound).collect()
     }
 
-    /// Renews the lifetimes of what is bound, and binds what is not.
+    /// Renews the lifetimes of `bindings`, and binds any that are missing.
     ///
     /// # Errors
-    /// The first failure; the others have been tried all the same.
+    /// The first failure. The other VIPs are still tried.
     pub async fn renew(
         &self,
         bindings: &[Binding],
@@ -184,7 +184,7 @@ fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Durat
     }
     if let Some(valid_for) = valid_for {
         let whole = valid_for.as_secs() + u64::from(valid_for.subsec_nanos() > 0);
-        // Zero would unbind it, and the largest number means for ever.
+        // A lifetime of zero would unbind the address, and `u32::MAX` means permanent.
         let seconds = u32::try_from(whole).unwrap_or(u32::MAX - 1).max(1);
         let mut lifetime = CacheInfo::default();
         lifetime.ifa_valid = seconds;
@@ -217,7 +217,7 @@ fn bound(message: &AddressMessage, names: &BTreeMap<u32, String>) -> Option<Boun
     }
     let v4 = message.header.family == AddressFamily::Inet;
     Some(Bound {
-        // On a point-to-point link IFA_ADDRESS is the other end.
+        // On a point-to-point link, `IFA_ADDRESS` is the peer's address.
         address: local.or(address)?,
         prefix: message.header.prefix_len,
         interface,

@@ -16,7 +16,7 @@ use rtnetlink::Handle;
 
 use crate::{DataplaneError, links, sysctl};
 
-/// How often a full device queue is waited for before the rest of a burst is given up.
+/// How many times to wait for a full device queue before giving up on unsent frames.
 const MAX_WAITS: u32 = 20;
 const WAIT: Duration = Duration::from_millis(1);
 /// Frames sent before yielding to other tasks.
@@ -41,13 +41,13 @@ impl Announcer {
         Self { handle }
     }
 
-    /// Announces each of `vips`, by the interface that it is on, once.
+    /// Announces each of `vips` once, on its interface.
     ///
-    /// An interface without neighbours, or of neither Ethernet nor InfiniBand, is passed over.
-    /// Frames pass through the fence, so a VIP whose slot is closed is not announced.
+    /// Skips interfaces that have no neighbours, or are neither Ethernet nor InfiniBand. Frames
+    /// pass through the fence, so a VIP whose fence is closed is not announced.
     ///
     /// # Errors
-    /// The first failure; the other interfaces have been tried all the same.
+    /// If an announcement fails. The other interfaces are still tried.
     pub async fn announce<'a>(
         &self,
         vips: impl IntoIterator<Item = (&'a str, IpAddr)>,
@@ -107,7 +107,7 @@ impl Announcer {
     }
 }
 
-/// The hardware address of each Ethernet interface with neighbours, as a socket is bound to it.
+/// The link-layer socket address of each Ethernet interface that has neighbours.
 pub(crate) fn link_addresses() -> io::Result<BTreeMap<String, LinkAddr>> {
     let mut links = packet_addresses()?;
     links.retain(|_, link| link.hatype() == libc::ARPHRD_ETHER);
@@ -153,7 +153,7 @@ async fn burst(
         }
         let frame = frame(*address);
         while let Err(error) = send(socket.as_raw_fd(), &frame, MsgFlags::MSG_DONTWAIT) {
-            // A full queue, or a closed fence: the kernel does not say which.
+            // The kernel returns the same error for a full queue and for a closed fence.
             if !matches!(error, Errno::EAGAIN | Errno::ENOBUFS) {
                 return Err(error.into());
             }

@@ -42,14 +42,14 @@ pub struct DesiredServices<'a> {
     /// The sync daemon was removed from the configuration: stop it.
     pub end_sync: bool,
     pub timeouts: Option<LvsTimeouts>,
-    /// How long a real server that left may keep its connections.
+    /// How long a real server that was removed from the configuration may keep its connections.
     pub drain_for: Duration,
 }
 
-/// What could not be done, by service.
+/// The error message of each service that could not be programmed or removed.
 pub type Failures = BTreeMap<Key, String>;
 
-/// What a pass found and did.
+/// The result of one reconcile pass.
 #[derive(Debug, Default)]
 pub struct Done {
     pub failures: Failures,
@@ -61,10 +61,10 @@ pub struct Done {
     pub others_persist: bool,
 }
 
-/// Removes the services and the sync daemon that a dead daemon recorded in its journal.
+/// Removes the services and the sync daemon that a dead daemon listed in its [`ServiceRecord`].
 ///
 /// # Errors
-/// If the kernel can't be reached. Whatever it refuses to remove stays in the journal.
+/// If the kernel cannot be reached. Anything that the kernel refuses to remove stays in the record.
 pub fn clear(journal: &Path) -> Result<(), BalancerError> {
     let mut journal = Journal::open(journal).map_err(BalancerError::Journal)?;
     if journal.is_empty() {
@@ -109,8 +109,8 @@ fn clear_nftables() {
 }
 
 impl Balancer {
-    /// Opens the configured balancer, and removes our services from the other one. With `end_sync`,
-    /// leaving IPVS also stops its sync daemons.
+    /// Opens the configured balancer (IPVS or nftables), and removes our services from the other
+    /// balancer. With `end_sync`, switching away from IPVS also stops its sync daemons.
     ///
     /// # Errors
     /// If this kernel lacks that balancer.
@@ -154,10 +154,10 @@ impl Balancer {
         }
     }
 
-    /// Adds what is missing and mends what differs; removes no service.
+    /// Creates missing services and updates changed services. Removes no service.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to. What it refuses is among the failures.
+    /// If the kernel cannot be reached. Refused requests are returned as failures instead.
     pub fn put(
         &mut self,
         wishes: &DesiredServices<'_>,
@@ -170,8 +170,8 @@ impl Balancer {
         }
     }
 
-    /// Sends these requests alone. False if one failed, or with nftables, which takes only whole
-    /// tables: then [`put`](Self::put) has to follow.
+    /// Sends only `ops`, without reading the kernel. Returns false if a request failed, or with
+    /// nftables, which takes only whole tables. The caller must then call [`apply`](Self::apply).
     pub fn amend(&mut self, ops: &[Op]) -> bool {
         match self {
             Self::Ipvs(ipvs) => ipvs.carry_out(ops).is_ok_and(|failures| failures.is_empty()),
@@ -179,10 +179,10 @@ impl Balancer {
         }
     }
 
-    /// Removes the services that are ours and not wanted.
+    /// Removes the services in `owned` that are not in `table`.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to. What it refuses is among the failures.
+    /// If the kernel cannot be reached. Refused requests are returned as failures instead.
     pub fn retire(
         &mut self,
         table: &Table,

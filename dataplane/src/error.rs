@@ -1,4 +1,4 @@
-//! What can go wrong with the data plane, and what to do about it.
+//! The data plane's errors.
 
 use std::io;
 use std::net::IpAddr;

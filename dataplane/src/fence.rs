@@ -8,17 +8,17 @@ use leasehold_fence as raw;
 pub use leasehold_fence::{Attached, Displaced, Drops, DropsOf, FenceError, Home, Hook};
 use leasehold_model::{BootNanos, GroupId, Zoned, zone_of};
 
-/// Now, on the clock of every deadline.
+/// The current `CLOCK_BOOTTIME`, the clock of all deadlines.
 #[must_use]
 pub fn boot_now() -> BootNanos {
     BootNanos(raw::boot_now_ns())
 }
 
-/// A handle on a fence's maps: opens, closes, counts. See [`raw::Gate`].
+/// A handle on a fence's maps, to open and close groups and read counters. See [`raw::Gate`].
 #[derive(Debug)]
 pub struct Gate(raw::Gate);
 
-/// A fence that this process looks after. See [`raw::Fence`].
+/// A fence that this process manages. See [`raw::Fence`].
 #[derive(Debug)]
 pub struct Fence(raw::Fence);
 
@@ -26,7 +26,7 @@ impl Gate {
     /// Opens the maps of the fence pinned in `pin_dir`; loads and attaches nothing.
     ///
     /// # Errors
-    /// If there is no fence, or the pins are not those of a fence.
+    /// If there is no fence, or the pinned maps do not belong to a fence.
     pub fn adopt(pin_dir: &Path) -> Result<Self, FenceError> {
         raw::Gate::adopt(pin_dir).map(Self)
     }
@@ -34,7 +34,7 @@ impl Gate {
     /// Lets the group's traffic pass before `deadline`, and not after.
     ///
     /// # Errors
-    /// Where the kernel refuses the write; the earlier deadline stands.
+    /// If the kernel refuses the write. The previous deadline then stays.
     pub fn open_until(&mut self, group: GroupId, deadline: BootNanos) -> Result<(), FenceError> {
         self.0.open_until(group.0, deadline.0)
     }
@@ -42,7 +42,7 @@ impl Gate {
     /// Stops the group's traffic now.
     ///
     /// # Errors
-    /// Where the kernel refuses the write.
+    /// If the kernel refuses the write.
     pub fn close(&mut self, group: GroupId) -> Result<(), FenceError> {
         self.0.close(group.0)
     }
@@ -50,40 +50,40 @@ impl Gate {
     /// Stops all traffic of all VIPs now.
     ///
     /// # Errors
-    /// Where the kernel refuses a write; the others have been tried all the same.
+    /// If the kernel refuses a write. The other groups are still closed.
     pub fn close_all(&mut self) -> Result<(), FenceError> {
         self.0.close_all()
     }
 
-    /// Until when the group is open; `None` where it has no deadline, and so is closed.
+    /// The group's deadline. `None` if the group has no deadline, and so is closed.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn deadline(&self, group: GroupId) -> Result<Option<BootNanos>, FenceError> {
         Ok(self.0.deadline(group.0)?.map(BootNanos))
     }
 
-    /// Makes the VIPs behind the fence exactly `wanted`.
+    /// Replaces the set of fenced VIPs with `wanted`.
     ///
     /// # Errors
-    /// Where there are too many, or the kernel refuses a write.
+    /// If there are too many VIPs, or the kernel refuses a write.
     pub fn set_vips(&mut self, wanted: &BTreeMap<Zoned, GroupId>) -> Result<(), FenceError> {
         self.0.set_vips(&wanted.iter().map(|(vip, group)| (raw_vip(*vip), group.0)).collect())
     }
 
-    /// The VIPs behind the fence, and the group of each.
+    /// The fenced VIPs, each with its group.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn vips(&self) -> Result<BTreeMap<Zoned, GroupId>, FenceError> {
         let vips = self.0.vips()?.into_iter();
         Ok(vips.map(|((address, zone), slot)| (Zoned { address, zone }, GroupId(slot))).collect())
     }
 
-    /// The group of one VIP, if it is behind the fence.
+    /// The group of `vip`, or `None` if the VIP is not fenced.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn group_of(&self, vip: Zoned) -> Result<Option<GroupId>, FenceError> {
         Ok(self.0.slot_of(raw_vip(vip))?.map(GroupId))
     }
@@ -91,7 +91,7 @@ impl Gate {
     /// Packets dropped since the fence was loaded.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn drops(&self) -> Result<Drops, FenceError> {
         self.0.drops()
     }
@@ -102,7 +102,7 @@ impl Fence {
     /// [`raw::Fence::open`].
     ///
     /// # Errors
-    /// If BPF is unavailable, or the pins are not those of a fence.
+    /// If BPF is unavailable, or the pinned maps do not belong to a fence.
     pub fn open(pin_dir: &Path) -> Result<Self, FenceError> {
         raw::Fence::open(pin_dir, zone_of).map(Self)
     }
@@ -110,7 +110,7 @@ impl Fence {
     /// A handle on this fence's maps, for the thread that owns the leases.
     ///
     /// # Errors
-    /// Where the pins have been removed.
+    /// If the fence's pins have been removed.
     pub fn gate(&self) -> Result<Gate, FenceError> {
         self.0.gate().map(Gate)
     }
@@ -118,7 +118,7 @@ impl Fence {
     /// Makes the fence the first program on every interface but the loopback.
     ///
     /// # Errors
-    /// Where the kernel refuses; the others have been tried all the same.
+    /// If the kernel refuses. The other interfaces are still tried.
     pub fn attach_all(&mut self) -> Result<Attached, FenceError> {
         self.0.attach_all()
     }
@@ -132,10 +132,10 @@ impl Fence {
         self.0.attach_within(budget, covers_all)
     }
 
-    /// Interfaces that the fence does not guard on both sides, as the kernel has it now.
+    /// Queries the kernel for the interfaces that the fence does not cover in both directions.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub fn unguarded(&self) -> Result<Vec<String>, FenceError> {
         self.0.unguarded()
     }
@@ -156,8 +156,9 @@ impl Fence {
         self.0.transit.end(vips.map(raw_vip))
     }
 
-    /// Leaves the closed fence of a stopped daemon in place. A VIP whose traffic may pass through
-    /// leaves it when another program on this machine has bound it and tells the neighbours so.
+    /// Marks the fence of a stopped daemon, which stays attached and closed. If another program on
+    /// this machine then binds and announces a transit VIP (see [`raw::Transit`]), the fence
+    /// releases that VIP.
     ///
     /// # Errors
     /// If there is no fence, or the kernel refuses the write.
@@ -165,11 +166,11 @@ impl Fence {
         raw::Transit::adopt(pin_dir)?.set_stopped(true)
     }
 
-    /// Takes the VIPs of the fence in `pin_dir` out of the fences that stopped nodes left in this
-    /// network namespace, and removes those that have no others.
+    /// Removes the VIPs of the fence in `pin_dir` from the fences that stopped nodes left in this
+    /// network namespace. A stopped fence with no VIPs left is removed.
     ///
     /// # Errors
-    /// Where the kernel refuses.
+    /// If the kernel refuses.
     pub fn replace_stopped(pin_dir: &Path) -> Result<(), FenceError> {
         for other in raw::Fence::stopped_beside(pin_dir)? {
             let (own, mut gate) = (raw::Gate::adopt(pin_dir)?.vips()?, raw::Gate::adopt(&other)?);
@@ -185,19 +186,19 @@ impl Fence {
         Ok(())
     }
 
-    /// Other nodes' fences that are attached in this network namespace and guard some of `ours`.
-    /// They matter because a packet must pass every fence. Leaves out those of stopped nodes: see
-    /// [`replace_stopped`](Self::replace_stopped).
+    /// Other nodes' fences that are attached in this network namespace and contain a VIP for which
+    /// `ours` is true. They matter because a packet must pass every fence. Fences of stopped nodes
+    /// are left out: see [`replace_stopped`](Self::replace_stopped).
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub fn obstructing(
         pin_dir: &Path,
         ours: impl Fn(&Zoned) -> bool,
     ) -> Result<Vec<(PathBuf, Vec<Zoned>)>, FenceError> {
         let mut found = Vec::new();
         for other in raw::Fence::others_beside(pin_dir)? {
-            // A fence of another layout can't be read: what it guards is not known.
+            // Skip a fence of another layout, whose VIPs cannot be read.
             let Ok(gate) = raw::Gate::adopt(&other) else { continue };
             let theirs = gate.vips()?.into_keys().map(|(address, zone)| Zoned { address, zone });
             let guarded: Vec<_> = theirs.filter(&ours).collect();
@@ -212,12 +213,12 @@ impl Fence {
     /// namespace.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub fn all_below(parent: &Path) -> Result<Vec<PathBuf>, FenceError> {
         raw::Fence::all_below(parent)
     }
 
-    /// Takes the fence pinned in `pin_dir` down, in this network namespace.
+    /// Detaches the fence pinned in `pin_dir` from this network namespace, and unpins it.
     ///
     /// # Errors
     /// If the kernel refuses. An absent fence is not an error.

@@ -24,11 +24,11 @@ const ERROR: u16 = 2;
 const DONE: u16 = 3;
 /// `NLM_F_REQUEST` and `NLM_F_DUMP`.
 const DUMP: u16 = 0x301;
-/// `NLM_F_DUMP_INTR`: the rules changed meanwhile, and chains may be missing.
+/// `NLM_F_DUMP_INTR`: the rules changed during the dump, so chains may be missing.
 const INTERRUPTED: u16 = 0x10;
 const TRIES: usize = 5;
 
-/// `NFTA_CHAIN_*`, and `NFTA_HOOK_HOOKNUM` within the third.
+/// The `NFTA_CHAIN_*` attributes. `NFTA_HOOK_HOOKNUM` is nested in `NFTA_CHAIN_HOOK`.
 const TABLE: u16 = 1;
 const NAME: u16 = 3;
 const HOOK: u16 = 4;
@@ -43,14 +43,14 @@ const DROP: u32 = 0;
 const HEADERS: usize = 20;
 const BUFFER: usize = 1 << 16;
 
-/// A chain that drops what its rules do not accept.
+/// A forward chain whose policy drops every packet that its rules do not accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dropping {
     /// `None`: both IPv4 and IPv6.
     pub family: Option<Family>,
     pub table: String,
     pub chain: String,
-    /// It has no rules: nothing at all passes.
+    /// The chain has no rules, so it drops every packet.
     pub all: bool,
 }
 
@@ -119,7 +119,7 @@ fn dump() -> io::Result<Vec<Dropping>> {
 
 fn request() -> Vec<u8> {
     let mut message = Vec::with_capacity(HEADERS);
-    // Length, type, flags, sequence and port; then every family.
+    // Length, type and flags. The zeros are the sequence number, the port ID and "all families".
     message.extend(20u32.to_ne_bytes());
     message.extend(GET_CHAIN.to_ne_bytes());
     message.extend(DUMP.to_ne_bytes());
@@ -160,7 +160,7 @@ fn dropping(message: &[u8]) -> Option<Dropping> {
 }
 
 fn attribute(mut rest: &[u8], wanted: u16) -> Option<&[u8]> {
-    /// `NLA_TYPE_MASK`: without the flags of nesting and byte order.
+    /// `NLA_TYPE_MASK`: clears the nested and byte-order flags.
     const KIND: u16 = 0x3fff;
     loop {
         let [a, b, c, d] = *rest.first_chunk()?;

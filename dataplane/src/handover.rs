@@ -1,7 +1,8 @@
 //! Sends the connections of the VIPs that a director gives up to the other directors.
 //!
-//! The kernel's own sync is not enough for that. It sends a connection only from its third packet,
-//! and in batches that wait for up to three seconds. The next holder would reset what it has missed.
+//! The kernel's own sync is not enough for a handover. It sends a connection only from its third
+//! packet on, and in batches that wait for up to three seconds. The next holder would reset the
+//! connections that it has missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,24 +15,26 @@ use leasehold_model::{BootNanos, Family, Forward, Protocol, SyncDaemon};
 use crate::fence::boot_now;
 use crate::ipvs::{self, Ipvs};
 
-/// A larger table takes too long to read, and the VIP is silent meanwhile.
+/// The most connections to read. A larger table takes too long, and the VIP is down meanwhile.
 const MOST: u64 = 50_000;
 
-/// The kernel has synced a connection by itself if its end began this many seconds ago.
+/// The kernel has already synced a connection that began to close this many seconds ago.
 const SYNCED_AFTER_S: u32 = 5;
 
 /// The kernel's timeouts for these states, in seconds.
 const FIN_WAIT_S: u32 = 120;
 const TIME_WAIT_S: u32 = 120;
 
-/// With NAT, the kernel shifts the sequence numbers of FTP. The table does not show by how much.
+/// FTP's control port. With NAT, the kernel shifts FTP's sequence numbers by an offset that the
+/// connection table does not show, so these connections are not sent.
 const FTP: u16 = 21;
 
-/// What is handed over.
+/// The services and VIPs that are being handed over.
 #[derive(Debug, Default)]
 pub struct Leaving {
     pub services: BTreeSet<Key>,
-    /// The table shows no marks, so any connection to one of these may belong to a service by mark.
+    /// The connection table shows no firewall marks, so any connection to one of these VIPs may
+    /// belong to a fwmark service.
     pub vips: BTreeSet<IpAddr>,
 }
 
@@ -47,11 +50,11 @@ pub enum HandoverError {
     Io(#[from] io::Error),
 }
 
-/// Sends the connections, and returns their number. Call it once no packet of theirs passes.
-/// It gives up at `until`, when it could overwrite what the next holder knows better.
+/// Sends the connections, and returns their number. Call it after their traffic has stopped. It
+/// gives up at `until`, because it could then overwrite the next holder's newer state.
 ///
 /// # Errors
-/// If not all were sent.
+/// If not all connections were sent.
 pub fn send(
     daemon: &SyncDaemon,
     leaving: &Leaving,
@@ -106,9 +109,10 @@ impl Choice<'_> {
             return None;
         }
         if let Kind::Template(_) = connection.kind {
-            // The receiver starts this time again whenever the client returns.
+            // The receiver restarts this timeout whenever the client returns.
             connection.expires = service.settings.persistence.as_ref()?.timeout_s;
-            // A template for all ports has port 0, by which the receiver would not find the server.
+            // A template for all ports has port 0, with which the receiver would not find the real
+            // server.
             connection.real = server.address;
         }
         let mark = match key {
@@ -118,14 +122,15 @@ impl Choice<'_> {
         Some(Synced { connection, forward: ipvs::kernel_forward(forward), mark })
     }
 
-    /// Most of a busy table is connections that have ended.
+    /// Whether the connection closed long enough ago for the kernel to have synced it. Most entries
+    /// of a busy table are such connections.
     fn has_ended(&self, connection: &Connection) -> bool {
         let is_idle = |timeout: u32| connection.expires < timeout.saturating_sub(SYNCED_AFTER_S);
         (connection.kind == Kind::Tcp(TcpState::FinWait) && is_idle(self.fin_wait_s))
             || (connection.kind == Kind::Tcp(TcpState::TimeWait) && is_idle(TIME_WAIT_S))
     }
 
-    /// The services that may have made this entry, the most specific first.
+    /// The services that may have created this entry, the most specific first.
     fn candidates(&self, connection: &Connection) -> impl Iterator<Item = (&Key, &Existing)> {
         let (address, port) = (connection.service.ip(), connection.service.port());
         let family = Family::of(address);
@@ -140,19 +145,19 @@ impl Choice<'_> {
         };
         let named = keys.into_iter().flatten().filter_map(|key| self.services.get_key_value(&key));
         let by_mark = by_mark && self.vips.contains(&address);
-        // Services by mark sort last.
+        // Fwmark services sort last.
         let marked = self.services.iter().rev().take_while(|(key, _)| is_mark(key));
         named.chain(marked.filter(move |(key, _)| by_mark && key.family() == family))
     }
 }
 
-/// The entry's real server, if the service has it. A service for all ports may have kept the port
-/// that the client asked for.
+/// The entry's real server, if the service has it. The port need not match, because a service for
+/// all ports keeps the client's destination port.
 fn server_of<'a>(service: &'a Existing, connection: &Connection) -> Option<&'a ExistingServer> {
     let real = connection.real;
     let servers = service.servers.iter().filter(|one| one.address.ip() == real.ip());
     let server = servers.max_by_key(|one| one.address == real);
-    // The protocol has one address family for the whole entry.
+    // The sync protocol has only one address family for the whole entry.
     server.filter(|_| real.is_ipv4() == connection.service.is_ipv4())
 }
 
@@ -176,8 +181,8 @@ mod tests {
 
     use super::*;
 
-    /// What is sent of this line, by a director that gives up 10.0.0.1 with these services. Each has
-    /// the real server 10.9.0.1:80, by NAT.
+    /// The entry sent for a `line` of the connection table, by a director that gives up 10.0.0.1
+    /// with these services. Each service forwards to 10.9.0.1:80 by NAT.
     fn sent(services: &[&str], line: &str) -> Option<Synced> {
         let settings = Settings {
             scheduler: "rr".to_owned(),

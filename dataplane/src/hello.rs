@@ -1,8 +1,8 @@
-//! Sends greetings to other directors on a link, probes gateways and VIPs, and receives the answers.
+//! Sends hellos to other directors on a link, probes gateways and VIPs, and receives the replies.
 //!
-//! One socket carries the greetings of all interfaces, and one per address family receives the
-//! replies. Reads never block: the kernel buffers frames between polls, and socket filters keep
-//! other traffic out.
+//! One socket carries the hellos of all interfaces, and one socket per address family receives the
+//! replies to probes. Reads never block: the kernel buffers frames between polls, and socket
+//! filters keep other traffic out.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,13 +20,13 @@ use crate::DataplaneError;
 use crate::announce::link_addresses;
 use crate::links::Link;
 
-/// Longer than what is read of any frame.
+/// The receive buffer's size: more than the part of any frame that is parsed.
 const FRAME: usize = 128;
 
 /// The most frames read from a socket in one poll.
 const READING: usize = 1024;
 
-/// A greeting that was received.
+/// A hello from another director, with where it came from.
 #[derive(Clone, Copy, Debug)]
 pub struct ReceivedHello {
     /// The receiving interface's index.
@@ -54,16 +54,16 @@ pub struct HelloSocket {
 }
 
 impl HelloSocket {
-    /// In the calling thread's network namespace.
+    /// Opens the socket in the calling thread's network namespace.
     ///
     /// # Errors
-    /// Where the kernel gives no packet socket.
+    /// If the packet socket cannot be opened.
     pub fn open() -> Result<Self, DataplaneError> {
         let socket = open(libc::ETH_P_ARP, GREETINGS).map_err(DataplaneError::Netlink)?;
         Ok(Self { socket, answers: [None, None], ways: BTreeMap::new() })
     }
 
-    /// Sends a greeting on `interface`, described by `link`. Skips non-Ethernet interfaces.
+    /// Sends a hello on `interface`, described by `link`. Skips non-Ethernet interfaces.
     ///
     /// # Errors
     /// If the frame can't be sent. A frame dropped by a full queue counts as ordinary packet loss.
@@ -77,7 +77,7 @@ impl HelloSocket {
     }
 
     /// Probes `target` on `interface`, described by `link`: by ARP, or by a neighbour solicitation
-    /// from `source`, the interface's link-local address. `answered` returns the replies.
+    /// from `source`, the interface's link-local address. `receive_replies` returns the replies.
     ///
     /// # Errors
     /// If the probe can't be sent, or a packet socket can't be opened.
@@ -101,7 +101,7 @@ impl HelloSocket {
         })
     }
 
-    /// The answers received since the last call.
+    /// The replies to probes that were received since the last call.
     pub fn answered(&self) -> Vec<Answer> {
         let mut all = Vec::new();
         for socket in self.answers.iter().flatten() {
@@ -139,7 +139,7 @@ impl HelloSocket {
         }
     }
 
-    /// The greetings received since the last call.
+    /// The hellos received since the last call.
     pub fn hear(&self) -> Vec<ReceivedHello> {
         let mut all = Vec::new();
         read(&self.socket, |interface, from, frame| {
@@ -178,13 +178,13 @@ fn open(protocol: i32, filter: &[SockFilter]) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Greetings only: a storm of other ARP does not push them out of the buffer.
+/// Accepts only hellos, so that a storm of other ARP traffic cannot push them out of the buffer.
 const GREETINGS: &[SockFilter] = &[word_at(MARK_AT), unless(MARK, 1), TAKEN, PASSED_OVER];
 
-/// ARP's operation is in bytes 6 and 7 of its packet.
+/// Accepts only ARP replies. The operation is in bytes 6 and 7 of the ARP packet.
 const REPLIES: &[SockFilter] = &[half_at(14 + 6), unless(2, 1), TAKEN, PASSED_OVER];
 
-/// IPv6 that carries ICMPv6, of type 136.
+/// Accepts only neighbour advertisements: ICMPv6 (next header 58) of type 136.
 const ADVERTISEMENTS: &[SockFilter] =
     &[byte_at(14 + 6), unless(58, 3), byte_at(14 + 40), unless(136, 1), TAKEN, PASSED_OVER];
 

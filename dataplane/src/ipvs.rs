@@ -20,7 +20,7 @@ use leasehold_model::{
 use crate::balancer::{DesiredServices, Done, Failures};
 use crate::run::{LIMIT, run};
 
-/// IPVS of this network namespace.
+/// The IPVS backend of this network namespace.
 #[derive(Debug)]
 pub struct Ipvs {
     client: Client,
@@ -30,7 +30,7 @@ pub struct Ipvs {
     absent: BTreeSet<Key>,
 }
 
-/// Whether this kernel has IPVS, or could load it. Loads nothing.
+/// Whether this kernel has IPVS, or could load its module. Does not load the module.
 #[must_use]
 pub fn is_available() -> bool {
     let loadable = || {
@@ -43,12 +43,12 @@ pub fn is_available() -> bool {
 
 impl Ipvs {
     /// # Errors
-    /// Where there is no IPVS.
+    /// If this kernel has no IPVS.
     pub fn open() -> Result<Self, Error> {
         Ok(Self { client: Client::open()?, untimed: None, absent: BTreeSet::new() })
     }
 
-    /// Adds and mends; see [`crate::Balancer::put`].
+    /// Creates and updates services: see [`crate::Balancer::apply`].
     pub(crate) fn put(
         &mut self,
         wishes: &DesiredServices<'_>,
@@ -68,7 +68,7 @@ impl Ipvs {
         let mut failures = self.carry_out(&ops)?;
         if !failures.is_empty() {
             // A dump is not atomic: during a concurrent change a service may be listed twice or not
-            // at all. Reread and retry, to tell that from a real refusal.
+            // at all. Reread and retry, to distinguish that from a real refusal.
             let now_there = self.read(|key| failures.contains_key(key))?;
             let table = wishes.table.iter().filter(|(key, _)| failures.contains_key(*key));
             let table = table.map(|(key, service)| (*key, service.clone())).collect();
@@ -76,13 +76,14 @@ impl Ipvs {
             let ops = diff(&table, &now_there, &none, &mut fresh, now, wishes.drain_for);
             failures = self.carry_out(&ops)?;
         }
-        // Last, because the kernel rejects mixed-family services while a sync daemon runs.
+        // Start sync last, because the kernel rejects mixed-family services while a sync daemon
+        // runs.
         let unsynced = self.set_sync(wishes.sync, wishes.end_sync).err();
         let unsynced = unsynced.map(|error| error.to_string());
         Ok(Done { failures, unsynced, before, others_persist })
     }
 
-    /// Removes; see [`crate::Balancer::retire`].
+    /// Removes unwanted services: see [`crate::Balancer::remove_stale`].
     pub(crate) fn retire(
         &mut self,
         table: &Table,
@@ -118,7 +119,7 @@ impl Ipvs {
         self.set_sync(None, true)
     }
 
-    /// The services that `wanted` names, as the kernel has them.
+    /// Reads from the kernel the services for which `wanted` is true.
     pub(crate) fn read(
         &mut self,
         wanted: impl Fn(&Key) -> bool,
@@ -185,8 +186,8 @@ impl Ipvs {
         Ok(())
     }
 
-    /// Starts and stops the sync daemons. If none is wanted and `end` is false, running ones are
-    /// not ours and are left alone.
+    /// Starts and stops the sync daemons. If `wanted` is `None` and `end` is false, any running
+    /// daemon belongs to another program and is left alone.
     fn set_sync(&mut self, wanted: Option<&Sync>, end: bool) -> Result<(), Error> {
         if wanted.is_none() && !end {
             return Ok(());
@@ -221,7 +222,7 @@ impl Ipvs {
     }
 }
 
-/// With this setting, IPVS balances nothing while a backup daemon runs.
+/// Whether `net.ipv4.vs.backup_only` is on. IPVS then balances nothing while a backup daemon runs.
 fn is_backup_only() -> bool {
     crate::sysctl::IpvsSwitch("backup_only").is_on().unwrap_or(false)
 }
@@ -275,7 +276,7 @@ fn request(op: &Op) -> Request {
     }
 }
 
-/// The kernel's name for a service.
+/// Converts a service key to the kernel's service ID.
 #[must_use]
 pub fn id(key: Key) -> ServiceId {
     match key {
@@ -297,7 +298,7 @@ pub fn id(key: Key) -> ServiceId {
     }
 }
 
-/// Our name for a service of the kernel's.
+/// Converts the kernel's service ID to a service key.
 #[must_use]
 pub fn key(id: ServiceId) -> Key {
     match id {

@@ -1,7 +1,7 @@
 //! Records which kernel services are ours, before they are created.
 //!
-//! The kernel stores no owner with a service. The next daemon and the guard use the journal to find
-//! services that a dead daemon left and the configuration no longer names.
+//! The kernel stores no owner with a service. The next daemon and the guard use this record to find
+//! services that a dead daemon left behind and that are missing from the configuration.
 //!
 //! There is no fsync: a daemon crash loses no completed write, and a machine crash also clears the
 //! kernel's services. If a write fails, the state stays in memory and the write is retried.
@@ -26,13 +26,13 @@ pub struct Journal {
     dirty: bool,
 }
 
-/// A journal is valid only for the boot that wrote it.
+/// A record is valid only for the boot that wrote it.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// A journal is valid only in the network namespace that wrote it.
+/// A record is valid only in the network namespace that wrote it.
 const NAMESPACE: &str = "/proc/self/ns/net";
 
-/// The line of the sync daemon, which is no service.
+/// The line that records that we started the sync daemon.
 const SYNC: &str = "sync daemon";
 
 /// The line that records a sysctl changed for our services: see [`crate::returning`].
@@ -42,8 +42,9 @@ const CHOOSES_ANEW: &str = "expire_quiescent_template";
 const SLOPPY: &str = "sloppy_tcp";
 
 impl Journal {
-    /// Reads the journal at `path`. It is empty if the file is missing, or from an earlier boot or
-    /// another network namespace. An unreadable file or invalid lines are logged and skipped.
+    /// Reads the record at `path`. The record is empty if the file is missing, or is from an
+    /// earlier boot or another network namespace. An unreadable file or invalid lines are logged
+    /// and skipped.
     ///
     /// # Errors
     /// If either the boot ID or the network namespace cannot be read from `/proc`.
@@ -99,7 +100,7 @@ impl Journal {
         &self.keys
     }
 
-    /// Whether the sync daemon of this kernel is ours.
+    /// Whether we started this kernel's sync daemon.
     #[must_use]
     pub fn has_sync(&self) -> bool {
         self.has_sync
@@ -108,40 +109,41 @@ impl Journal {
     /// Replaces the set of services, in memory and in the file, before returning.
     ///
     /// # Errors
-    /// Where the disk refuses. The next call tries again, also with the same services.
+    /// If the file cannot be written. The next call retries, even with the same services.
     pub fn write(&mut self, keys: BTreeSet<Key>) -> io::Result<()> {
         self.dirty |= keys != self.keys;
         self.keys = keys;
         self.settle()
     }
 
-    /// Records whether the sync daemon is ours, as [`Journal::write`] does for services.
+    /// Records whether the sync daemon is ours, as [`ServiceRecord::write`] does for services.
     ///
     /// # Errors
-    /// Where the disk refuses. The next call tries again.
+    /// If the file cannot be written. The next call retries.
     pub fn note_sync(&mut self, ours: bool) -> io::Result<()> {
         self.dirty |= ours != self.has_sync;
         self.has_sync = ours;
         self.settle()
     }
 
-    /// Whether `expire_quiescent_template` of this kernel was switched on for services of ours.
+    /// Whether we switched `expire_quiescent_template` on for our services.
     #[must_use]
     pub fn chooses_anew(&self) -> bool {
         self.chooses_anew
     }
 
-    /// Records whether we switched that sysctl on, as [`Journal::write`] does for services.
+    /// Records whether we switched `expire_quiescent_template` on, as [`ServiceRecord::write`] does
+    /// for services.
     ///
     /// # Errors
-    /// Where the disk refuses. The next call tries again.
+    /// If the file cannot be written. The next call retries.
     pub fn note_choosing_anew(&mut self, ours: bool) -> io::Result<()> {
         self.dirty |= ours != self.chooses_anew;
         self.chooses_anew = ours;
         self.settle()
     }
 
-    /// Whether `sloppy_tcp` of this kernel was switched on for services of ours.
+    /// Whether we switched `sloppy_tcp` on for our services.
     pub(crate) fn is_sloppy(&self) -> bool {
         self.is_sloppy
     }
@@ -152,7 +154,7 @@ impl Journal {
         self.settle()
     }
 
-    /// Whether nothing in the kernel is ours.
+    /// Whether no service, sync daemon or sysctl is recorded.
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty() && !self.has_sync && !self.chooses_anew && !self.is_sloppy
     }
@@ -181,7 +183,7 @@ impl Journal {
     }
 }
 
-/// The kernel whose services these are: this boot, and this network namespace.
+/// Identifies the kernel state that a record describes: the boot ID and the network namespace.
 fn home() -> io::Result<String> {
     let boot = fs::read_to_string(BOOT_ID)?;
     let namespace = fs::read_link(NAMESPACE)?;

@@ -1,4 +1,4 @@
-//! A director's fence, addresses and announcements together.
+//! Combines a director's fence, addresses and announcements.
 //!
 //! It binds and unbinds VIPs but never opens the fence: the thread that owns the leases writes the
 //! deadlines, through its own [`Gate`].
@@ -20,27 +20,27 @@ use crate::route::Routes;
 use crate::sysctl;
 use crate::{DataplaneError, Sources};
 
-/// A director's kernel.
+/// A director's handles on the kernel: the fence, the addresses and the announcer.
 #[derive(Debug)]
 pub struct Kernel {
-    /// Absent with `fence = "address-lifetime"`.
+    /// `None` with `fence = "address-lifetime"`.
     pub fence: Option<Fence>,
     pub addresses: Addresses,
     pub announcer: Announcer,
-    /// Learns of each VIP before it is bound.
+    /// The source address table. It is updated before a VIP is bound.
     pub sources: Sources,
     own: BTreeSet<IpAddr>,
     /// The interfaces that carry the addresses in `own`.
     addressed: BTreeSet<String>,
-    /// Every address at the last read.
+    /// All addresses that were bound at the last read.
     present: BTreeSet<Zoned>,
-    /// VIPs that are served by an address of the machine's own.
+    /// VIPs that are already configured as the machine's own addresses, and are used as they are.
     lent: BTreeSet<Zoned>,
     /// VIPs still listed before the machine's own address even after being rebound.
     stubborn: BTreeSet<Zoned>,
 }
 
-/// What [`Kernel::reconcile`] had to put right.
+/// What [`Kernel::reconcile`] had to change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub bound: Vec<Zoned>,
@@ -54,17 +54,18 @@ pub struct Report {
 /// its subnet, which takes a second round to see and a third to confirm.
 const ROUNDS: usize = 3;
 
-/// How long a reconcile attaches the fence, so that hundreds of interfaces let no address expire.
+/// The time limit for attaching the fence in one reconcile pass. Without it, addresses could expire
+/// while hundreds of interfaces are attached.
 const ATTACHING_AT_MOST: Duration = Duration::from_millis(50);
 
 impl Kernel {
-    /// `fence` is absent if only the addresses' lifetimes end a lease.
+    /// `fence` is `None` if only the address lifetimes stop traffic when a lease ends.
     ///
     /// # Errors
-    /// Where the kernel gives no netlink socket.
+    /// If the netlink socket cannot be opened.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// If called outside a tokio runtime.
     pub fn open(fence: Option<Fence>) -> Result<Self, DataplaneError> {
         let addresses = Addresses::open()?;
         Ok(Self {
@@ -80,7 +81,8 @@ impl Kernel {
         })
     }
 
-    /// Attaches the fence, to every interface if an address is new, and prepares it for `bindings`.
+    /// Attaches the fence, and verifies that it covers `bindings`. If an address is new, every
+    /// interface gets the fence regardless of the time limit.
     fn guard(&mut self, bindings: &[Binding]) -> Result<Attached, DataplaneError> {
         let Some(fence) = &mut self.fence else { return Ok(Attached::default()) };
         let binds = bindings.iter().any(|binding| !self.present.contains(&binding.vip()));
@@ -95,11 +97,11 @@ impl Kernel {
         Ok(attached)
     }
 
-    /// Lets this machine forward packets to these VIPs while their fence is closed, and to no
-    /// others. Leaves out those that were bound, by anybody, at the last reconcile.
+    /// Lets this machine forward packets to exactly these VIPs while their fence is closed. VIPs
+    /// that any program had bound at the last reconcile pass are left out.
     ///
     /// # Errors
-    /// Where the kernel refuses a write.
+    /// If the kernel refuses a write.
     pub fn set_transit(
         &mut self,
         vips: impl Iterator<Item = (Zoned, Home)>,
@@ -111,17 +113,17 @@ impl Kernel {
     /// Announces the VIPs. Call it once the fence is open, and whenever neighbours may be stale.
     ///
     /// # Errors
-    /// The first failure; the others have been tried all the same.
+    /// The first failure. The other VIPs are still tried.
     pub async fn announce(&self, bindings: &[Binding]) -> Result<(), DataplaneError> {
         let vips = bindings.iter().map(|one| (one.interface.as_str(), one.address));
         self.announcer.announce(vips).await
     }
 
-    /// Renews the lifetimes of bound VIPs, and binds any that is missing. An address of the
-    /// machine's own that serves in place of one stays as it is.
+    /// Renews the lifetimes of bound VIPs, and binds any that are missing. A VIP that is also the
+    /// machine's own address is left unchanged.
     ///
     /// # Errors
-    /// The first failure; the others have been tried all the same.
+    /// The first failure. The other VIPs are still tried.
     pub async fn refresh(
         &self,
         bindings: &[Binding],
@@ -148,13 +150,13 @@ impl Kernel {
         Ok(Report { fence, ..report })
     }
 
-    /// Every address there is.
+    /// Reads all addresses of this network namespace.
     ///
-    /// Without a fence an address answers for as long as it is bound, so a VIP must then be unbound
-    /// even if someone else configured it.
+    /// Without a fence, an address receives traffic for as long as it is bound. So a VIP must then
+    /// be unbound even if another program configured it.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub async fn read(&mut self) -> Result<Vec<Bound>, DataplaneError> {
         let mut all = self.addresses.read().await?;
         self.present = all.iter().map(Bound::vip).collect();
@@ -171,7 +173,7 @@ impl Kernel {
         &self.own
     }
 
-    /// Whether one of [those](Self::own) is on `interface`.
+    /// Whether `interface` has one of this machine's [own addresses](Self::own).
     #[must_use]
     pub fn has_address_on(&self, interface: &str) -> bool {
         self.addressed.contains(interface)
@@ -204,7 +206,7 @@ impl Kernel {
             if ops.is_empty() {
                 return Ok(report);
             }
-            // A VIP may expire on its own, and must not take its subnet's other addresses along.
+            // When a VIP expires, the kernel must not remove the other addresses of its subnet.
             promote_secondaries(ops.iter().filter_map(|op| match op {
                 AddressOp::Bind(binding) => Some(binding),
                 AddressOp::Unbind(_) => None,
@@ -220,8 +222,8 @@ impl Kernel {
         }
     }
 
-    /// The operations that rebind VIPs after the machine's own address. They are tried once each
-    /// time VIPs are found before it.
+    /// The operations that rebind VIPs so that they are listed after the machine's own address.
+    /// Rebinding is tried only once each time VIPs are found before that address.
     fn put_in_order(
         &mut self,
         desired: &[Binding],
@@ -262,18 +264,18 @@ fn is_reachable(address: &IpAddr) -> bool {
         }
 }
 
-/// What is left to do for a daemon that is gone: close its fence, then unbind its VIPs and remove
-/// its routes, its rules and its macvlans.
+/// Cleans up after a dead daemon: closes its fence, unbinds its VIPs, and removes its routes, rules
+/// and macvlans.
 ///
-/// The VIPs are those behind the fence that `gate` belongs to, and those in `vips`. One that
-/// somebody else gave to this machine stays. The daemon must be gone for good: one that wakes would
-/// open the fence again.
+/// The VIPs are those in the fence of `gate`, and those in `vips`. A VIP that another program
+/// configured on this machine stays. The daemon must have exited: a daemon that is only paused
+/// would open the fence again.
 ///
 /// # Errors
-/// Where the kernel refuses; all of it has been tried all the same.
+/// If the kernel refuses a step. The other steps are still tried.
 ///
 /// # Panics
-/// Outside a tokio runtime.
+/// If called outside a tokio runtime.
 pub async fn strip(
     gate: Option<&mut Gate>,
     vips: &BTreeSet<IpAddr>,

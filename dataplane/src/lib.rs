@@ -1,8 +1,8 @@
-//! The data plane: executes what was decided, on the kernel of this network namespace.
+//! The data plane: applies decisions to the kernel, in this network namespace.
 //!
-//! It knows VIPs, groups and deadlines, and no lease: who may hold what is decided elsewhere. Each
-//! module has one subject of the kernel; [`Kernel`] puts fence, addresses and announcements
-//! together. Everything runs on a current-thread runtime.
+//! This crate handles VIPs, groups and deadlines. Other crates decide who holds a lease. Each
+//! module covers one kernel feature, and [`Kernel`] combines the fence, addresses and
+//! announcements. Everything runs on a current-thread runtime.
 
 pub mod address;
 pub mod announce;

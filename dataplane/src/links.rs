@@ -1,4 +1,4 @@
-//! Interfaces: which there are, and which can carry a VIP.
+//! Lists network interfaces, and whether each can carry a VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,22 +16,22 @@ use crate::{DataplaneError, macvlan};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
     pub index: u32,
-    /// Set up by the operator, with carrier, and ready (`operstate`).
+    /// The interface is administratively up, has carrier, and is operational (`operstate`).
     pub up: bool,
     /// `None` unless the hardware address has Ethernet's six bytes.
     pub mac: Option<Mac>,
-    /// Below 1280 the interface takes no IPv6 address.
+    /// With an MTU below 1280, the interface accepts no IPv6 address.
     pub mtu: u32,
-    /// Made by a director, for a virtual MAC address.
+    /// The interface is a macvlan that a director created for a virtual MAC address.
     pub ours: bool,
-    /// False for `lo`, a dummy and any link with `arp off`. A VIP there is reached by a route, and
-    /// nothing is announced or asked on the link.
+    /// False for `lo`, a dummy and any link with `arp off`. A VIP on such an interface is reached
+    /// by a route, so no announcements or probes are sent on it.
     pub has_neighbours: bool,
     pub is_veth: bool,
 }
 
 impl Link {
-    /// Whether directors on the link can hear each other's greetings through it, when it is up.
+    /// Whether directors can exchange hellos over this interface when it is up.
     #[must_use]
     pub fn carries_greetings(&self) -> bool {
         self.has_neighbours && self.mac.is_some() && !self.ours
@@ -41,12 +41,12 @@ impl Link {
 /// Every interface of this network namespace, by name.
 ///
 /// # Errors
-/// Where the kernel does not say.
+/// If the kernel cannot be queried.
 pub async fn list(handle: &Handle) -> Result<BTreeMap<String, Link>, DataplaneError> {
     Ok(read(handle).await?.iter().filter_map(link).collect())
 }
 
-/// Every interface of this network namespace, with all that the kernel says of it.
+/// Every interface of this network namespace, as raw netlink messages.
 pub(crate) async fn read(handle: &Handle) -> Result<Vec<LinkMessage>, DataplaneError> {
     let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
     let pick = |message| {
@@ -58,21 +58,22 @@ pub(crate) async fn read(handle: &Handle) -> Result<Vec<LinkMessage>, DataplaneE
 /// The names of the interfaces that exist, are up and have carrier.
 ///
 /// # Errors
-/// Where the kernel does not say.
+/// If the kernel cannot be queried.
 pub async fn interfaces_up(handle: &Handle) -> Result<BTreeSet<String>, DataplaneError> {
     let links = list(handle).await?;
     Ok(links.into_iter().filter(|(_, link)| link.up).map(|(name, _)| name).collect())
 }
 
-/// The names of the interfaces without [neighbours](Link::has_neighbours). It reads every address
-/// of this namespace, so ask only when something has changed.
+/// The names of the interfaces without [neighbours](Link::has_neighbours). This reads every address
+/// of the namespace, so call it only when something has changed.
 #[must_use]
 pub fn without_neighbours() -> BTreeSet<String> {
     let all = getifaddrs().into_iter().flatten();
     all.filter(|one| !has_neighbours(one.flags)).map(|one| one.interface_name).collect()
 }
 
-/// A point-to-point tunnel has no ARP either, but its other end may listen for adverts.
+/// A point-to-point tunnel counts as having neighbours although it has no ARP, because its peer may
+/// listen for adverts.
 pub(crate) fn has_neighbours(flags: InterfaceFlags) -> bool {
     flags.contains(InterfaceFlags::IFF_POINTOPOINT)
         || !flags.intersects(InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_NOARP)

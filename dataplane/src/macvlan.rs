@@ -1,8 +1,8 @@
-//! Interfaces with a virtual router's MAC address: made before addresses are bound to them, deleted
-//! after the lease.
+//! Macvlans with a virtual router's MAC address. They are created before addresses are bound to
+//! them, and deleted when the lease ends.
 //!
-//! Ours are recognised by three marks that no other program combines: the macvlan type, a virtual
-//! router's MAC address, and our interface group number.
+//! Our macvlans are recognised by three marks that no other program combines: the macvlan type, a
+//! virtual router's MAC address, and our interface group number.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,11 +16,11 @@ use rtnetlink::{Handle, LinkMacVlan, LinkUnspec};
 use crate::route::PROTOCOL;
 use crate::{DataplaneError, links};
 
-/// `IFLA_GROUP`: the kernel gives it no meaning, and sets it as the interface is made.
+/// Our `IFLA_GROUP`. The kernel does not interpret the group, and sets it as the link is created.
 const GROUP: u32 = PROTOCOL as u32;
 
 /// Sysctls of the macvlan, as keepalived sets them. Client packets arrive on the macvlan while
-/// replies leave by the parent, and must not be dropped for that.
+/// replies leave by the parent, and the kernel must not drop packets because of this asymmetry.
 const OWN: [(&str, &str); 4] = [
     ("arp_ignore", "1"),
     ("arp_announce", "2"),
@@ -32,7 +32,7 @@ const BELOW: [(&str, &str); 3] = [("arp_ignore", "1"), ("arp_announce", "2"), ("
 /// IPv6 sysctls of the macvlan: no automatically configured addresses.
 const OWN_V6: [(&str, &str); 3] = [("addr_gen_mode", "1"), ("accept_ra", "0"), ("autoconf", "0")];
 
-/// The macvlans of this network namespace that are ours.
+/// Manages our macvlans in this network namespace.
 #[derive(Clone, Debug)]
 pub struct Macvlans {
     handle: Handle,
@@ -53,11 +53,12 @@ impl Macvlans {
         Self { handle }
     }
 
-    /// Deletes those of ours that are not wanted, then makes those that are missing. Returns what
-    /// could not be done, by the macvlan's name: an interface of that name may be somebody else's.
+    /// Deletes our macvlans that are not in `wanted`, and then creates the missing macvlans.
+    /// Returns the failures by name: for example, another program's interface may have the same
+    /// name.
     ///
     /// # Errors
-    /// Where the kernel does not say what there is.
+    /// If the interfaces cannot be listed.
     pub async fn reconcile(
         &self,
         wanted: &[Macvlan],
@@ -79,10 +80,10 @@ impl Macvlans {
         Ok(failed)
     }
 
-    /// Deletes all of ours, and their addresses with them.
+    /// Deletes all our macvlans, and with them their addresses.
     ///
     /// # Errors
-    /// The first that can't be deleted; the others have been tried all the same.
+    /// The first failure. The other macvlans are still deleted.
     pub async fn clear(&self) -> Result<(), DataplaneError> {
         let (there, _) = self.read().await?;
         let mut outcome = Ok(());
@@ -143,14 +144,14 @@ fn settle(one: &Macvlan) -> io::Result<()> {
     write("ipv4", &one.name, "rp_filter", if all.trim() == "0" { "0" } else { "2" })?;
     for (name, value) in BELOW {
         let is = std::fs::read_to_string(setting("ipv4", &one.parent, name))?;
-        // Keep a higher value: it was set on purpose.
+        // Keep a higher value, which an operator set on purpose.
         if is.trim() < value {
             write("ipv4", &one.parent, name, value)?;
         }
     }
     for (name, value) in OWN_V6 {
         match write("ipv6", &one.name, name, value) {
-            // A kernel without IPv6.
+            // The sysctl is missing on a kernel without IPv6.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             outcome => outcome?,
         }
@@ -172,12 +173,12 @@ fn name(message: &LinkMessage) -> Option<String> {
     })
 }
 
-/// Whether a director made it.
+/// Whether the link is a macvlan that a director created.
 pub(crate) fn is_ours(message: &LinkMessage) -> bool {
     mac_of_ours(message).is_some()
 }
 
-/// `None` where it is not ours.
+/// The link's MAC address, or `None` if the link is not one of our macvlans.
 fn mac_of_ours(message: &LinkMessage) -> Option<Mac> {
     let (mut mac, mut group, mut macvlan) = (None, 0, false);
     for attribute in &message.attributes {
@@ -192,7 +193,7 @@ fn mac_of_ours(message: &LinkMessage) -> Option<Mac> {
     mac.filter(|mac| macvlan && group == GROUP && Macvlan::is_virtual(*mac))
 }
 
-/// `None` where it is not ours.
+/// Parses the link, or returns `None` if it is not one of our macvlans.
 fn ours(message: &LinkMessage, indices: &BTreeMap<String, u32>) -> Option<There> {
     let mac = mac_of_ours(message)?;
     let below = message

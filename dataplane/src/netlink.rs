@@ -10,18 +10,20 @@ use rtnetlink::Handle;
 
 use crate::DataplaneError;
 
-/// Attempts at a consistent dump. After that the last one is used: callers soon read again.
+/// The most attempts at a consistent dump. The last attempt is used even if it was interrupted,
+/// since callers soon read again.
 const READINGS: usize = 8;
 
 /// Opens a netlink socket in the calling thread's network namespace. With `strict`, the kernel
 /// applies the filters in a route dump request.
 ///
 /// # Panics
-/// Outside a tokio runtime.
+/// If called outside a tokio runtime.
 pub(crate) fn connect(strict: bool) -> Result<Handle, DataplaneError> {
     let (mut connection, handle, _) =
         rtnetlink::new_connection().map_err(DataplaneError::Netlink)?;
-    // The end of a list is the only message that always says whether it was interrupted.
+    // Forward `NLMSG_DONE`: it is the only message that always shows whether a dump was
+    // interrupted.
     connection.set_forward_done(true);
     if strict {
         let socket = connection.socket_mut().socket_mut();
@@ -34,8 +36,8 @@ pub(crate) fn connect(strict: bool) -> Result<Handle, DataplaneError> {
 
 /// Dumps `request` and collects what `pick` returns. `handle` must come from [`connect`].
 ///
-/// The kernel hands a long list over in parts. Where it changed between two of them, entries may be
-/// missing or stand there twice; the kernel then says so, and the list is read again.
+/// The kernel sends a long dump in parts. If the data changes between two parts, entries may be
+/// missing or duplicated. The kernel then flags the dump as interrupted, and it is repeated.
 pub(crate) async fn dump<T>(
     handle: &Handle,
     request: RouteNetlinkMessage,
@@ -59,7 +61,7 @@ pub(crate) async fn dump<T>(
             } else if matches!(&answer.payload, NetlinkPayload::Done(done) if done.code == 0) {
                 ended = true;
             } else {
-                // Broken off, or overrun: the rest is missing.
+                // The dump failed or overran the buffer, so entries are missing.
                 interrupted = true;
             }
         }

@@ -1,5 +1,5 @@
-//! Load balancing by address translation, where the kernel has no IPVS: the `nft` program, and
-//! one table that is replaced as a whole.
+//! Load balancing by NAT for kernels without IPVS. It runs the `nft` program, and replaces one
+//! table as a whole.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use crate::run::{LIMIT, run};
 
 const PROGRAM: &str = "nft";
 
-/// The table is ours, whatever is in it.
+/// Our table's name. Any existing contents of this table are overwritten.
 const TABLE: &str = "leasehold";
 
 /// Why nftables can't be used.
@@ -30,15 +30,15 @@ pub enum NftError {
 /// How long to wait before retrying a refused service.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
-/// The most `nft` runs spent finding refused services: enough for about three in a thousand.
+/// The most `nft` runs spent finding refused services: enough to find about three among a thousand.
 const TRIES: usize = 40;
 
-/// The table of this network namespace.
+/// The nftables backend of this network namespace.
 #[derive(Debug, Default)]
 pub struct Nftables {
-    /// What was put into the table, and how the kernel listed it then.
+    /// The services last applied, and the output of `nft list` right after that.
     applied: Option<(Table, String)>,
-    /// Services for which the kernel refused the whole table.
+    /// The services that caused the kernel to refuse the whole table.
     refused: BTreeMap<Key, Refused>,
 }
 
@@ -51,13 +51,13 @@ struct Refused {
 
 impl Nftables {
     /// # Errors
-    /// Where there is no `nft`, or it finds no nftables in the kernel.
+    /// If `nft` is missing, or the kernel has no nftables.
     pub fn open() -> Result<Self, NftError> {
         nft(&["list", "tables"], "")?;
         Ok(Self::default())
     }
 
-    /// Adds and mends; what is to go stays until [`Nftables::retire`].
+    /// Creates and updates services. Unwanted services stay until [`Nftables::remove_stale`].
     pub(crate) fn put(&mut self, wishes: &DesiredServices<'_>) -> Result<Done, NftError> {
         let mut both = self.applied.as_ref().map(|(table, _)| table.clone()).unwrap_or_default();
         both.extend(wishes.table.iter().map(|(key, service)| (*key, service.clone())));
@@ -80,10 +80,10 @@ impl Nftables {
         self.serve(table.clone())
     }
 
-    /// Removes the table, whoever made it.
+    /// Removes our table, even if another process created it.
     ///
     /// # Errors
-    /// Where `nft` refuses.
+    /// If `nft` fails.
     pub fn clear(&mut self) -> Result<(), NftError> {
         self.applied = None;
         if list()?.is_empty() {
@@ -92,7 +92,7 @@ impl Nftables {
         nft(&["-f", "-"], &ruleset(TABLE, &Table::new())).map(drop)
     }
 
-    /// Makes the kernel's table this one, without the services that it refuses.
+    /// Replaces the kernel's table with `table`, omitting the services that the kernel refuses.
     fn serve(&mut self, mut table: Table) -> Result<(), NftError> {
         self.refused.retain(|key, one| {
             table.get(key) == Some(&one.service) && one.at.elapsed() < REFUSED_FOR
@@ -123,7 +123,7 @@ impl Nftables {
         }
     }
 
-    /// Makes the kernel's table this one, unless it is it already.
+    /// Replaces the kernel's table with `table`, unless they are already equal.
     fn replace(&mut self, table: &Table) -> Result<(), NftError> {
         match &self.applied {
             Some((is, listed)) if is == table => {
@@ -131,18 +131,18 @@ impl Nftables {
                     return Ok(());
                 }
             }
-            // Never made, and not there.
+            // No table is wanted, and none exists.
             None if table.is_empty() && list()?.is_empty() => return Ok(()),
             Some(_) | None => {}
         }
         nft(&["-f", "-"], &ruleset(TABLE, table))?;
-        // List it now, before another program can change it.
+        // List the table now, before another program can change it.
         self.applied = Some((table.clone(), list()?));
         Ok(())
     }
 }
 
-/// The table as the kernel has it, without its counters; empty where there is none.
+/// Lists the kernel's table without its counters. Empty if the table does not exist.
 fn list() -> Result<String, NftError> {
     match nft(&["--stateless", "list", "table", "inet", TABLE], "") {
         Ok(text) => Ok(text),
@@ -151,7 +151,7 @@ fn list() -> Result<String, NftError> {
     }
 }
 
-/// Runs the program to its end.
+/// Runs `nft`, and returns its output.
 fn nft(arguments: &[&str], input: &str) -> Result<String, NftError> {
     let output = run(Command::new(PROGRAM).args(arguments), input, LIMIT).map_err(|error| {
         let missing = error.kind() == io::ErrorKind::NotFound;

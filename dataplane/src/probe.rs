@@ -18,7 +18,7 @@ use crate::DataplaneError;
 use crate::announce::link_addresses;
 use crate::vrrp::source_of;
 
-/// The largest frame that is looked at; ARP is far smaller.
+/// The receive buffer's size. ARP frames are far smaller.
 const FRAME: usize = 2048;
 
 /// The MAC addresses that replied for each address.
@@ -29,7 +29,7 @@ pub type Answers = BTreeMap<IpAddr, BTreeSet<Mac>>;
 /// `within`. A non-Ethernet interface yields no replies.
 ///
 /// # Errors
-/// Where the interface takes no frames.
+/// If frames cannot be sent or received on the interface.
 pub fn who_answers(
     interface: &str,
     addresses: &[IpAddr],
@@ -61,7 +61,7 @@ fn ask(
             (IpAddr::V6(_), _) => continue,
         };
         match send(socket.as_raw_fd(), &probe, MsgFlags::MSG_DONTWAIT) {
-            // A full queue loses a frame as the wire might.
+            // A frame dropped by a full queue counts as ordinary packet loss.
             Ok(_) | Err(Errno::EAGAIN | Errno::ENOBUFS) => {}
             Err(error) => return Err(error.into()),
         }

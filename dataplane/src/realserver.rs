@@ -1,7 +1,8 @@
 //! Sets this machine up as a real server, and undoes that. Each change is recorded on disk before
 //! it is made, so that it can always be undone.
 //!
-//! What it runs is what it prints: `ip`, `modprobe` and writes to `/proc/sys`.
+//! Each change is made by the command that is printed for it: `ip`, `modprobe` or a write to
+//! `/proc/sys`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -14,7 +15,8 @@ use leasehold_dataplane_core::realserver::{
     Done, Memory, Thing, Use, giving_back, is_replayable, leads_to, suffices, things, without_state,
 };
 
-/// A generous command timeout: only an operator waits, and a paused machine should not fail.
+/// The command timeout. It is generous, because only an operator waits, and a pause of the machine
+/// should not cause a failure.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -53,10 +55,10 @@ pub struct RealServers {
 }
 
 impl RealServers {
-    /// Waits for another run to end, and reads what was remembered in `directory`.
+    /// Waits for any other run to finish, and reads the record in `directory`.
     ///
     /// # Errors
-    /// Where it can't be locked or read.
+    /// If the record cannot be locked or read.
     pub fn open(directory: &Path) -> Result<Self> {
         let failed = |error| RealServerError::State(directory.display().to_string(), error);
         fs::create_dir_all(directory).map_err(failed)?;
@@ -104,10 +106,10 @@ impl RealServers {
     }
 
     /// Undoes the changes for `vip` that no other VIP needs. Returns the commands that were run,
-    /// and notes on what was left because someone else changed it.
+    /// and a note for each setting that was left alone because another program changed it.
     ///
     /// # Errors
-    /// Where something can't be undone. Another try goes on from there.
+    /// If a change cannot be undone. The next call continues with that change.
     pub fn down(&mut self, vip: IpAddr) -> Result<Vec<String>> {
         if self.memory.vips.remove(&vip).is_some() {
             self.write()?;
@@ -167,10 +169,10 @@ impl RealServers {
     }
 }
 
-/// Where this machine's default routes lead, a line each.
+/// This machine's default routes for the address family of `like`, one per line.
 ///
 /// # Errors
-/// Where `ip` can't be run.
+/// If `ip` can't be run.
 pub fn default_routes(like: IpAddr) -> Result<String> {
     let family = if like.is_ipv4() { "-4" } else { "-6" };
     let text = run("ip", &[family, "route", "show", "default"])?;
@@ -182,7 +184,7 @@ fn lasting_routes(like: IpAddr) -> Result<Vec<String>> {
     Ok(default_routes(like)?.lines().map(without_state).collect())
 }
 
-/// The current state of `thing`, to restore later; `None` if it is already as desired.
+/// The current state of what `change` affects, to restore later. `None` if no change is needed.
 fn observe(thing: &Thing) -> Result<Option<String>> {
     Ok(match thing {
         Thing::Module { interface, .. } => (!has_link(interface)?).then(String::new),
@@ -217,7 +219,7 @@ fn effective(name: &str, is: &str) -> String {
 }
 
 fn make(thing: &Thing) -> Result<()> {
-    // A gateway that can't be reached is refused here, while the old routes are still there.
+    // An unreachable gateway fails here, before the old routes are deleted.
     run_line(&thing.to_string())?;
     if let Thing::Gateway(gateway) = thing {
         let family = if gateway.is_ipv4() { "-4" } else { "-6" };
@@ -228,11 +230,12 @@ fn make(thing: &Thing) -> Result<()> {
     Ok(())
 }
 
-/// Undoes a change unless someone altered it since, and verifies that. Returns the commands run.
+/// Undoes a change unless another program altered the setting since, and verifies the result.
+/// Returns the commands that were run.
 fn undo(done: &Done) -> Result<Vec<String>> {
     let (interface, is_theirs) = match &done.thing {
         Thing::Gateway(gateway) => return give_back(*gateway, &done.before),
-        // Other tunnels may use it by now.
+        // Keep the module loaded: other tunnels may use it by now.
         Thing::Module { .. } => return Ok(Vec::new()),
         Thing::Sysctl { name, value } => {
             let is = read_sysctl(name);
@@ -273,7 +276,7 @@ fn undo(done: &Done) -> Result<Vec<String>> {
     if is_undone { Ok(commands) } else { Err(RealServerError::NotUndone(commands.join("; "))) }
 }
 
-/// Restores the old default routes before deleting ours, so that there is always one.
+/// Restores the old default routes before deleting ours, so that there is always a default route.
 fn give_back(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
     let was_there = |route: &String| before.lines().any(|is| is == route);
     let is_ours = |route: &&String| leads_to(route, gateway) && !was_there(route);

@@ -1,7 +1,8 @@
-//! `net.ipv4.vs.expire_quiescent_template`: whether clients come back to a real server of weight 0.
+//! `net.ipv4.vs.expire_quiescent_template`: whether persistent clients are moved off a real server
+//! of weight 0.
 //!
-//! It applies to all services of the network namespace. If we change it, the journal records that,
-//! so that it is restored even if the daemon dies.
+//! The sysctl applies to all services of the network namespace. If we change it, the
+//! [`ServiceRecord`] notes that, so that it is restored even if the daemon dies.
 
 use std::io;
 
@@ -12,8 +13,9 @@ use crate::sysctl::IpvsSwitch;
 
 const SETTING: IpvsSwitch = IpvsSwitch("expire_quiescent_template");
 
-/// Sets the sysctl as the services of `table` need, if we may. `others` is true if persistent
-/// services that are not ours exist. Returns a warning if it could not be set.
+/// Sets the sysctl as the services of `table` need, unless that affects another program. `others`
+/// is true if another program has persistent services. Returns a warning if the sysctl could not be
+/// set.
 pub fn follow(table: &Table, others: bool, journal: &mut Journal) -> Option<String> {
     // Without IPVS the sysctl does not exist.
     let is_on = SETTING.is_on().ok()?;
@@ -21,7 +23,7 @@ pub fn follow(table: &Table, others: bool, journal: &mut Journal) -> Option<Stri
         Returning::Leave => return None,
         Returning::Shared => Err(io::Error::other("persistent services of others are here, too")),
         Returning::Choose => {
-            // Record it first: an unrecorded change would never be undone.
+            // Record the change first: an unrecorded change would never be undone.
             let done = journal.note_choosing_anew(true).and_then(|()| SETTING.set(true));
             if done.is_err() {
                 // If this write fails, the next pass reports it.

@@ -1,7 +1,7 @@
-//! Routes and rules: reading those that are ours, adding and removing.
+//! Reads, adds and removes our routes and rules.
 //!
 //! Our routes and rules carry our protocol number, which the kernel stores but does not interpret.
-//! So stale ones can be found after any crash.
+//! So stale entries can be found after any crash.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,10 +26,10 @@ pub const PROTOCOL: u8 = 76;
 
 const FAMILIES: [Family; 2] = [Family::Inet, Family::Inet6];
 
-/// What could not be added or removed, and why.
+/// The errors of the routes and rules that could not be added or removed.
 pub type Refused = Vec<DataplaneError>;
 
-/// The routes and rules of this network namespace that are ours.
+/// Manages our routes and rules in this network namespace.
 #[derive(Clone, Debug)]
 pub struct Routes {
     handle: Handle,
@@ -42,16 +42,17 @@ impl Routes {
     /// If the socket can't be opened.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// If called outside a tokio runtime.
     pub fn open() -> Result<Self, DataplaneError> {
-        // Strict: the kernel hands over our routes only. A router may have a million others.
+        // With strict checking, the kernel dumps only our routes. A router may have a million other
+        // routes.
         Ok(Self { handle: connect(true)? })
     }
 
-    /// Every route and rule of ours.
+    /// Reads all our routes and rules.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub async fn read(&self) -> Result<Routing, DataplaneError> {
         let links = links::list(&self.handle).await?;
         let names: BTreeMap<u32, String> =
@@ -85,10 +86,10 @@ impl Routes {
         Ok(found)
     }
 
-    /// Removes these routes and rules. One that is already absent is not an error.
+    /// Removes these routes and rules. An entry that is already absent is not an error.
     ///
     /// # Errors
-    /// Where the kernel does not say which interfaces there are.
+    /// If the interfaces cannot be listed.
     pub async fn remove(&self, some: &Routing) -> Result<Refused, DataplaneError> {
         let links = links::list(&self.handle).await?;
         let mut refused = Refused::new();
@@ -113,7 +114,7 @@ impl Routes {
     /// Adds these routes and rules. A conflicting route of another program is not replaced.
     ///
     /// # Errors
-    /// Where the kernel does not say which interfaces there are.
+    /// If the interfaces cannot be listed.
     pub async fn add(&self, some: &Routing) -> Result<Refused, DataplaneError> {
         let links = links::list(&self.handle).await?;
         let mut refused = Refused::new();
@@ -137,10 +138,10 @@ impl Routes {
         Ok(refused)
     }
 
-    /// Removes all that is ours.
+    /// Removes all our routes and rules.
     ///
     /// # Errors
-    /// If ours can't be listed, or the first failed removal; the others are still tried.
+    /// If they cannot be listed, or the first failed removal. The other removals are still tried.
     pub async fn clear(&self) -> Result<(), DataplaneError> {
         let refused = self.remove(&self.read().await?).await?;
         refused.into_iter().next().map_or(Ok(()), Err)
@@ -210,7 +211,7 @@ fn route_message(
     Ok(message)
 }
 
-/// `None` where it is not ours.
+/// Parses a route, or returns `None` if it is not ours.
 fn route(
     message: &RouteMessage,
     family: Family,
@@ -293,7 +294,7 @@ fn rule_message(rule: &KernelRule) -> RuleMessage {
     message
 }
 
-/// `None` where it is not ours.
+/// Parses a rule, or returns `None` if it is not ours.
 fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
     let header = &message.header;
     let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
@@ -307,7 +308,7 @@ fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
         iif: None,
         oif: None,
         fwmark: None,
-        // The kernel leaves 0 out.
+        // The kernel omits the priority attribute if it is 0.
         priority: Some(0),
         table: header.table.into(),
     };
@@ -331,7 +332,7 @@ fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
     Some(found)
 }
 
-/// As an operator would write it.
+/// Formats a route in the syntax of `ip route`.
 fn route_words(route: &KernelRoute) -> String {
     let to = route.to.map_or("default".to_owned(), |to| format!("{}/{}", to.address, to.prefix));
     let via = route.via.map(|via| format!(" via {via}")).unwrap_or_default();

@@ -12,10 +12,10 @@ use rtnetlink::Handle;
 use crate::DataplaneError;
 use crate::route::{PROTOCOL, number};
 
-/// The route that a packet to `to` takes. Absent where none leads there.
+/// The route that a packet to `to` would take. `None` if `to` is unreachable.
 ///
 /// # Errors
-/// Where the kernel does not say, or refuses on purpose: a blackhole, say.
+/// If the lookup fails, or matches a route that rejects traffic, such as a blackhole.
 pub async fn way(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>, DataplaneError> {
     let mut message = RouteMessage::default();
     let header = &mut message.header;

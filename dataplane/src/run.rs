@@ -16,14 +16,14 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 /// Runs `command` with this input, and returns its output and exit status.
 ///
 /// # Errors
-/// Where it can't be run, or does not end within `limit`: then it is killed.
+/// If the command cannot be run, or does not exit within `limit` and is killed.
 pub(crate) fn run(command: &mut Command, input: &str, limit: Duration) -> io::Result<Output> {
     let until = Instant::now() + limit;
     command.stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let outcome = watch(&mut child, input, until);
     if outcome.is_err() {
-        // It has ended already, or is killed now.
+        // Ignore the error: killing fails only if the child has already exited.
         let _ = child.kill();
     }
     let status = match &outcome {
@@ -62,7 +62,7 @@ fn watch(child: &mut Child, input: &str, until: Instant) -> io::Result<(Vec<u8>,
             Err(error) => return Err(error.into()),
         }
     }
-    // A process that it left behind may keep its pipes open.
+    // A process that the child left behind may keep the pipes open.
     let said = |from: &Receiver<Vec<u8>>| {
         let heard = from.recv_timeout(left(until));
         heard.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))
@@ -74,7 +74,7 @@ fn left(until: Instant) -> Duration {
     until.saturating_duration_since(Instant::now())
 }
 
-/// Everything that comes out of a pipe, once it is closed.
+/// Reads a pipe on a new thread, and delivers its contents once the pipe is closed.
 fn listen(pipe: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
     let (tell, heard) = sync_channel(1);
     thread::spawn(move || {
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn one_that_leaves_a_silent_child_behind_holds_nobody_up() {
-        // Its child ends with this test's process.
+        // The script's background child exits with this test's process.
         let script = "tail -f /dev/null --pid=$PPID & exit 0";
         let mut command = Command::new("sh");
         let begun = Instant::now();

@@ -1,7 +1,7 @@
-//! Programs services in a network namespace that is thrown away afterwards.
+//! The service probe: programs services in a temporary network namespace.
 //!
-//! That shows whether this machine has the modules and programs that they need, and touches neither
-//! its traffic nor services that keepalived or an operator has made.
+//! The probe shows whether this machine has the modules and programs that the services need. It
+//! affects neither the machine's traffic nor services that keepalived or an operator created.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,7 @@ use crate::{Balancer, BalancerError, DesiredServices, Failures};
 /// The services of `table` that can't be programmed here.
 ///
 /// # Errors
-/// Where this process may not make a namespace, as in many containers.
+/// If this process may not create a network namespace, as in many containers.
 pub fn rehearse(choice: Dataplane, mut table: Table) -> io::Result<Failures> {
     // The namespace ends with the thread.
     let thread = std::thread::Builder::new().name("rehearsal".to_owned()).spawn(move || {
@@ -32,7 +32,7 @@ pub fn rehearse(choice: Dataplane, mut table: Table) -> io::Result<Failures> {
 fn program(choice: Dataplane, table: &mut Table) -> Result<Failures, BalancerError> {
     let mut balancer = Balancer::open(choice)?;
     if matches!(balancer, Balancer::Ipvs(_)) {
-        // IPVS takes no real server in a namespace without routes, and needs no module for one.
+        // IPVS rejects real servers in a namespace without routes, and real servers need no module.
         table.values_mut().for_each(|service| service.servers.clear());
     }
     let wishes = DesiredServices {

@@ -1,7 +1,8 @@
 //! `net.ipv4.vs.sloppy_tcp`: IPVS schedules a TCP connection whose beginning it has not seen.
 //!
-//! A shared VIP needs it, since a router may send a running connection to another director. It
-//! counts for the whole network namespace, so the journal notes that it has to be switched off again.
+//! A shared VIP needs this sysctl, since a router may send an open connection to another director.
+//! The sysctl affects the whole network namespace, so the [`ServiceRecord`] notes that it must be
+//! switched off again.
 
 use std::io;
 
@@ -10,23 +11,23 @@ use crate::sysctl::IpvsSwitch;
 
 const SETTING: IpvsSwitch = IpvsSwitch("sloppy_tcp");
 
-/// Switches it on, unless it is.
+/// Switches `sloppy_tcp` on, unless it is already on.
 ///
 /// # Errors
-/// Without IPVS, or if the setting or the journal can't be written.
+/// If the kernel has no IPVS, or the sysctl cannot be written.
 pub fn switch_on(journal: &mut Journal) -> io::Result<()> {
     if SETTING.is_on()? {
         return Ok(());
     }
     let noted = journal.note_sloppy(true);
-    // A full disk must not cost connections: the note stays in memory, and is written later.
+    // A full disk must not break connections: the record stays in memory, and is written later.
     if let Err(error) = noted {
         tracing::warn!(%error, "sloppy_tcp can't be noted: a crash would leave it on");
     }
     SETTING.set(true)
 }
 
-/// Switches it off, if [`switch_on`] has switched it on. A failure is tried again at the next call.
+/// Switches `sloppy_tcp` off, if [`switch_on`] switched it on. The next call retries a failure.
 pub fn give_back(journal: &mut Journal) {
     if journal.is_sloppy()
         && let Err(error) = SETTING.set(false).and_then(|()| journal.note_sloppy(false))

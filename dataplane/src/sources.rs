@@ -1,4 +1,4 @@
-//! Keeps a director's own connections off its VIPs; [`SourceTable`] decides.
+//! Keeps a director's own connections from using a VIP as their source: see [`SourceTable`].
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +24,7 @@ impl Sources {
     /// Connects to a peer, never from a VIP.
     ///
     /// # Errors
-    /// As `connect`, and where this machine has no address but VIPs.
+    /// If connecting fails, or this machine has no addresses other than VIPs.
     pub async fn connect(&self, to: SocketAddr) -> io::Result<TcpStream> {
         let source = Source::default();
         let socket = routed(&source, to, Type::STREAM, None)?;
@@ -41,8 +41,8 @@ impl Sources {
         TcpSocket::from_std_stream(socket.into()).connect(to).await
     }
 
-    /// A socket for a check of `to`, bound as `source` says. It starts from a VIP only where `bindto`
-    /// names one, or the machine has no other address on that network.
+    /// A socket for checking `to`, bound as `source` specifies. Its source address is a VIP only if
+    /// `bindto` names that VIP, or if the machine has no other address on that network.
     pub(crate) fn open(
         &self,
         source: &Source,
@@ -67,19 +67,19 @@ impl Sources {
         if to.is_ipv6() || !table.has_vips() {
             return SourceChoice::Kernel;
         }
-        // Without a route, the connection itself reports that.
+        // If there is no route, leave it to the actual connect call to report the error.
         picked(source, to).map_or(SourceChoice::Kernel, |picked| table.choose(picked, to.ip()))
     }
 }
 
-/// The source that the kernel picks. Connecting a datagram socket sends nothing.
+/// The source address that the kernel picks for `to`. Connecting a datagram socket sends nothing.
 fn picked(source: &Source, to: SocketAddr) -> Option<IpAddr> {
     let probe = routed(source, to, Type::DGRAM, None).ok()?;
     probe.connect(&to.into()).ok()?;
     Some(probe.local_addr().ok()?.as_socket()?.ip())
 }
 
-/// A socket that does not block, with the mark and the interface that `source` names.
+/// A non-blocking socket with the firewall mark and the interface that `source` names.
 fn routed(
     source: &Source,
     to: SocketAddr,
@@ -101,7 +101,7 @@ fn bind(socket: &Socket, from: SocketAddr) -> io::Result<()> {
         // Otherwise a fixed port stays busy until the previous connection has timed out.
         socket.set_reuse_address(true)?;
     } else if socket.r#type()? == Type::STREAM {
-        // `connect` picks the port then, and can share it among destinations.
+        // Let `connect` pick the port, so that connections to different destinations can share it.
         setsockopt(socket, IpBindAddressNoPort, &true)?;
     }
     socket.bind(&from.into())

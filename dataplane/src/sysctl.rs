@@ -1,12 +1,12 @@
-//! Reads and judges the sysctls that VIPs and real servers depend on, and sets those without which a
-//! VIP would do harm: `promote_secondaries`, and `arp_ignore` for shared VIPs.
+//! Reads and checks the sysctls that VIPs and real servers depend on. It also sets two sysctls
+//! without which a VIP would do harm: `promote_secondaries`, and `arp_ignore` for shared VIPs.
 
 use std::path::PathBuf;
 use std::{fmt, fs, io};
 
 use leasehold_model::Family;
 
-/// A setting that is not as it should be.
+/// A sysctl that does not have its recommended value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub name: String,
@@ -15,7 +15,7 @@ pub struct Finding {
     pub why: &'static str,
 }
 
-/// A setting of IPVS that is on or off, by its name in `net.ipv4.vs`. It exists only with IPVS.
+/// A boolean IPVS sysctl, by its name in `net.ipv4.vs`. It exists only while IPVS is loaded.
 pub(crate) struct IpvsSwitch(pub(crate) &'static str);
 
 impl IpvsSwitch {
@@ -28,7 +28,7 @@ impl IpvsSwitch {
     }
 }
 
-/// Its path.
+/// Formats the sysctl's path.
 impl fmt::Display for IpvsSwitch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "/proc/sys/net/ipv4/vs/{}", self.0)
@@ -36,7 +36,8 @@ impl fmt::Display for IpvsSwitch {
 }
 
 struct Rule {
-    /// `all` and the interface's own are combined by the kernel as their maximum.
+    /// The sysctl's name. The kernel uses the maximum of the interface's value and the value of
+    /// `all`.
     name: &'static str,
     good: &'static [&'static str],
     why: &'static str,
@@ -76,13 +77,14 @@ pub fn promote_secondaries(interface: &str) -> bool {
     is_set(interface) || is_set("all") || fs::write(path(interface, NAME), "1").is_ok()
 }
 
-/// Whether this machine passes on the IPv6 packets that come in by `interface`.
+/// Whether this machine forwards IPv6 packets that arrive on `interface`.
 #[must_use]
 pub fn is_ipv6_router(interface: &str) -> bool {
     ipv6(interface, "forwarding").is_some_and(|is| is != "0")
 }
 
-/// Whether the kernel refuses every IPv6 address on `interface`, which may be still to be made.
+/// Whether IPv6 is disabled on `interface`. For an interface that does not exist yet, the default
+/// applies.
 #[must_use]
 pub fn refuses_ipv6(interface: &str) -> bool {
     let is = ipv6(interface, "disable_ipv6").or_else(|| ipv6("default", "disable_ipv6"));
@@ -113,13 +115,13 @@ pub fn drops_detours(interface: &str) -> bool {
     own.iter().max().is_some_and(|one| one == "1")
 }
 
-/// Raises `all.arp_ignore` from 0 to 1, for good. True if it did.
+/// Raises `all.arp_ignore` from 0 to 1, and never restores it. Returns true if it was raised.
 pub fn raise_arp_ignore() -> bool {
     read("all", ARP_IGNORE).is_some_and(|is| is == "0")
         && fs::write(path("all", ARP_IGNORE), "1").is_ok()
 }
 
-/// Whether `interface` answers ARP for addresses of other interfaces.
+/// Whether `interface` replies to ARP requests for addresses of other interfaces.
 #[must_use]
 pub fn answers_for_others(interface: &str) -> bool {
     // An interface without IPv4 has no such setting.

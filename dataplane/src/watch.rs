@@ -1,7 +1,7 @@
-//! What changes in the kernel without our doing: interfaces, addresses, filters.
+//! Watches the kernel for changes to interfaces, addresses and tc filters.
 //!
-//! An event only says what to reread, not the new state. The socket buffer is the only queue. If it
-//! overflows the kernel reports that, and [`Event::Resync`] means that anything may have changed.
+//! An event only indicates what to reread, not the new state. The socket buffer is the only queue.
+//! If it overflows, [`Event::Resync`] is returned, which means that anything may have changed.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use nix::sys::socket::{setsockopt, sockopt};
 
 use crate::DataplaneError;
 
-/// Something changed.
+/// A change in the kernel's network state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// An interface came, went, or changed its state.
+    /// An interface was added or removed, or changed its state.
     Link {
         name: String,
     },
@@ -30,7 +30,7 @@ pub enum Event {
     AddressRemoved {
         address: IpAddr,
     },
-    /// A filter or qdisc came or went: the fence may have been taken down.
+    /// A tc filter or qdisc was added or removed, so the fence may have been detached.
     Filters,
     /// Events were lost.
     Resync,
@@ -39,24 +39,24 @@ pub enum Event {
 /// The stream of events of one network namespace.
 pub struct Watch {
     socket: TokioSocket,
-    /// Read and not yet handed out: at most one datagram's worth.
+    /// Events that were read but not returned yet: at most those of one datagram.
     pending: VecDeque<Event>,
 }
 
-/// Room for the events of some thousand addresses that are renewed at once.
+/// The socket buffer size: enough for the events of several thousand addresses renewed at once.
 const BUFFER: usize = 1 << 20;
 
 /// RTNLGRP_LINK, _TC, _IPV4_IFADDR and _IPV6_IFADDR, as the bits of `nl_groups`.
 const GROUPS: u32 = 1 | 1 << 3 | 1 << 4 | 1 << 8;
 
 impl Watch {
-    /// Begins to listen, in the calling thread's network namespace.
+    /// Subscribes to the events of the calling thread's network namespace.
     ///
     /// # Errors
-    /// Where the kernel gives no socket.
+    /// If the netlink socket cannot be opened.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// If called outside a tokio runtime.
     pub fn open() -> Result<Self, DataplaneError> {
         let open = || {
             let mut socket = TokioSocket::new(NETLINK_ROUTE)?;
@@ -69,7 +69,7 @@ impl Watch {
         Ok(Self { socket, pending: VecDeque::new() })
     }
 
-    /// The next event. May be dropped and called again: no event is lost by it.
+    /// Waits for the next event. This is cancel-safe: dropping the future loses no event.
     pub async fn next(&mut self) -> Event {
         loop {
             if let Some(event) = self.pending.pop_front() {
@@ -97,7 +97,7 @@ fn parse(mut rest: &[u8], events: &mut VecDeque<Event>) {
 
 fn event(message: &[u8]) -> Option<Event> {
     let kind = u16::from_ne_bytes([message[4], message[5]]);
-    // Filters and qdiscs of every kind come by; that they changed is all that is read.
+    // Do not parse messages about filters and qdiscs: it only matters that something changed.
     const QDISCS_AND_FILTERS: [u16; 4] = [36, 37, 44, 45];
     if QDISCS_AND_FILTERS.contains(&kind) {
         return Some(Event::Filters);

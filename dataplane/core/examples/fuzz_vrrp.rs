@@ -1,4 +1,4 @@
-//! Feeds changed packets to the VRRP codec for as long as wanted, and keeps those that reach a
+//! Feeds mutated packets to the VRRP codec for a given time, and saves each packet that produces a
 //! new set of outcomes.
 //!
 //! `cargo run -p leasehold-dataplane-core --example fuzz_vrrp -- SECONDS SEED [DIRECTORY]`
@@ -19,7 +19,7 @@ use fuzzing::{mutate, outcomes, seeds};
 use leasehold_dataplane_core::vrrp::Reason;
 use leasehold_random::Random;
 
-/// Packets between two looks at the clock.
+/// The number of packets between two clock reads.
 const BATCH: u64 = 1000;
 
 fn name(outcome: Option<Reason>) -> &'static str {

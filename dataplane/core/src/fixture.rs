@@ -17,7 +17,8 @@ pub(crate) fn seconds(count: u64) -> BootNanos {
     BootNanos::default().after(Duration::from_secs(count))
 }
 
-/// Behind the VIP of the instance `left`, whose group is 1; `right` has another VIP and group 2.
+/// A configuration with `servers` and two instances: `left` (10.0.0.1, group 1) and `right`
+/// (10.0.0.2, group 2).
 pub(crate) fn config(servers: Vec<VirtualServer>) -> Config {
     let instance = |vrid, address: &str| Instance {
         virtual_ipaddress: vec![Vip {

@@ -1,6 +1,6 @@
-//! What the data plane decides and how it is written on the wire, without doing any of it.
+//! The data plane's logic and wire formats, without I/O.
 //!
-//! Nothing here opens a socket, reads a clock or knows what a lease is.
+//! This crate opens no sockets, reads no clock, and does not implement leases.
 
 #[cfg(test)]
 mod fixture;

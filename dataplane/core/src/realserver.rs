@@ -19,11 +19,12 @@ pub enum Mode {
     Nat,
 }
 
-/// What one VIP needs.
+/// The real-server setup for one VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Use {
     pub mode: Mode,
-    /// With [`Mode::Nat`]: the director's address on this side. Absent: the default route stays.
+    /// With [`Mode::Nat`]: the director's address on the real server's network. `None` leaves the
+    /// default route unchanged.
     pub gateway: Option<IpAddr>,
 }
 
@@ -31,7 +32,7 @@ pub struct Use {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Thing {
-    /// The interface exists: it comes with this module.
+    /// Load the kernel module `name`, which creates `interface`.
     Module {
         name: String,
         interface: String,
@@ -45,7 +46,7 @@ pub enum Thing {
         address: IpAddr,
         interface: String,
     },
-    /// The one default route.
+    /// Make this gateway the only default route.
     Gateway(IpAddr),
 }
 
@@ -53,7 +54,7 @@ pub enum Thing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     pub thing: Thing,
-    /// A setting's value, or routes, a line each.
+    /// The sysctl's previous value, or the previous default routes, one per line.
     pub before: String,
 }
 
@@ -81,17 +82,17 @@ pub fn things(vip: IpAddr, of: Use) -> Vec<Thing> {
         all.push(Thing::Module { name, interface: interface.clone() });
         all.push(Thing::LinkUp(interface));
     }
-    // IPv6 asks by neighbour discovery, which has no such settings.
+    // IPv6 uses neighbour discovery, which needs none of these sysctls.
     if vip.is_ipv4() {
         for name in ["all", interface] {
             all.push(sysctl(name, "arp_ignore", "1"));
             all.push(sysctl(name, "arp_announce", "2"));
         }
         if of.mode == Mode::Tun {
-            // Client packets arrive by the tunnel, but the route back is by another interface. 1
-            // (strict) drops them; 2 (loose) accepts them if there is any route to the client,
-            // which replies need anyway. The kernel uses the maximum of this and `all`, so `all`
-            // can stay as it is, and other interfaces keep their filter.
+            // Client packets arrive by the tunnel, but the route back uses another interface.
+            // Strict mode (1) drops them. Loose mode (2) accepts them if there is any route to the
+            // client, which replies need anyway. The kernel uses the maximum of this value and
+            // `all`, so `all` can stay unchanged and other interfaces keep their filter.
             all.push(sysctl(interface, "rp_filter", "2"));
         }
     }
@@ -109,7 +110,7 @@ fn sysctl(interface: &str, name: &str, value: &str) -> Thing {
 #[must_use]
 pub fn suffices(name: &str, wanted: &str, is: &str) -> bool {
     let as_good: &[&str] = match name.rsplit('.').next() {
-        // 2 also requires the sender to be in the same subnet; 8 never replies.
+        // Mode 2 also requires the sender to be in the same subnet, and mode 8 never replies.
         Some("arp_ignore") => &["1", "2", "8"],
         Some("rp_filter") => &["0", "2"],
         Some(_) | None => &[],
@@ -160,8 +161,8 @@ pub fn leads_to(route: &str, gateway: IpAddr) -> bool {
 }
 
 impl Memory {
-    /// Records the state before `thing` is applied, and returns true if the record changed. A newer
-    /// state replaces the recorded one, since another program has changed it meanwhile.
+    /// Records the state before `change` is applied, and returns true if the record changed. A
+    /// newer state replaces the recorded state, since another program has changed it meanwhile.
     pub fn note(&mut self, thing: &Thing, before: &str) -> bool {
         let Some(done) = self.done.iter_mut().find(|one| one.thing == *thing) else {
             self.done.push(Done { thing: thing.clone(), before: before.to_owned() });
@@ -171,8 +172,8 @@ impl Memory {
             Thing::Gateway(gateway) => {
                 let mut routes: Vec<&str> = before.lines().collect();
                 let is_ours = |route: &&str| leads_to(route, *gateway);
-                // The change is half applied, or a route was added. The routes that ours replaced
-                // are no longer listed, so keep them in the record.
+                // The change is half applied, or another route was added. The routes that our route
+                // replaced are missing from `before`, so keep them in the record.
                 if routes.is_empty() || routes.iter().any(is_ours) {
                     routes.retain(|route| !is_ours(route));
                     let new =
@@ -192,8 +193,8 @@ impl Memory {
         is_new
     }
 
-    /// Finds a conflicting gateway of the same family, which a VIP uses or which could not be
-    /// undone yet. Returns the VIP to take down first, and that gateway.
+    /// Finds a conflicting gateway of the same family: one that another VIP uses, or that could not
+    /// be removed yet. Returns the VIP to take down first, and the conflicting gateway.
     #[must_use]
     pub fn other_gateway(&self, vip: IpAddr, gateway: IpAddr) -> Option<(IpAddr, IpAddr)> {
         let used = self.vips.iter().filter_map(|(vip, of)| Some((*vip, of.gateway?)));
@@ -209,7 +210,7 @@ impl Memory {
         used.chain(left).find(other)
     }
 
-    /// What was done and no VIP needs any more, last things first.
+    /// The applied changes that no VIP needs any more, newest first.
     #[must_use]
     pub fn superfluous(&self) -> Vec<Done> {
         let needed: Vec<Thing> = self.vips.iter().flat_map(|(vip, of)| things(*vip, *of)).collect();
@@ -219,11 +220,11 @@ impl Memory {
 }
 
 impl Done {
-    /// The commands that undo it.
+    /// The commands that undo this change.
     #[must_use]
     pub fn undoing(&self) -> Vec<String> {
         match &self.thing {
-            // Other tunnels may use it by now.
+            // Keep the module loaded: other tunnels may use it by now.
             Thing::Module { .. } => Vec::new(),
             Thing::LinkUp(interface) => vec![format!("ip link set {interface} down")],
             Thing::Sysctl { name, .. } => vec![format!("sysctl -w {name}={}", self.before)],
@@ -241,7 +242,7 @@ impl Done {
     }
 }
 
-/// The command that gives an old default route back, beside ours.
+/// The command that restores an old default route without replacing ours.
 #[must_use]
 pub fn giving_back(gateway: IpAddr, route: &str) -> String {
     format!("ip {} route append {route}", family(gateway))
@@ -255,7 +256,7 @@ fn family(address: IpAddr) -> &'static str {
     if address.is_ipv4() { "-4" } else { "-6" }
 }
 
-/// The command that applies it.
+/// Formats the change as the command that applies it.
 impl fmt::Display for Thing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -33,7 +33,7 @@ fn nonsense_is_turned_away_and_every_reason_is_met() {
     assert_eq!(met, every_outcome());
 }
 
-/// Each file is named for an outcome that it had when it was found.
+/// Each corpus file is named after an outcome that it produced when the fuzzer found it.
 #[test]
 fn the_corpus_has_the_outcomes_of_its_names() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus/vrrp");

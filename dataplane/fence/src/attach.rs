@@ -1,4 +1,4 @@
-//! Attaches the programs to interfaces: by tcx where the kernel has it, else by clsact filters.
+//! Attaches the programs to interfaces: by tcx if the kernel has it, else by clsact filters.
 //!
 //! Both outlive the process: a tcx link because it is pinned, a filter because the qdisc holds it.
 //! A new program is always attached before the old one is detached. Two fences over the same maps
@@ -75,7 +75,7 @@ impl Programs {
         Inspection::new(self.deadlines)
     }
 
-    /// Where the fence, in this very version, stands on that side.
+    /// The position of this version of the fence among the programs on one side of `interface`.
     pub(crate) fn position(
         &self,
         inspection: &mut Inspection,
@@ -90,7 +90,7 @@ impl Programs {
         Ok(position(&attached, self.tags[side.program(interface)]))
     }
 
-    /// Attaches the fence before all other programs, and detaches it where it was.
+    /// Attaches the fence before all other programs, and then detaches its previous attachment.
     pub(crate) fn attach_first(
         &mut self,
         inspection: &mut Inspection,
@@ -133,20 +133,21 @@ impl Programs {
             program.take_link(id)
         };
         let link = match attach(program) {
-            // tcx has no program twice, and can't move one. To detach first would leave a gap, so
-            // a second copy is loaded.
+            // tcx cannot attach a program twice, or move it. Detaching first would leave a gap in
+            // the fence, so load a second copy of the program.
             Err(error) if os_error(&error) == Some(libc::EEXIST) => {
                 program.unload().and_then(|()| program.load()).and_then(|()| attach(program))
             }
-            // The load of such a copy has failed.
+            // An earlier attempt unloaded the program, and then failed to load it again.
             Err(ProgramError::NotLoaded) => program.load().and_then(|()| attach(program)),
             link => link,
         };
         let link = link.map_err(|error| failed(error.into()))?;
         let link = FdLink::try_from(link).map_err(|error| failed(error.into()))?;
 
-        // Pin under a temporary name, then rename: the old link goes only when the new one replaces
-        // it. The old link is further back, an older version's, or a deleted interface's.
+        // Pin under a temporary name and then rename, so that the old link is detached only when
+        // the new link replaces it. The old link may run later in the order, or belong to an older
+        // version or a deleted interface.
         let moved = fs::create_dir_all(&self.links)
             .and_then(|()| pins::gone(fs::remove_file(&next)))
             .and_then(|()| link.pin(&next).map_err(pin_error))
@@ -208,7 +209,7 @@ impl Programs {
 /// Detaches the programs that use the maps in one layout's directory, in this network namespace.
 pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
     pins::remove(&directory.join(LINKS))?;
-    // Without the map, no filter can be identified as ours.
+    // Without the deadlines map, no filter can be identified as ours.
     let Ok(deadlines) = maps::id(&directory.join(DEADLINES)) else { return Ok(()) };
     let mut inspection = Inspection::new(deadlines);
     for interface in interfaces::list()? {
@@ -257,7 +258,7 @@ fn detach_filters(interface: &Interface, side: Side, filters: &[Filter]) -> Resu
             None,
         )
         .map_err(|error| FenceError::attach(&interface.name, error))
-        // A link detaches as it is dropped.
+        // Dropping the link detaches the filter.
         .map(drop)?;
     }
     Ok(())

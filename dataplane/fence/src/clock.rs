@@ -1,4 +1,4 @@
-//! The one clock that deadlines are written in.
+//! The clock of all deadlines.
 
 use std::fs;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::FenceError;
 
-/// Now, in nanoseconds of `CLOCK_BOOTTIME`: what `bpf_ktime_get_boot_ns` reads.
+/// The current `CLOCK_BOOTTIME` in nanoseconds: the clock that `bpf_ktime_get_boot_ns` reads.
 #[must_use]
 pub fn boot_now_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME)
@@ -15,7 +15,7 @@ pub fn boot_now_ns() -> u64 {
     u64::try_from(Duration::from(now).as_nanos()).expect("five centuries of uptime fit")
 }
 
-/// Refuses a time namespace whose `CLOCK_BOOTTIME` is not the one that programs read.
+/// Fails in a time namespace whose `CLOCK_BOOTTIME` differs from the clock that BPF programs read.
 pub(crate) fn check() -> Result<(), FenceError> {
     // A kernel without time namespaces has no such file.
     let offsets = fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What can go wrong with the fence, and what to do about it.
+//! The fence's errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use aya::programs::links::LinkError;
 const WITHOUT_BPF: &str =
     "run as root on Linux 5.10 or later, with CAP_NET_ADMIN and CAP_SYS_ADMIN";
 
-/// Why the fence could not do what was asked of it.
+/// Why an operation on the fence failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FenceError {
     #[error(
@@ -97,7 +97,7 @@ impl FenceError {
     }
 }
 
-/// The system call's own error, below whatever aya wrapped around it.
+/// The errno of the failed system call, found in the chain of aya's wrapping errors.
 pub(crate) fn os_error(error: &(dyn std::error::Error + 'static)) -> Option<i32> {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -111,7 +111,7 @@ pub(crate) fn os_error(error: &(dyn std::error::Error + 'static)) -> Option<i32>
     None
 }
 
-/// aya's pin errors, as the plain I/O errors that they are.
+/// Converts aya's pin error to a plain I/O error.
 pub(crate) fn pin_error(error: PinError) -> io::Error {
     match error {
         PinError::SyscallError(call) => call.io_error,
@@ -123,6 +123,6 @@ pub(crate) fn pin_error(error: PinError) -> io::Error {
 
 pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-// Named here so that a change of aya's error types is noticed in one place.
+// Compile-time checks, so that a change of aya's error types fails in one place.
 const _: fn(ProgramError) -> AnyError = |error| error.into();
 const _: fn(LinkError) -> AnyError = |error| error.into();

@@ -14,13 +14,13 @@ use crate::transit::Transit;
 use crate::zones::{ZoneOf, Zones};
 use crate::{FenceError, attach, clock, interfaces, maps, pins, transit};
 
-/// What [`Fence::attach_all`] had to put right.
+/// What [`Fence::attach_all`] had to change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attached {
     /// The interfaces that lacked the fence.
     pub lacking: Vec<String>,
     pub displaced: Vec<Displaced>,
-    /// The time was up before all was put right.
+    /// The time budget ran out before all interfaces were handled.
     pub is_unfinished: bool,
 }
 
@@ -29,11 +29,11 @@ pub struct Attached {
 pub struct Displaced {
     pub interface: String,
     pub side: Side,
-    /// Its name and ID.
+    /// The other program's name and ID.
     pub program: String,
 }
 
-/// A fence that this process looks after.
+/// A fence that this process manages.
 ///
 /// Dropping it detaches nothing: the fence must outlive the process.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub struct Fence {
     pin_dir: PathBuf,
     programs: Programs,
     zones: Zones,
-    /// Fences of other layouts. They are closed, and stay attached until this one has its VIPs.
+    /// Fences of other layouts. They are closed, and stay attached until this fence has its VIPs.
     predecessors: Vec<PathBuf>,
 }
 
@@ -52,14 +52,14 @@ impl Fence {
     /// Adopts the fence pinned in `pin_dir`, or loads one and pins it there.
     ///
     /// Deadlines that an earlier process wrote are kept. Another version's fence with different
-    /// maps is closed now, and removed by [`attach_all`](Self::attach_all) once this one has VIPs.
-    /// No other handle may change the VIPs during this call.
+    /// maps is closed now, and [`attach_all`](Self::attach_all) removes it once this fence has
+    /// VIPs. No other handle may change the VIPs during this call.
     ///
     /// A link-local address such as `fe80::1` may exist on several links. `zone_of` maps an
     /// interface name to the zone number of such a [`Vip`](crate::Vip) on that interface.
     ///
     /// # Errors
-    /// If BPF is unavailable, or the pins are not those of a fence.
+    /// If BPF is unavailable, or the pinned maps do not belong to a fence.
     pub fn open(pin_dir: &Path, zone_of: ZoneOf) -> Result<Self, FenceError> {
         Self::open_with(pin_dir, zone_of, Hook::of_kernel())
     }
@@ -88,7 +88,8 @@ impl Fence {
         }
         let object = loader.load(layout::OBJECT).map_err(FenceError::load)?;
         let (mut gate, mut transit) = (Gate::adopt(pin_dir)?, Transit::adopt(pin_dir)?);
-        // In this order: until the first call, the programs may take VIPs out of the fence.
+        // Clear the stopped flag first: while it is set, the programs may remove VIPs from the
+        // fence.
         transit.set_stopped(false)?;
         gate.rebuild_index()?;
         let programs = Programs::load(object, hook, &directory)?;
@@ -99,7 +100,7 @@ impl Fence {
     /// Another handle on this fence's maps.
     ///
     /// # Errors
-    /// Where the pins have been removed.
+    /// If the fence's pins have been removed.
     pub fn gate(&self) -> Result<Gate, FenceError> {
         Gate::adopt(&self.pin_dir)
     }
@@ -107,20 +108,21 @@ impl Fence {
     /// Makes the fence the first program on every interface except the loopback, and frees the
     /// links of interfaces that are gone.
     ///
-    /// Call it when an interface appears, and regularly: no event tells of changes to tcx.
+    /// Call it when an interface appears, and periodically, since tcx changes cause no netlink
+    /// event.
     ///
     /// # Errors
-    /// Where the kernel refuses; the other interfaces have been tried all the same.
+    /// If the kernel refuses. The other interfaces are still tried.
     pub fn attach_all(&mut self) -> Result<Attached, FenceError> {
         self.attach_within(Duration::MAX, true)
     }
 
-    /// As [`attach_all`](Self::attach_all), but leaves the rest to the next call once it has spent
-    /// `budget` on attaching: the kernel may wait tens of milliseconds for each link. With
-    /// `covers_all`, interfaces that lack the fence get it in any case.
+    /// Like [`attach_all`](Self::attach_all), but stops after spending `budget` on attaching, and
+    /// leaves the rest to the next call. The kernel may take tens of milliseconds for each link.
+    /// With `covers_all`, interfaces that lack the fence get it regardless of the budget.
     ///
     /// # Errors
-    /// As there.
+    /// As for [`attach_all`](Self::attach_all).
     pub fn attach_within(
         &mut self,
         budget: Duration,
@@ -163,7 +165,7 @@ impl Fence {
     /// Queries the kernel each time: someone may have run `tc qdisc del`.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub fn unguarded(&self) -> Result<Vec<String>, FenceError> {
         let (mut unguarded, mut inspection) = (Vec::new(), self.programs.inspection());
         each_side(&interfaces::list()?, |interface, side| {
@@ -176,7 +178,8 @@ impl Fence {
         Ok(unguarded)
     }
 
-    /// Once this fence has the VIPs, an older one guards nothing that it doesn't.
+    /// Removes the fences of other layouts once this fence has its VIPs, which makes them
+    /// redundant.
     fn remove_predecessors(&mut self) -> Result<(), FenceError> {
         while let Some(other) = self.predecessors.last().filter(|_| self.gate.has_vips()) {
             attach::detach_layout(other)?;
@@ -186,19 +189,19 @@ impl Fence {
         Ok(())
     }
 
-    /// The other fences attached in this network namespace, whose owners run or were killed. They
-    /// are looked for in the sibling directories of `pin_dir`.
+    /// The other fences attached in this network namespace whose owners are running or were killed.
+    /// Searches the sibling directories of `pin_dir`.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub fn others_beside(pin_dir: &Path) -> Result<Vec<PathBuf>, FenceError> {
         attached_here(siblings(pin_dir, false)?)
     }
 
-    /// As [`others_beside`](Self::others_beside), for fences whose owners have stopped cleanly.
+    /// Like [`others_beside`](Self::others_beside), but for fences whose owners stopped cleanly.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub fn stopped_beside(pin_dir: &Path) -> Result<Vec<PathBuf>, FenceError> {
         attached_here(siblings(pin_dir, true)?)
     }
@@ -206,12 +209,12 @@ impl Fence {
     /// The fences pinned in directories below `parent` that are attached in this network namespace.
     ///
     /// # Errors
-    /// Where the kernel does not say.
+    /// If the kernel cannot be queried.
     pub fn all_below(parent: &Path) -> Result<Vec<PathBuf>, FenceError> {
         attached_here(pins::entries(parent)?)
     }
 
-    /// Takes the fence pinned in `pin_dir` down, in this network namespace: detached and unpinned.
+    /// Detaches the fence pinned in `pin_dir` from this network namespace, and unpins it.
     ///
     /// # Errors
     /// If the kernel refuses. An absent fence is not an error.

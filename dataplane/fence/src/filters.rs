@@ -43,7 +43,7 @@ const TCA_BPF_ID: u16 = 11;
 /// Limits the datagrams of a dump, in case it never ends. No interface has this many filters.
 const MAX_PARTS: usize = 1024;
 
-/// The filters on one side of the interface, in the order in which they run; none where it has no clsact qdisc.
+/// The filters on one side of the interface, in execution order. Empty without a clsact qdisc.
 pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     let mut filters = Vec::new();
     dump(RTM_GETTFILTER, ifindex, parent, |kind, body| {
@@ -69,7 +69,7 @@ pub(crate) fn with_clsact() -> io::Result<BTreeSet<u32>> {
     Ok(indices)
 }
 
-/// Asks for a dump, and hands over the kind and body of each message.
+/// Requests a dump, and calls `each` with the type and body of each message.
 fn dump(
     request: u16,
     ifindex: u32,
@@ -147,7 +147,7 @@ fn filter(body: &[u8]) -> io::Result<Option<Filter>> {
     }
     let options = attribute(attributes, TCA_OPTIONS).unwrap_or_default();
     let Some(program) = attribute(options, TCA_BPF_ID) else { return Ok(None) };
-    // A filter of another chain runs only if a filter of the first sends the packet there.
+    // Ignore filters outside chain 0, which run only if a filter in chain 0 jumps to them.
     if attribute(attributes, TCA_CHAIN).is_some_and(|chain| chain != [0; 4]) {
         return Ok(None);
     }
@@ -158,7 +158,7 @@ fn attribute(mut rest: &[u8], wanted: u16) -> Option<&[u8]> {
     while let (Ok(len), Ok(kind)) = (u16_at(rest, 0), u16_at(rest, 2)) {
         let len = usize::from(len);
         let value = rest.get(4..len)?;
-        // The two highest bits say how the value is encoded, not what it is.
+        // The two highest bits are flags, not part of the attribute type.
         if kind & 0x3fff == wanted {
             return Some(value);
         }

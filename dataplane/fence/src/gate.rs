@@ -23,7 +23,7 @@ pub struct Gate {
     vips: HashMap<MapData, Key, u32>,
     deadlines: HashMap<MapData, u32, u64>,
     drops: PerCpuArray<MapData, u64>,
-    /// Absent in the fence of an earlier release.
+    /// `None` in the fence of an earlier release, which has no index.
     index: Option<Index>,
 }
 
@@ -53,7 +53,7 @@ impl Gate {
     /// Opens the maps of the fence pinned in `pin_dir`.
     ///
     /// # Errors
-    /// If there is no fence, or the pins are not those of a fence.
+    /// If there is no fence, or the pinned maps do not belong to a fence.
     pub fn adopt(pin_dir: &Path) -> Result<Self, FenceError> {
         let directory = pin_dir.join(layout::DIRECTORY);
         Ok(Self {
@@ -67,7 +67,7 @@ impl Gate {
     /// Lets the slot's traffic pass before `deadline_ns` of `CLOCK_BOOTTIME`, and not after.
     ///
     /// # Errors
-    /// Where the kernel refuses the write; the slot keeps its earlier deadline.
+    /// If the kernel refuses the write. The slot then keeps its previous deadline.
     pub fn open_until(&mut self, slot: Slot, deadline_ns: u64) -> Result<(), FenceError> {
         self.deadlines.insert(slot, deadline_ns, 0).map_err(writing(DEADLINES))
     }
@@ -75,7 +75,7 @@ impl Gate {
     /// Stops the slot's traffic now.
     ///
     /// # Errors
-    /// Where the kernel refuses the write.
+    /// If the kernel refuses the write.
     pub fn close(&mut self, slot: Slot) -> Result<(), FenceError> {
         maps::remove(&mut self.deadlines, DEADLINES, &slot)
     }
@@ -83,7 +83,7 @@ impl Gate {
     /// Stops the traffic of every VIP in the fence now.
     ///
     /// # Errors
-    /// Where the kernel refuses a write; the others have been tried all the same.
+    /// If the kernel refuses a write. The other slots are still closed.
     pub fn close_all(&mut self) -> Result<(), FenceError> {
         close_every_slot(&mut self.deadlines)
     }
@@ -91,7 +91,7 @@ impl Gate {
     /// The slot's deadline; `None` if it has none, and so is closed.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn deadline(&self, slot: Slot) -> Result<Option<u64>, FenceError> {
         match self.deadlines.get(&slot, 0) {
             Ok(deadline) => Ok(Some(deadline)),
@@ -103,7 +103,7 @@ impl Gate {
     /// The VIPs in the fence, and the slot of each.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn vips(&self) -> Result<BTreeMap<Vip, Slot>, FenceError> {
         self.vips
             .iter()
@@ -115,7 +115,7 @@ impl Gate {
     /// The slot of one VIP, if it is in the fence.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn slot_of(&self, vip: Vip) -> Result<Option<Slot>, FenceError> {
         match self.vips.get(&layout::key(vip), 0) {
             Err(MapError::KeyNotFound) => Ok(None),
@@ -129,7 +129,7 @@ impl Gate {
     /// unbind it first.
     ///
     /// # Errors
-    /// Where there are more than [`MAX_VIPS`](crate::MAX_VIPS), or the kernel refuses a write.
+    /// If there are more than [`MAX_VIPS`](crate::MAX_VIPS) VIPs, or the kernel refuses a write.
     pub fn set_vips(&mut self, wanted: &BTreeMap<Vip, Slot>) -> Result<(), FenceError> {
         if wanted.len() > layout::MAX_VIPS {
             return Err(FenceError::TooManyVips { wanted: wanted.len() });
@@ -151,10 +151,10 @@ impl Gate {
         self.index.iter_mut().try_for_each(|index| index.rebuild(&vips))
     }
 
-    /// What the fence has dropped so far.
+    /// The number of packets that the fence has dropped so far.
     ///
     /// # Errors
-    /// Where the kernel refuses the read.
+    /// If the kernel refuses the read.
     pub fn drops(&self) -> Result<Drops, FenceError> {
         let count = |index: u32| {
             let per_cpu = self.drops.get(&index, 0).map_err(reading(DROPS))?;

@@ -1,7 +1,7 @@
 //! The two maps that make the lookup of an address cheap. Both are derived from the `vips` map.
 //!
-//! The programs take an address for a VIP only if the prefilter has its bit. So a VIP is fenced
-//! once the index has it.
+//! The programs treat an address as a VIP only if its bit is set in the prefilter. So a VIP is
+//! fenced only once it is in the index.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,13 +28,13 @@ impl Index {
         })
     }
 
-    /// Makes the index that of `vips`, whatever it holds: earlier releases do not maintain it.
+    /// Rebuilds the index from `vips`, whatever it contains: earlier releases do not maintain it.
     pub(crate) fn rebuild(&mut self, vips: &BTreeMap<Vip, Slot>) -> Result<(), FenceError> {
         let actual = self.short_keys.iter().collect::<Result<_, _>>();
         self.write(&actual.map_err(reading(SHORT_KEYS))?, &short_keys(vips))
     }
 
-    /// Changes the index of the VIPs `before` into that of the VIPs `after`.
+    /// Updates the index after the set of VIPs changed from `before` to `after`.
     pub(crate) fn update(
         &mut self,
         before: &BTreeMap<Vip, Slot>,
@@ -45,7 +45,8 @@ impl Index {
 
     fn write(&mut self, actual: &ShortKeys, wanted: &ShortKeys) -> Result<(), FenceError> {
         maps::reconcile(&mut self.short_keys, SHORT_KEYS, actual, wanted)?;
-        // The write is not atomic, but the bit of a VIP that stays is set before and after.
+        // The write is not atomic, but a remaining VIP's bit is set in both the old and the new
+        // value.
         self.prefilter.set(0, prefilter(wanted), 0).map_err(writing(PREFILTER))
     }
 }
@@ -64,7 +65,7 @@ fn words(key: Key) -> [u32; 4] {
     std::array::from_fn(|index| u32::from_ne_bytes(words[index]))
 }
 
-/// The hash is that of `may_be_vip` in `bpf/rules.h`.
+/// Builds the prefilter's bitmap. The hash must match `may_be_vip` in `bpf/rules.h`.
 fn prefilter(entries: &ShortKeys) -> Prefilter {
     let mut bits = [0; size_of::<Prefilter>()];
     for short_key in entries.keys() {

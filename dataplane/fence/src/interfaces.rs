@@ -1,4 +1,4 @@
-//! The interfaces of this thread's network namespace, as far as the fence must know them.
+//! Lists the interfaces of this thread's network namespace for the fence.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ pub(crate) fn list() -> Result<Vec<Interface>, FenceError> {
     Ok(interfaces.collect())
 }
 
-/// Whether no interface has this index. A [`list`] may lack an interface if others come and go.
+/// Whether no interface has this index. [`list`] cannot prove that: it may miss an interface while
+/// other interfaces are added or removed.
 pub(crate) fn is_gone(index: u32) -> bool {
     match if_indextoname(index) {
         Ok(name) => name.is_empty(),

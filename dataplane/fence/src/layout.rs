@@ -11,7 +11,7 @@ use aya::maps::{MapData, MapType};
 
 use crate::FenceError;
 
-/// The number of this layout: raise it when a map changes its shape. Maps may be added.
+/// The directory of this layout. Raise its number when a map changes shape, but not for a new map.
 pub(crate) const DIRECTORY: &str = "layout1";
 /// Where the pinned links are, within a layout's directory.
 pub(crate) const LINKS: &str = "links";
@@ -21,13 +21,13 @@ pub(crate) const VIPS: &str = "vips";
 pub(crate) const ZONES: &str = "zones";
 pub(crate) const DEADLINES: &str = "deadlines";
 pub(crate) const DROPS: &str = "drops";
-/// Earlier releases lack these four.
+/// Earlier releases lack the following four maps.
 pub(crate) const SHORT_KEYS: &str = "short_keys";
 pub(crate) const PREFILTER: &str = "prefilter";
 pub(crate) const TRANSIT: &str = "transit";
 pub(crate) const SETTINGS: &str = "settings";
 
-/// How many VIPs the fence has room for.
+/// The most VIPs that the fence can hold.
 pub const MAX_VIPS: usize = 32768;
 /// How many leases can be open at once.
 pub const MAX_SLOTS: usize = 32768;
@@ -42,13 +42,14 @@ pub(crate) const OBJECT: &[u8] = aya::include_bytes_aligned!("../bpf/fence.o");
 /// [`Fence::open`]: crate::Fence::open
 pub type Vip = (IpAddr, u32);
 
-/// A VIP as the map has it: IPv4 as `::ffff:a.b.c.d`, and a zone in bytes 4 to 7.
+/// A VIP as a map key: IPv4 as `::ffff:a.b.c.d`, and a link-local address with its zone in bytes 4
+/// to 7.
 pub(crate) type Key = [u8; 16];
 
 /// A [`Key`] as four words, and its slot.
 pub(crate) type ShortKeyValue = [u32; 5];
 pub(crate) type Prefilter = [u8; 8192];
-/// The index of the VIP's interface, and whether packets that come in there are dropped.
+/// The index of the VIP's interface, and whether to drop packets that arrive on that interface.
 pub(crate) type TransitValue = [u32; 2];
 /// The fence's tag, and whether its owner has stopped.
 pub(crate) type Settings = [u32; 2];

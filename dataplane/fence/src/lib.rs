@@ -1,15 +1,15 @@
 //! The fence: a gate in the kernel that drops all traffic of a VIP once its deadline has passed.
 //!
-//! A BPF program on both sides of every interface but the loopback looks each packet's addresses
-//! up in a map of VIPs, and passes it only before the deadline of the VIP's slot. Programs and
-//! maps are pinned: they go on without the process that made them, kill -9 included, and the next
-//! one adopts them. Deadlines are absolute instants of `CLOCK_BOOTTIME`, so one that is written
-//! late opens nothing.
+//! A BPF program runs on ingress and egress of every interface except the loopback. It looks up
+//! each packet's addresses in a map of VIPs, and passes a VIP's packet only before the deadline of
+//! the VIP's slot. Programs and maps are pinned, so they outlive the process that created them,
+//! even after kill -9, and the next process adopts them. Deadlines are absolute instants of
+//! `CLOCK_BOOTTIME`, so a deadline that is written late does not open the fence.
 //!
-//! [`Fence`] loads, attaches and keeps attached; a [`Gate`] is a handle on the VIPs and deadlines
-//! alone, and [`Transit`] on the VIPs whose traffic may pass through this machine. Nothing here
-//! knows what a lease is. All calls are short system calls and block on nothing. Those about
-//! interfaces mean the calling thread's network namespace.
+//! [`Fence`] loads the programs and keeps them attached. A [`Gate`] is a handle on only the VIPs
+//! and deadlines. [`Transit`] is a handle on the VIPs whose traffic this machine may forward. This
+//! crate does not implement leases. All calls are short system calls that do not block. Calls about
+//! interfaces use the calling thread's network namespace.
 
 mod attach;
 mod clock;

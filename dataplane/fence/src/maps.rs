@@ -27,8 +27,8 @@ pub(crate) fn from_pin(path: &Path) -> Result<MapData, FenceError> {
     MapData::from_pin(path).map_err(|source| FenceError::Absent { path: path.to_owned(), source })
 }
 
-/// `None` for a map that is not pinned: an earlier release lacks it, or a process was killed while
-/// it pinned the maps.
+/// Turns the error for a map that is not pinned into `None`. An earlier release may lack the map,
+/// or a process was killed while pinning the maps.
 pub(crate) fn optional<M>(adopted: Result<M, FenceError>) -> Result<Option<M>, FenceError> {
     match adopted {
         Err(FenceError::Absent { source, .. }) if os_error(&source) == Some(libc::ENOENT) => {
@@ -44,7 +44,7 @@ pub(crate) fn id(path: &Path) -> Result<u32, FenceError> {
     Ok(info.map_err(|source| FenceError::Absent { path: path.to_owned(), source })?.id())
 }
 
-/// Makes a map that has the entries `actual` have the entries `wanted`, touching only what differs.
+/// Changes the map's entries from `actual` to `wanted`, writing only what differs.
 pub(crate) fn reconcile<K: Pod + Ord, V: Pod + PartialEq>(
     map: &mut HashMap<MapData, K, V>,
     name: &'static str,

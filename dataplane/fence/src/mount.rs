@@ -1,9 +1,10 @@
 //! Whether the BPF file system outlives this process.
 //!
-//! A file system ends with its last mount, and its pins end with it. So one that was mounted inside
-//! a container would take the fence down when the daemon is killed, while the VIPs stay bound on the
-//! host's network. A container can't see the host's mounts, so the file system's age tells. If the
-//! container's network ends with it too, the fence is not missed.
+//! A file system and its pins are destroyed with its last mount. So a file system that was mounted
+//! inside a container would take the fence down when the daemon is killed, while the VIPs stay
+//! bound on the host's network. A container cannot see the host's mounts, so the file system's age
+//! is used as evidence. If the container's network is destroyed with it too, losing the fence does
+//! no harm.
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -14,48 +15,51 @@ use nix::sys::stat::{major, minor};
 
 use crate::clock::boot_now_ns;
 
-/// `PROC_PID_INIT_INO`: the inode of the machine's own process namespace.
+/// `PROC_PID_INIT_INO`: the inode of the host's PID namespace.
 const INITIAL_PID_NAMESPACE: u64 = 0xefff_fffc;
 
 /// The unit of a process's start time, `USER_HZ`. File times are no coarser.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Bounds the walk to the first process.
+/// Limits the walk up the process tree.
 const MAX_ANCESTORS: usize = 64;
 
-/// `directory` is on a BPF file system. True if `/proc` does not tell.
+/// Whether the BPF file system of `directory` outlives this process. True if `/proc` gives no
+/// evidence.
 pub(crate) fn outlives_this_process(directory: &Path) -> bool {
     let Ok(device) = fs::metadata(directory).map(|entry| entry.dev()) else { return true };
     let signs = [lasts_as_long_as_the_network(device), is_older_than_init(directory, device)];
     signs.into_iter().any(|sign| sign.unwrap_or(true)) || is_an_outer_ancestors(device)
 }
 
-/// The first process has the file system, and the network ends with that process.
+/// Whether PID 1 has mounted the file system, and the network namespace ends with PID 1.
 fn lasts_as_long_as_the_network(device: u64) -> Option<bool> {
     let is_machine = namespace("self", "pid")? == INITIAL_PID_NAMESPACE
         || fs::read_to_string("/proc/1/comm").ok()? == "systemd\n";
     Some(has_mounted("1", device)? && (is_machine || !is_network_passed_in()?))
 }
 
-/// Whether this container was put into the host's network namespace, or another that existed before.
+/// Whether this container runs in the host's network namespace, or in another namespace that
+/// existed before the container.
 fn is_network_passed_in() -> Option<bool> {
-    // Only the host's has this setting. Another's file is as old as the mount that keeps it alive.
+    // Only the host's namespace has this sysctl. Any other namespace's file is as old as the mount
+    // that keeps the namespace alive.
     let is_the_hosts = Path::new("/proc/sys/net/core/netdev_max_backlog").exists();
     let kept_since = oldest_time(&fs::metadata("/proc/self/ns/net").ok()?);
     Some(is_the_hosts || kept_since + TICK < start_of_init()?)
 }
 
-/// The file system was there before the first process, so it was passed into this container.
+/// Whether the file system is older than PID 1, which means that it was passed into this container.
 fn is_older_than_init(directory: &Path, device: u64) -> Option<bool> {
-    // Some kernels put that file into a new file system, and nothing touches it.
+    // Some kernels create `progs.debug` in a new BPF file system, and nothing modifies it later.
     let paths = directory.ancestors().flat_map(|path| [path.to_owned(), path.join("progs.debug")]);
     let entries = paths.filter_map(|path| fs::metadata(path).ok());
     let times = entries.filter(|entry| entry.dev() == device).map(|entry| oldest_time(&entry));
     Some(times.min()? + TICK < start_of_init()?)
 }
 
-/// A process that started this one in another network namespace has the file system, as the demo
-/// does.
+/// Whether an ancestor process in another network namespace has mounted the file system, as in the
+/// demo.
 fn is_an_outer_ancestors(device: u64) -> bool {
     let network = namespace("self", "net");
     let is_outside = |pid: &String| namespace(pid, "net").is_some_and(|id| Some(id) != network);
@@ -84,7 +88,7 @@ fn parent(pid: &str) -> Option<String> {
     stat_field(pid, 4).filter(|parent| parent != "0")
 }
 
-/// By the wall clock, as file times are.
+/// The start time of PID 1 by the wall clock, to compare with file times.
 fn start_of_init() -> Option<SystemTime> {
     let ticks: u64 = stat_field("1", 22)?.parse().ok()?;
     let after_boot = Duration::from_millis(ticks * u64::from(TICK.subsec_millis()));
@@ -97,7 +101,8 @@ fn stat_field(pid: &str, number: usize) -> Option<String> {
     stat.rsplit_once(") ")?.1.split(' ').nth(number - 3).map(str::to_owned)
 }
 
-/// The file system records no time of creation, but an entry is at least as old as any of its times.
+/// An entry's oldest timestamp. The file system records no creation time, but the entry is at least
+/// this old.
 fn oldest_time(entry: &Metadata) -> SystemTime {
     [entry.accessed(), entry.modified()].into_iter().flatten().min().unwrap_or(UNIX_EPOCH)
 }

@@ -1,4 +1,4 @@
-//! The directory on the BPF file system that outlives the process.
+//! The directory of pins on the BPF file system, which outlives the process.
 
 use std::fs;
 use std::io;
@@ -27,7 +27,7 @@ pub(crate) fn prepare(pin_dir: &Path) -> Result<(), FenceError> {
     let Some(existing) = existing.filter(|path| is_bpffs(path)) else {
         return Err(FenceError::NotBpffs { path: pin_dir.to_path_buf() });
     };
-    // If `pin_dir` exists, an earlier start has checked.
+    // If `pin_dir` exists, an earlier start has already checked the mount.
     if existing != pin_dir && !mount::outlives_this_process(existing) {
         return Err(FenceError::PrivateMount);
     }

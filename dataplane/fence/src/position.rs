@@ -1,4 +1,4 @@
-//! Finds out where the fence stands among the programs on one side of an interface.
+//! Finds the fence's position among the programs on one side of an interface.
 //!
 //! A program that runs first can accept a packet, and the fence never sees it.
 
@@ -59,27 +59,27 @@ impl fmt::Display for Side {
     }
 }
 
-/// A loaded program, as far as it matters here.
+/// The properties of a loaded program that are needed to recognise the fence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program {
     id: u32,
     name: String,
-    /// A hash of its instructions.
+    /// A hash of the program's instructions.
     tag: u64,
-    /// It uses the maps of the inspected fence. It may be another release's.
+    /// The program uses the inspected fence's maps. It may belong to another release.
     pub(crate) is_own: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// Only other fences, which accept nothing, run before it.
+    /// No program runs before the fence, except other fences, which never accept a packet early.
     First,
-    /// This program runs before it.
+    /// The named program runs before the fence.
     Behind(String),
     Absent,
 }
 
-/// The position of the fence's program with the instructions `tag` among `attached`.
+/// The position of the fence's program among `attached`. `tag` is the hash of its instructions.
 pub(crate) fn position(attached: &[Program], tag: u64) -> Position {
     let Some(index) = attached.iter().position(|program| program.is_own && program.tag == tag)
     else {
@@ -95,7 +95,7 @@ pub(crate) fn position(attached: &[Program], tag: u64) -> Position {
     }
 }
 
-/// One look at many interfaces. It asks the kernel only once about each program and the qdiscs.
+/// A cache for inspecting many interfaces, so that programs and qdiscs are queried only once.
 pub(crate) struct Inspection {
     /// The kernel's ID of the fence's deadlines map.
     deadlines: u32,
@@ -159,7 +159,7 @@ impl Inspection {
 
     pub(crate) fn has_clsact(&mut self, interface: &Interface) -> Result<bool, FenceError> {
         let has_it = |indices: &BTreeSet<u32>| indices.contains(&interface.index);
-        // Ask again before saying no: the qdisc may be newer than this inspection.
+        // Query again before returning false: the qdisc may be newer than the cache.
         if !self.with_clsact.as_ref().is_some_and(has_it) {
             self.with_clsact = Some(filters::with_clsact().map_err(failed(interface))?);
         }

@@ -1,8 +1,9 @@
 //! What the fence does for VIPs that are not bound on this machine.
 //!
-//! The programs can't ask the kernel whether an address is local, so they are told. A packet to
-//! such a VIP can only be forwarded, and may come in. After a stop, such a VIP leaves the fence as
-//! soon as this machine claims it on a link, which only another program can have caused.
+//! The programs cannot ask the kernel whether an address is local, so a map lists the VIPs that are
+//! not. A packet to such a transit VIP can only be forwarded, so the fence lets it in. After the
+//! daemon has stopped, a transit VIP is removed from the fence as soon as this machine claims it on
+//! a link, which only another program can have caused.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,9 +24,9 @@ const UNKNOWN: TransitValue = [u32::MAX; 2];
 /// The interface that a VIP belongs on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Home {
-    /// Its index; 0 if there is none.
+    /// The interface's index, or 0 if it does not exist.
     pub interface: u32,
-    /// Packets to the closed VIP that come in there are dropped, not forwarded.
+    /// Drop packets to the closed VIP that arrive on this interface, instead of forwarding them.
     pub drops_packets: bool,
 }
 
@@ -48,7 +49,7 @@ impl Transit {
     /// Opens the maps of the fence pinned in `pin_dir`.
     ///
     /// # Errors
-    /// If there is no fence, or it is an earlier release's.
+    /// If there is no fence, or the fence is from an earlier release.
     pub fn adopt(pin_dir: &Path) -> Result<Self, FenceError> {
         let directory = pin_dir.join(layout::DIRECTORY);
         let vips: HashMap<_, Key, TransitValue> = maps::adopt(&directory, TRANSIT)?;
@@ -60,10 +61,11 @@ impl Transit {
         })
     }
 
-    /// Lets packets to exactly these VIPs be forwarded while they are closed. None may be bound.
+    /// Lets packets to exactly these VIPs be forwarded while they are closed. The VIPs must not be
+    /// bound.
     ///
     /// # Errors
-    /// Where the kernel refuses a write.
+    /// If the kernel refuses a write.
     pub fn set(&mut self, vips: impl IntoIterator<Item = (Vip, Home)>) -> Result<(), FenceError> {
         let entries = vips
             .into_iter()
@@ -72,7 +74,7 @@ impl Transit {
         let written = maps::reconcile(&mut self.vips, TRANSIT, &self.known, &wanted);
         match written {
             Ok(()) => self.known = wanted,
-            // Any of them may be in the map now, and `end` must not overlook it.
+            // Any of the wanted VIPs may be in the map now, and `end` must still remove it.
             Err(_) => self.known.extend(wanted.into_keys().map(|key| (key, UNKNOWN))),
         }
         written
@@ -81,7 +83,7 @@ impl Transit {
     /// Drops packets to these VIPs again while they are closed. Call it before they are bound.
     ///
     /// # Errors
-    /// Where the kernel refuses a write.
+    /// If the kernel refuses a write.
     pub fn end(&mut self, vips: impl IntoIterator<Item = Vip>) -> Result<(), FenceError> {
         for key in vips.into_iter().map(layout::key) {
             if self.known.contains_key(&key) {
@@ -92,11 +94,11 @@ impl Transit {
         Ok(())
     }
 
-    /// Says whether the owner of the fence has stopped. If so, a VIP that is [set](Self::set) leaves
-    /// the fence when this machine announces it, or answers for it on its interface.
+    /// Records whether the fence's owner has stopped. While stopped, a [transit VIP](Self::set) is
+    /// removed from the fence when this machine announces it, or replies for it on its interface.
     ///
     /// # Errors
-    /// Where the kernel refuses the write.
+    /// If the kernel refuses the write.
     pub fn set_stopped(&mut self, is_stopped: bool) -> Result<(), FenceError> {
         self.settings.set(0, [self.tag, is_stopped.into()], 0).map_err(writing(SETTINGS))
     }

@@ -10,7 +10,7 @@ use crate::interfaces::{self, Interface};
 use crate::layout::ZONES;
 use crate::maps::{self, reading};
 
-/// The zone of the interface of this name; not 0.
+/// Maps an interface name to its zone, which must not be 0.
 pub type ZoneOf = fn(&str) -> u32;
 
 #[derive(Debug)]

@@ -2,12 +2,12 @@
 
 use crate::Error;
 
-/// The flag of an attribute that holds attributes (`NLA_F_NESTED`), and that of byte order.
+/// The flag bits of an attribute type: `NLA_F_NESTED` and the byte order flag.
 const FLAGS: u16 = 0xc000;
 const NESTED: u16 = 0x8000;
 const HEADER: usize = 4;
 
-/// Attributes being written.
+/// A buffer that attributes are encoded into.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     pub(crate) bytes: Vec<u8>,
@@ -62,19 +62,20 @@ impl Writer {
     }
 }
 
-/// Names, addresses and numbers: nothing here comes near the limit.
+/// Converts a length to `u16`. Names, addresses and numbers are far below that limit.
 fn length(bytes: usize) -> u16 {
     u16::try_from(bytes).unwrap_or(u16::MAX)
 }
 
-/// One attribute that was read.
+/// One decoded attribute.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attribute<'a> {
     pub(crate) kind: u16,
     pub(crate) value: &'a [u8],
 }
 
-/// The attributes in `bytes`; ends with an error where they make no sense.
+/// Iterates over the attributes in `bytes`. A malformed attribute yields an error, and ends the
+/// iteration.
 pub(crate) fn read(bytes: &[u8]) -> impl Iterator<Item = Result<Attribute<'_>, Error>> {
     let mut rest = bytes;
     std::iter::from_fn(move || {

@@ -19,11 +19,12 @@ const NETLINK_GENERIC: i32 = 16;
 /// Reply timeout in seconds. The kernel executes a request during the send, so replies are prompt.
 const ANSWERS_WITHIN: u64 = 30;
 
-/// Bytes of requests in one system call.
+/// The batch size in bytes at which requests are sent in one system call.
 const BATCH: usize = 32 * 1024;
 
-/// Requests in one system call. If all fail, their error replies arrive at once, at about 1 KiB of
-/// kernel memory each, and must fit in the smallest receive buffer that the system allows.
+/// The most requests in one system call. If all fail, their error replies arrive at once, at about
+/// 1 KiB of kernel memory each. They must fit in the smallest receive buffer that the system
+/// allows.
 const BATCH_REQUESTS: usize = 200;
 
 /// The size of the kernel's longest dump datagram.
@@ -38,14 +39,14 @@ pub struct Client {
     family: u16,
 }
 
-/// What was sent and received so far.
+/// Counts of the netlink messages and system calls so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Requests and questions.
+    /// Requests and queries sent.
     pub messages: u64,
-    /// System calls that sent them.
+    /// The number of send system calls.
     pub sends: u64,
-    /// System calls that received.
+    /// The number of receive system calls.
     pub receives: u64,
 }
 
@@ -53,7 +54,7 @@ pub struct Counters {
 pub struct Info {
     /// Major, minor and patch.
     pub version: (u8, u8, u8),
-    /// Buckets of the connection table.
+    /// The number of buckets in the connection table.
     pub table_size: u32,
 }
 
@@ -61,10 +62,10 @@ pub struct Info {
 pub type Table = Vec<(ServiceStatus, Vec<DestinationStatus>)>;
 
 impl Client {
-    /// Opens a socket, and finds IPVS; loads its module where it is missing.
+    /// Opens a socket and looks up the IPVS family. Loads the `ip_vs` module if necessary.
     ///
     /// # Errors
-    /// Where there is no IPVS to be had.
+    /// If the socket cannot be opened, or the kernel has no IPVS.
     pub fn open() -> Result<Self, Error> {
         let mut channel = Channel::open()?;
         let family = family::resolve(&mut channel)?;
@@ -76,10 +77,10 @@ impl Client {
         self.channel.counters
     }
 
-    /// Carries the requests out, in their order. One that is refused does not stop the others.
+    /// Executes the requests in order. A refused request does not stop the other requests.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to: what was done is not known then.
+    /// If the kernel cannot be reached. It is then unknown which requests were executed.
     pub fn apply(&mut self, requests: &[Request]) -> Result<Vec<Refusal>, Error> {
         let mut refusals = Vec::new();
         let mut batch = Vec::with_capacity(BATCH);
@@ -105,11 +106,11 @@ impl Client {
         Ok(refusals)
     }
 
-    /// Every service, without its destinations. One whose protocol or family is unknown here is
-    /// left out.
+    /// Every service, without its destinations. Services with a protocol or family that is unknown
+    /// to this crate are left out.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to.
+    /// If the kernel cannot be reached.
     pub fn services(&mut self) -> Result<Vec<ServiceStatus>, Error> {
         let mut services = Vec::new();
         let none = Writer::default();
@@ -120,10 +121,10 @@ impl Client {
         Ok(services)
     }
 
-    /// The destinations of a service; none where there is no such service.
+    /// The destinations of a service. Empty if the service does not exist.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to.
+    /// If the kernel cannot be reached.
     pub fn destinations(&mut self, of: &ServiceId) -> Result<Vec<DestinationStatus>, Error> {
         let mut destinations = Vec::new();
         let mut question = Writer::default();
@@ -138,7 +139,7 @@ impl Client {
     /// All services with their destinations. Not atomic: other programs may change them meanwhile.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to.
+    /// If the kernel cannot be reached.
     pub fn table(&mut self) -> Result<Table, Error> {
         let services = self.services()?;
         let with = |one: ServiceStatus| {
@@ -148,10 +149,10 @@ impl Client {
         services.into_iter().map(with).collect()
     }
 
-    /// The threads that copy connections: none, one, or one of each kind.
+    /// The running sync daemons: at most one master and one backup.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to.
+    /// If the kernel cannot be reached.
     pub fn sync_daemons(&mut self) -> Result<Vec<SyncDaemon>, Error> {
         let mut daemons = Vec::new();
         let none = Writer::default();
@@ -165,7 +166,7 @@ impl Client {
     /// The TCP, TCP FIN and UDP timeouts.
     ///
     /// # Errors
-    /// Where the kernel can't be talked to.
+    /// If the kernel cannot be reached.
     pub fn timeouts(&mut self) -> Result<Timeouts, Error> {
         let mut timeouts = Timeouts::default();
         let none = Writer::default();
@@ -176,7 +177,7 @@ impl Client {
     }
 
     /// # Errors
-    /// Where the kernel can't be talked to.
+    /// If the kernel cannot be reached.
     pub fn info(&mut self) -> Result<Info, Error> {
         let mut info = Info::default();
         let none = Writer::default();
@@ -197,7 +198,8 @@ impl Client {
         Ok(info)
     }
 
-    /// Calls `each` with what is inside every attribute `kind` of the answer.
+    /// Dumps `command`, and calls `each` with the value of every attribute of type `kind` in the
+    /// reply.
     fn list(
         &mut self,
         command: u8,
@@ -233,7 +235,7 @@ impl Channel {
         let socket = socket.map_err(Error::Socket)?;
         let limit = Some(Duration::from_secs(ANSWERS_WITHIN));
         socket.set_read_timeout(limit).map_err(Error::Socket)?;
-        // As much as the system's limit gives.
+        // The kernel caps this size at `net.core.rmem_max`.
         socket.set_recv_buffer_size(RECEIVE_BUFFER).map_err(Error::Socket)?;
         let buffer = vec![0; DATAGRAM];
         Ok(Self { socket, sequence: 0, buffer, counters: Counters::default() })
@@ -275,7 +277,8 @@ impl Channel {
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let sequence = self.next();
-        // A list ends by itself; a single answer is followed by its acknowledgement.
+        // A dump ends with `NLMSG_DONE`. Any other query requests an acknowledgement to mark its
+        // end.
         let flags = if flags == 0 { message::ACK } else { flags };
         let mut bytes = Vec::new();
         message::write(&mut bytes, family, command, flags, sequence, question);
@@ -334,12 +337,12 @@ impl Channel {
 mod tests {
     use super::*;
 
-    /// Refusals wait in the socket until all of a system call is carried out. Generic netlink's own
-    /// family has no such command, and refuses each.
+    /// Error replies queue up in the socket until the whole batch has been executed. The test uses
+    /// generic netlink's control family, which lacks this command and refuses every request.
     #[test]
     fn thousands_that_are_refused_are_each_heard_of() {
         let channel = Channel::open().expect("a netlink socket");
-        // What most systems give at the most (`net.core.rmem_max`).
+        // The default `net.core.rmem_max` of most systems.
         channel.socket.set_recv_buffer_size(212_992).expect("a smaller buffer");
         let mut client = Client { channel, family: family::CONTROL };
         let requests = vec![Request::Flush; 3000];

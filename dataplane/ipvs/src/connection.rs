@@ -12,10 +12,10 @@ const TABLE: &str = "/proc/thread-self/net/ip_vs_conn";
 pub struct Connection {
     pub kind: Kind,
     pub client: SocketAddr,
-    /// In a template of a firewall mark, the first four bytes of the address are the mark.
+    /// The virtual address. In a firewall mark's template, its first four bytes are the mark.
     pub service: SocketAddr,
     pub real: SocketAddr,
-    /// Seconds until the kernel forgets it, unless a packet comes.
+    /// Seconds until the entry expires, unless a packet arrives.
     pub expires: u32,
 }
 
@@ -23,7 +23,7 @@ pub struct Connection {
 pub enum Kind {
     Tcp(TcpState),
     Udp,
-    /// With the protocol of its service, or `None` for a firewall mark.
+    /// A persistence template, with its service's protocol, or `None` for a firewall mark.
     Template(Option<crate::Protocol>),
 }
 
@@ -49,14 +49,14 @@ pub enum TcpState {
 /// read the table grows with the square of its size.
 ///
 /// # Errors
-/// Without IPVS.
+/// If the kernel has no IPVS.
 pub fn connections() -> io::Result<impl Iterator<Item = io::Result<Connection>>> {
     let lines = BufReader::new(File::open(TABLE)?).lines();
     Ok(lines.filter_map(|line| line.map(|line| Connection::parse(&line)).transpose()))
 }
 
 impl Connection {
-    /// From a line of `/proc/net/ip_vs_conn`.
+    /// Parses a line of `/proc/net/ip_vs_conn`.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.split_ascii_whitespace();

@@ -1,4 +1,4 @@
-//! Connection sync, and how long idle connections are remembered.
+//! Connection sync daemons, and the timeouts of idle connections.
 
 use std::net::IpAddr;
 
@@ -25,29 +25,29 @@ mod timeout {
     pub(super) const UDP: u16 = 6;
 }
 
-/// A network namespace may have one of each.
+/// A sync daemon's role. A network namespace may run one daemon of each role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SyncState {
-    /// It sends its connections to others.
+    /// The daemon sends this director's connections to other directors.
     Master,
-    /// It takes in those of others.
+    /// The daemon receives other directors' connections.
     Backup,
 }
 
-/// A thread of the kernel that copies connections between directors.
+/// A kernel thread that syncs connections between directors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncDaemon {
     pub state: SyncState,
     pub interface: String,
-    /// 0 to 255; a backup takes in what has its own number, or everything with 0.
+    /// 0 to 255. A backup accepts messages with its own ID, or all messages if its ID is 0.
     pub sync_id: u32,
-    /// Bytes of a message. Absent: what the interface takes.
+    /// The maximum message size in bytes. `None`: derived from the interface's MTU.
     pub max_length: Option<u16>,
-    /// Absent: 224.0.0.81.
+    /// The multicast group. `None`: 224.0.0.81.
     pub group: Option<IpAddr>,
-    /// Absent: 8848.
+    /// The UDP port. `None`: 8848.
     pub port: Option<u16>,
-    /// Absent: 1.
+    /// The multicast TTL. `None`: 1.
     pub ttl: Option<u8>,
 }
 
@@ -93,7 +93,7 @@ impl SyncDaemon {
         }
     }
 
-    /// From the attributes inside `IPVS_CMD_ATTR_DAEMON`.
+    /// Decodes the attributes inside `IPVS_CMD_ATTR_DAEMON`.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Error> {
         let mut daemon = Self {
             state: SyncState::Backup,

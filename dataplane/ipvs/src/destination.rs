@@ -36,15 +36,15 @@ const BYPASS: u32 = 4;
 /// How packets reach a real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forward {
-    /// Addresses are rewritten, there and back (NAT).
+    /// Addresses are rewritten in both directions (NAT).
     Masquerade,
     /// The frame is sent on to the real server's hardware address (DR).
     Direct,
-    /// The packet is sent inside another one (TUN).
+    /// The packet is encapsulated in another packet (TUN).
     Tunnel(Encapsulation, Checksum),
     /// Local delivery. The kernel reports it; it cannot be requested.
     Local,
-    /// Past the real servers, to where it was going.
+    /// The packet bypasses the real servers, and is routed to its original destination.
     Bypass,
     /// A forwarding method or tunnel type unknown to this crate, as the kernel's numbers.
     Other { method: u32, tunnel: u8 },
@@ -71,15 +71,15 @@ pub enum Checksum {
 pub struct Destination {
     pub address: SocketAddr,
     pub forward: Forward,
-    /// 0 takes no new connection.
+    /// With weight 0, the destination gets no new connections.
     pub weight: u32,
-    /// Connections above which it takes no new one; 0: no limit.
+    /// Above this many connections, the destination gets no new connections. 0 means no limit.
     pub upper: u32,
-    /// Connections below which it takes new ones again.
+    /// Below this many connections, the destination gets new connections again.
     pub lower: u32,
 }
 
-/// A destination as the kernel has it, and what it carries.
+/// A destination in the kernel, with its connection counts and statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DestinationStatus {
     pub destination: Destination,
@@ -103,7 +103,7 @@ impl Forward {
 }
 
 impl Destination {
-    /// Of weight 1, without limits.
+    /// A destination with weight 1 and no connection limits.
     #[must_use]
     pub fn new(address: SocketAddr, forward: Forward) -> Self {
         Self { address, forward, weight: 1, upper: 0, lower: 0 }
@@ -140,8 +140,8 @@ impl Destination {
 }
 
 impl DestinationStatus {
-    /// From the attributes inside `IPVS_CMD_ATTR_DEST`, of a service of this family. Absent: its
-    /// own family is unknown here.
+    /// Decodes the attributes inside `IPVS_CMD_ATTR_DEST`, for a service of `family`. `None` if the
+    /// destination's own family is unknown to this crate.
     pub(crate) fn read(bytes: &[u8], family: Family) -> Result<Option<Self>, Error> {
         let mut family = family.number();
         let (mut ip, mut port, mut method, mut tunnel) = (None, 0, MASQUERADE, (0, 0, 0));

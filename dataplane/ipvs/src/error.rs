@@ -1,4 +1,4 @@
-//! What can go wrong, in words that say what to do.
+//! The errors of the IPVS client.
 
 use std::fmt;
 use std::io;
@@ -24,10 +24,10 @@ pub enum Error {
     Refused(#[source] io::Error),
 }
 
-/// A request that the kernel refused, while it carried out the others.
+/// A request that the kernel refused. The other requests of the batch were still executed.
 #[derive(Debug)]
 pub struct Refusal {
-    /// Its place among the requests.
+    /// The request's index in the batch.
     pub index: usize,
     pub why: io::Error,
     request: String,
@@ -40,14 +40,15 @@ impl Refusal {
         Self { index, why, request: request.to_string(), hint }
     }
 
-    /// The error's number, where it came from the kernel.
+    /// The errno, if the error came from the kernel.
     #[must_use]
     pub fn errno(&self) -> Option<i32> {
         self.why.raw_os_error()
     }
 }
 
-/// Numbers of `asm-generic/errno-base.h`, and what they mean here (`net/netfilter/ipvs/ip_vs_ctl.c`).
+/// Error numbers from `asm-generic/errno-base.h`. Their meanings for IPVS are taken from
+/// `net/netfilter/ipvs/ip_vs_ctl.c`.
 mod errno {
     pub(super) const EPERM: i32 = 1;
     pub(super) const ENOENT: i32 = 2;

@@ -1,4 +1,4 @@
-//! The number that generic netlink gave to IPVS, and the module behind it.
+//! Looks up the generic netlink family ID of IPVS, and loads the IPVS module.
 
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
@@ -10,7 +10,7 @@ use crate::Error;
 use crate::attribute::{self, Writer};
 use crate::client::Channel;
 
-/// Generic netlink's own family (`GENL_ID_CTRL`), its question and its attributes.
+/// Generic netlink's control family (`GENL_ID_CTRL`), with its lookup command and attributes.
 pub(crate) const CONTROL: u16 = 16;
 const GET_FAMILY: u8 = 3;
 const FAMILY_ID: u16 = 1;
@@ -22,7 +22,7 @@ const MODULE: &str = "ip_vs";
 /// How long loading the module may take.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Finds the family; loads the module where it is missing.
+/// Looks up the IPVS family ID, and loads the module if the family is missing.
 pub(crate) fn resolve(channel: &mut Channel) -> Result<u16, Error> {
     if let Some(id) = ask(channel)? {
         return Ok(id);
@@ -50,7 +50,7 @@ fn end_within(mut child: Child, limit: Duration) {
     let (tell, ended) = sync_channel(1);
     let stdout = child.stdout.take();
     thread::spawn(move || {
-        // Closed by the end of the program.
+        // The pipe closes when the child exits.
         let _ = stdout.map(|mut pipe| pipe.read_to_end(&mut Vec::new()));
         let _ = tell.send(());
     });

@@ -1,4 +1,5 @@
-//! Netlink messages: a header of 16 bytes, a generic one of 4, attributes (`linux/genetlink.h`).
+//! Netlink messages: a 16-byte header, a 4-byte generic header, and attributes
+//! (`linux/genetlink.h`).
 
 use crate::Error;
 use crate::attribute::{Writer, u16_at, u32_at};
@@ -11,11 +12,11 @@ pub(crate) const REQUEST: u16 = 0x001;
 pub(crate) const ACK: u16 = 0x004;
 pub(crate) const DUMP: u16 = 0x300;
 
-/// `nlmsg_type` of netlink itself.
+/// The `nlmsg_type` values of netlink's control messages.
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
 
-/// Appends one message. Its acknowledgement can be asked for later.
+/// Appends one message. [`acknowledge`] can request its acknowledgement afterwards.
 pub(crate) fn write(
     to: &mut Vec<u8>,
     family: u16,
@@ -29,7 +30,7 @@ pub(crate) fn write(
     to.extend_from_slice(&family.to_ne_bytes());
     to.extend_from_slice(&(REQUEST | flags).to_ne_bytes());
     to.extend_from_slice(&sequence.to_ne_bytes());
-    // The kernel fills in who sends.
+    // The kernel fills in the sender's port ID.
     to.extend_from_slice(&[0; 4]);
     to.extend_from_slice(&[command, 1, 0, 0]);
     to.extend_from_slice(&attributes.bytes);
@@ -42,14 +43,14 @@ pub(crate) fn acknowledge(bytes: &mut [u8], start: usize) {
     bytes[at..at + 2].copy_from_slice(&flags.to_ne_bytes());
 }
 
-/// What one message of the kernel's says.
+/// The payload of a message from the kernel.
 #[derive(Debug)]
 pub(crate) enum Said<'a> {
-    /// Attributes.
+    /// Encoded attributes.
     Data(&'a [u8]),
-    /// 0 is an acknowledgement; else a number of `errno.h`.
+    /// 0 for an acknowledgement, or else an errno.
     Outcome(i32),
-    /// The end of a list.
+    /// The end of a dump.
     Done,
 }
 
@@ -81,7 +82,7 @@ fn read_one(bytes: &[u8]) -> Result<(Message<'_>, usize), Error> {
     let kind = u16_at(bytes, 4).ok_or(CUT)?;
     let sequence = u32_at(bytes, 8).ok_or(CUT)?;
     let body = bytes.get(HEADER..length).ok_or(CUT)?;
-    // The number is negative in `struct nlmsgerr`; `DONE` carries one too.
+    // The errno is negative in `struct nlmsgerr`. `DONE` can carry an errno too.
     let number = || u32_at(body, 0).map(|number| i32::from_ne_bytes(number.to_ne_bytes()));
     let said = match kind {
         ERROR => Said::Outcome(number().ok_or(CUT)?.saturating_neg()),

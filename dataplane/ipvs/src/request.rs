@@ -1,4 +1,4 @@
-//! Requests that change something, and how they are written.
+//! Requests that change the IPVS table, and their encoding.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -33,20 +33,20 @@ pub(crate) mod attr {
     pub(crate) const DAEMON: u16 = 3;
 }
 
-/// One change.
+/// One change to the IPVS table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     AddService(Service),
     /// Updates a service's settings. Its ID and its destinations stay.
     SetService(Service),
-    /// With its destinations.
+    /// Deletes a service and its destinations.
     DeleteService(ServiceId),
     AddDestination(ServiceId, Destination),
     SetDestination(ServiceId, Destination),
     DeleteDestination(ServiceId, SocketAddr),
-    /// Every service of the network namespace goes.
+    /// Deletes every service of the network namespace.
     Flush,
-    /// Counters of one service, or of all, begin anew.
+    /// Resets the counters of one service, or of all services.
     Zero(Option<ServiceId>),
     SetTimeouts(Timeouts),
     StartSync(SyncDaemon),
@@ -54,7 +54,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// The command, and its attributes.
+    /// Encodes the request as its command number and its attributes.
     pub(crate) fn write(&self) -> (u8, Writer) {
         let mut to = Writer::default();
         let id = |to: &mut Writer, id: &ServiceId| to.nested(attr::SERVICE, |to| id.write(to));
@@ -110,7 +110,7 @@ impl Request {
     }
 }
 
-/// As the words of `ipvsadm` that would ask for it, without its options.
+/// Formats the request as the equivalent `ipvsadm` arguments, without their options.
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

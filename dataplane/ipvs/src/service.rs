@@ -1,4 +1,4 @@
-//! Services: what clients reach, and how a real server is chosen.
+//! Virtual services: their addresses, schedulers and persistence.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -51,9 +51,9 @@ pub enum Protocol {
 /// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ServiceId {
-    /// Port 0 is every port; the kernel wants persistence with it.
+    /// Port 0 matches every port, and the kernel then requires persistence.
     Address { protocol: Protocol, address: IpAddr, port: u16 },
-    /// Packets that the firewall marked.
+    /// A service for the packets with this firewall mark.
     Fwmark { mark: u32, family: Family },
 }
 
@@ -67,29 +67,30 @@ pub struct Service {
     pub persistence: Option<Persistence>,
 }
 
-/// `sh` and `mh` give the first two a meaning: fall back to another real server where the chosen
-/// one takes nothing, and count the client's port in.
+/// Service flags. For the schedulers `sh` and `mh`, `sched_1` falls back to another real server if
+/// the chosen server is unavailable, and `sched_2` includes the client's port in the hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// Each packet is scheduled alone. UDP.
+    /// Schedule each UDP packet separately.
     pub one_packet: bool,
     pub sched_1: bool,
     pub sched_2: bool,
     pub sched_3: bool,
 }
 
-/// A client that came once comes to the same real server again.
+/// Persistence: a returning client is sent to the same real server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persistence {
-    /// Seconds.
+    /// The persistence timeout in seconds.
     pub timeout: u32,
-    /// Clients that share a prefix of this length count as one: 32 or 128 for each alone.
+    /// Clients that share a prefix of this length count as one client. 32 or 128 separates all
+    /// clients.
     pub prefix: u8,
     /// A persistence engine, such as `sip`.
     pub engine: Option<String>,
 }
 
-/// A service as the kernel has it, and what went through it.
+/// A service in the kernel, with its statistics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceStatus {
     pub service: Service,
@@ -109,7 +110,7 @@ impl Family {
         }
     }
 
-    /// Absent: one that is unknown here.
+    /// `None` for an address family that is unknown to this crate.
     pub(crate) fn from_number(number: u16) -> Option<Self> {
         match number {
             AF_INET => Some(Self::V4),
@@ -127,7 +128,7 @@ impl Family {
 }
 
 impl Protocol {
-    /// Of the IP header.
+    /// The protocol's number in the IP header.
     pub(crate) fn number(self) -> u16 {
         match self {
             Self::Tcp => 6,
@@ -136,7 +137,7 @@ impl Protocol {
         }
     }
 
-    /// Absent: one that is unknown here.
+    /// `None` for a protocol that is unknown to this crate.
     fn from_number(number: u16) -> Option<Self> {
         [Self::Tcp, Self::Udp, Self::Sctp].into_iter().find(|one| one.number() == number)
     }
@@ -164,7 +165,7 @@ impl ServiceId {
     }
 }
 
-/// The kernel has room for the longer address, and reads the first bytes.
+/// The kernel's address field has 16 bytes. An IPv4 address uses the first four.
 pub(crate) fn address_bytes(address: IpAddr) -> [u8; 16] {
     match address {
         IpAddr::V6(address) => address.octets(),
@@ -191,7 +192,7 @@ pub(crate) fn address(family: Family, bytes: &[u8]) -> Result<IpAddr, Error> {
 }
 
 impl Service {
-    /// Without flags and persistence.
+    /// A service without flags or persistence.
     #[must_use]
     pub fn new(id: ServiceId, scheduler: &str) -> Self {
         let scheduler = scheduler.to_owned();
@@ -209,7 +210,7 @@ impl Service {
             (self.flags.sched_3, flag::SCHED_3),
         ];
         let flags = bits.iter().filter(|(set, _)| *set).fold(0, |sum, (_, bit)| sum | bit);
-        // `struct ip_vs_flags`: the bits, and which of them are meant.
+        // `struct ip_vs_flags`: the flags, and the mask of the flags to set.
         let mut both = [0; 8];
         both[..4].copy_from_slice(&u32::to_ne_bytes(flags));
         both[4..].copy_from_slice(&u32::MAX.to_ne_bytes());
@@ -236,8 +237,8 @@ fn mask(prefix: u8) -> u32 {
 }
 
 impl ServiceStatus {
-    /// From the attributes inside `IPVS_CMD_ATTR_SERVICE`. Absent: a service of a family or a
-    /// protocol that is unknown here, and that nobody can have asked for from here.
+    /// Decodes the attributes inside `IPVS_CMD_ATTR_SERVICE`. `None` if the family or protocol is
+    /// unknown to this crate, which therefore cannot have created the service.
     pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Error> {
         let (mut family, mut protocol, mut addressed) = (None, None, None);
         let (mut port, mut mark, mut flags, mut timeout, mut netmask) = (0, 0, 0, 0, None);
@@ -292,7 +293,7 @@ impl ServiceStatus {
     }
 }
 
-/// As `ipvsadm` takes it.
+/// Formats the ID as `ipvsadm` arguments.
 impl fmt::Display for ServiceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

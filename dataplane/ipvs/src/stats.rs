@@ -1,9 +1,9 @@
-//! What went through a service or a real server.
+//! Traffic statistics of a service or a real server.
 
 use crate::Error;
 use crate::attribute;
 
-/// Totals since it was made or zeroed, and rates per second as the kernel averages them.
+/// Totals since the entry was created or zeroed, and the kernel's average rates per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     pub connections: u64,
@@ -19,7 +19,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// From the attributes inside `*_ATTR_STATS` or `*_ATTR_STATS64`: `IPVS_STATS_ATTR_*`.
+    /// Decodes the `IPVS_STATS_ATTR_*` attributes inside `*_ATTR_STATS` or `*_ATTR_STATS64`.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Error> {
         let mut stats = Self::default();
         for attribute in attribute::read(bytes) {

@@ -14,7 +14,7 @@ use crate::{Forward, SyncDaemon};
 const DEFAULT_GROUP: IpAddr = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 81));
 const DEFAULT_PORT: u16 = 8848;
 
-/// Bytes of a message. Every backup daemon reads that many, whatever its `max_length`.
+/// The message size in bytes. Every backup daemon accepts this size, whatever its `max_length`.
 const LENGTH: usize = 1024;
 const HEADER: usize = 8;
 
@@ -22,7 +22,7 @@ const HEADER: usize = 8;
 const BURST: usize = 32;
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// How long a message waits for room in the socket.
+/// How long to wait for space in the socket's send buffer.
 const SEND_WITHIN: Duration = Duration::from_millis(20);
 
 /// `IP_VS_CONN_F_*`.
@@ -33,7 +33,7 @@ const TEMPLATE: u32 = 0x1000;
 /// `IP_VS_CTPL_S_ASSURED`: a client has used the template.
 const ASSURED: u16 = 1;
 
-/// A connection, with what its receiver needs beyond the table's columns.
+/// A connection to sync, with the fields that the connection table does not show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synced {
     pub connection: Connection,
@@ -42,7 +42,8 @@ pub struct Synced {
     pub mark: u32,
 }
 
-/// Fills messages and sends each when it is full. Nothing is acknowledged.
+/// Packs connections into messages, and sends each message when it is full. Nothing is
+/// acknowledged.
 #[derive(Debug)]
 pub struct SyncSender {
     socket: Socket,
@@ -54,10 +55,10 @@ pub struct SyncSender {
 }
 
 impl SyncSender {
-    /// Sends on the interface of `daemon`, to its group and port.
+    /// Opens a socket that sends to the interface, multicast group and port of `daemon`.
     ///
     /// # Errors
-    /// If the socket cannot be made.
+    /// If the socket cannot be opened.
     pub fn open(daemon: &SyncDaemon) -> io::Result<Self> {
         let group = daemon.group.unwrap_or(DEFAULT_GROUP);
         let to = SocketAddr::new(group, daemon.port.unwrap_or(DEFAULT_PORT));
@@ -79,8 +80,9 @@ impl SyncSender {
     /// # Errors
     /// If a full message cannot be sent.
     pub fn push(&mut self, one: &Synced) -> io::Result<()> {
-        // A receiver may remember an earlier connection from the same port to another real server.
-        // Only an active entry replaces that, so an inactive one is sent as active first.
+        // A receiver may still have an earlier connection from the same port to another real
+        // server. Only an active entry replaces that connection, so an inactive entry is sent as
+        // active first.
         self.append(&entry(one, 0))?;
         let is_inactive = match one.connection.kind {
             Kind::Tcp(state) => !state.is_active(),
@@ -90,10 +92,10 @@ impl SyncSender {
         if is_inactive { self.append(&entry(one, INACTIVE)) } else { Ok(()) }
     }
 
-    /// Sends the message that is not full yet.
+    /// Sends the current message, even if it is not full.
     ///
     /// # Errors
-    /// If it cannot be sent.
+    /// If the message cannot be sent.
     pub fn flush(&mut self) -> io::Result<()> {
         if self.count > 0 {
             let [high, low] = length(HEADER + self.entries.len());
@@ -133,7 +135,7 @@ fn entry(Synced { connection, forward, mark }: &Synced, flags: u32) -> Vec<u8> {
         bytes.extend(number.to_be_bytes());
     }
     bytes.extend(mark.to_be_bytes());
-    // The table rounds down, and 0 would mean the default of the state.
+    // Add a second: the table rounds down, and 0 would mean the state's default timeout.
     bytes.extend(expires.saturating_add(1).to_be_bytes());
     for endpoint in [client, service, real] {
         match endpoint.ip() {

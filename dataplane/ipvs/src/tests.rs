@@ -1,4 +1,4 @@
-//! The codec, against itself, against noise, and against bytes that the header gives.
+//! Tests of the codec: round trips, random input, and golden bytes from the kernel's headers.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -71,7 +71,7 @@ proptest! {
     fn a_destination_that_is_written_is_read_back(one in any_destination()) {
         let mut to = Writer::default();
         one.write(&mut to);
-        // Its own family counts, not its service's.
+        // The destination's own family applies, not its service's family.
         let read = DestinationStatus::read(&to.bytes, Family::V4).expect("what was written");
         let read = read.expect("known");
         prop_assert_eq!(read.destination, one);
@@ -88,7 +88,7 @@ proptest! {
         let _ = Stats::read(&bytes);
     }
 
-    /// Also with what a newer kernel may add, and cut anywhere.
+    /// A newer kernel may add attributes. Truncated input must not panic either.
     #[test]
     fn what_is_unknown_is_skipped(
         service in any_service(),
@@ -107,7 +107,8 @@ proptest! {
     }
 }
 
-/// `linux/ip_vs.h` and `linux/netlink.h`, by hand, on a little-endian machine.
+/// The expected bytes are derived by hand from `linux/ip_vs.h` and `linux/netlink.h`, for a
+/// little-endian machine.
 #[test]
 #[cfg(target_endian = "little")]
 fn a_service_is_the_bytes_of_the_header() {
@@ -123,11 +124,11 @@ fn a_service_is_the_bytes_of_the_header() {
         &[6, 0, 1, 0, 2, 0, 0, 0],                            // AF: AF_INET
         &[6, 0, 2, 0, 6, 0, 0, 0],                            // PROTOCOL: TCP
         &[20, 0, 3, 0, 10, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],
-        &[6, 0, 4, 0, 0, 80, 0, 0],                           // PORT, in the order of the wire
+        &[6, 0, 4, 0, 0, 80, 0, 0],                           // PORT, in network byte order
         &[7, 0, 6, 0, b's', b'h', 0, 0],                      // SCHED_NAME
         &[12, 0, 7, 0, 0x11, 0, 0, 0, 255, 255, 255, 255],    // FLAGS: persistent, flag 2
         &[8, 0, 8, 0, 50, 0, 0, 0],                           // TIMEOUT
-        &[8, 0, 9, 0, 255, 255, 255, 0],                      // NETMASK, in the order of the wire
+        &[8, 0, 9, 0, 255, 255, 255, 0],                      // NETMASK, in network byte order
         &[5, 0, 11, 0, 0, 0, 0, 0],                           // PE_NAME: none
     ]
     .concat();

@@ -58,7 +58,7 @@ impl Datagrams {
 }
 
 /// Replaces `EAGAIN` with the errno `what`. Datagram sockets report exhausted local ports or
-/// buffers only as `EAGAIN`, where stream sockets name the cause.
+/// buffers only as `EAGAIN`, whereas stream sockets name the cause.
 fn lacking(error: io::Error, what: i32) -> io::Error {
     if error.kind() == io::ErrorKind::WouldBlock {
         return io::Error::from_raw_os_error(what);

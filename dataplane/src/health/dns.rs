@@ -1,4 +1,4 @@
-//! `DNS_CHECK`: a name server that answers without an error is up, whatever it answers.
+//! `DNS_CHECK`: a name server is up if it responds without an error, whatever records it returns.
 //!
 //! Sends one query over UDP, with recursion desired. As in keepalived, only NOERROR passes, even if
 //! empty or truncated (TC). Packets from another address, with another ID or that are not responses
@@ -14,7 +14,7 @@ use socket2::Type;
 use super::datagram::Datagrams;
 use super::{CheckError, Target};
 
-/// Room for a header and any question. The rest of a response is never read.
+/// The buffer size: enough for a header and any question. The rest of a response is never read.
 const MESSAGE_MAX: usize = 512;
 
 /// What is wrong with a name server's response, or with the query.

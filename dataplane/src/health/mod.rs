@@ -27,7 +27,7 @@ pub use smtp::SmtpError;
 pub use tls::TlsFault;
 pub use udp::UdpError;
 
-/// Why a real server did not pass, or could not be asked.
+/// Why a real server failed a check, or could not be probed.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
     /// The probe failed locally: no verdict about the real server.
@@ -64,7 +64,7 @@ pub enum Elsewhere<'a> {
     File(&'a FileCheck),
 }
 
-/// One check of one real server, ready to be carried out again and again.
+/// One check of one real server, prepared for repeated probes.
 #[derive(Debug)]
 pub struct Prober {
     target: Target,

@@ -1,9 +1,9 @@
-//! `PING_CHECK`: an ICMP echo that comes back.
+//! `PING_CHECK`: sends an ICMP echo request, and expects the reply.
 //!
-//! Each probe opens its own socket. If `net.ipv4.ping_group_range` allows, that is an ICMP datagram
-//! socket, which receives only its own replies. Otherwise it is a raw socket, which would see all
-//! ICMP: a filter passes only the probe's reply, and only errors that quote its request count.
-//! Unlike keepalived, this never changes `ping_group_range`.
+//! Each probe opens its own socket. If `net.ipv4.ping_group_range` allows it, this is an ICMP
+//! datagram socket, which receives only its own replies. Otherwise it is a raw socket, which would
+//! receive all ICMP. A filter then passes only the probe's reply, and errors count only if they
+//! quote the probe's request. Unlike keepalived, this check never changes `ping_group_range`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,11 +16,11 @@ use socket2::{Protocol, SockFilter, Type};
 use super::datagram::Datagrams;
 use super::{CheckError, Target};
 
-/// An IPv4 header with all its options, and a reply.
+/// The buffer size: an IPv4 header with all options, an echo reply, and a byte to detect excess.
 const PACKET_MAX: usize = 60 + 8 + NONCE + 1;
 
 /// Sends an echo request and waits for the reply. Replies to other requests are ignored, so they
-/// can't hide a silent real server.
+/// cannot hide that a real server is not responding.
 pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
     let failed = |error| target.failed(error);
     let (socket, echo) = open(target)?;
@@ -53,7 +53,7 @@ fn open(target: &Target) -> Result<(Datagrams, Echo), CheckError> {
         SocketAddr::V4(_) => (Family::V4, Protocol::ICMPV4),
         SocketAddr::V6(_) => (Family::V6, Protocol::ICMPV6),
     };
-    // ICMP knows no ports.
+    // ICMP has no ports.
     let mut target = target.clone();
     target.address.set_port(0);
     target.source.bind_port = None;
@@ -76,8 +76,8 @@ fn is_not_to_be_had(error: &io::Error) -> bool {
     number.is_some_and(|one| [libc::EACCES, libc::EPERM, libc::EPROTONOSUPPORT].contains(&one))
 }
 
-/// Lets pass only replies with this identifier and sequence. A raw IPv4 socket's packets begin
-/// with the IP header, those of IPv6 with ICMP's.
+/// A socket filter that passes only replies with this identifier and sequence number. On a raw
+/// socket, IPv4 packets begin with the IP header, and IPv6 packets with the ICMP header.
 fn filter(family: Family, identifier: u16, sequence: u16) -> [SockFilter; 7] {
     const X_IS_HEADER_LENGTH: u16 = 0xb1;
     const X_IS: u16 = 0x01;

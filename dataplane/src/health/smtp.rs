@@ -1,4 +1,4 @@
-//! `SMTP_CHECK`: a mail server that greets with 220, takes HELO with 250, and answers QUIT.
+//! `SMTP_CHECK`: the mail server must send a 220 greeting, accept HELO with 250, and reply to QUIT.
 //!
 //! As in keepalived, any reply to QUIT passes, and every host of the check must pass in turn.
 //! Unlike in keepalived, replies may have several lines, and the timeout covers a whole reply, not
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use super::{CheckError, Target, awake, is_local, tcp};
 
-/// A part of the conversation.
+/// A step of the SMTP session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Hello,
@@ -25,7 +25,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The status that is wanted. Absent: any.
+    /// The expected status code. `None`: any code passes.
     fn wanted(self) -> Option<u16> {
         match self {
             Self::Hello => Some(220),
@@ -45,7 +45,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// What is wrong with a mail server, and where in the conversation.
+/// What is wrong with a mail server, and at which step of the session.
 #[derive(Debug, thiserror::Error)]
 pub enum SmtpError {
     #[error("{0}: its {1} is `{2}`, and {3} is wanted")]

@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use super::{CheckError, Target};
 
-/// How long a real server may take to end its side of the connection. The verdict waits for it.
+/// How long to wait for the real server to close its side of the connection. This delays the
+/// verdict.
 const PARTING: Duration = Duration::from_millis(200);
 
 pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {

@@ -1,10 +1,12 @@
-//! TLS to a real server, with specific errors. Checks with equal trust share one client config.
+//! TLS connections to real servers, with specific errors. Checks with the same trust settings share
+//! one client config.
 //!
-//! If any certificate is accepted, sessions are resumed to make handshakes cheap. If it is
-//! verified, every handshake is a full one, like a new client's: a resumed session shows no
-//! certificate, so an expired one would go unnoticed for as long as the ticket is valid.
+//! If the check accepts any certificate, sessions are resumed to make handshakes cheap. If the
+//! check verifies the certificate, every handshake is a full handshake. A resumed session shows no
+//! certificate, so an expired certificate would go unnoticed while the ticket is valid.
 //!
-//! rustls speaks only modern TLS. If it fails and any certificate will do, [`legacy`] tries.
+//! rustls supports only modern TLS. If its handshake fails and the check accepts any certificate,
+//! [`legacy`] retries with OpenSSL.
 
 mod any;
 mod legacy;
@@ -28,7 +30,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{CheckError, Target, is_local, tcp};
 
-/// Why there was no TLS, or none that can be trusted.
+/// Why the TLS handshake failed, or the certificate was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFault {
     #[error("its certificate expired {0} s ago")]
@@ -49,17 +51,17 @@ pub enum TlsFault {
     Other(rustls::Error),
 }
 
-/// A connection of either TLS library.
+/// A TLS connection of either rustls or OpenSSL.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// How to begin TLS for one check.
+/// The TLS client of one check.
 #[derive(Debug)]
 pub(super) struct Tls {
     key: Key,
     sni: Sni,
     settings: OnceLock<Settings>,
-    /// The last handshake succeeded with OpenSSL, so the next one starts there.
+    /// The last handshake succeeded with OpenSSL, so the next handshake uses OpenSSL directly.
     is_legacy: AtomicBool,
 }
 
@@ -75,7 +77,7 @@ struct Settings {
 struct Key {
     trust: Trust,
     http2: bool,
-    /// Whether the name that is verified is also sent.
+    /// Whether the server name is sent in the handshake (SNI).
     sends_name: bool,
 }
 
@@ -224,7 +226,7 @@ fn verifier(
         .map_err(io::Error::other)
 }
 
-/// The authorities that this machine trusts.
+/// The certificate authorities that this machine trusts.
 fn system() -> io::Result<RootCertStore> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();

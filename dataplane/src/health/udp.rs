@@ -1,9 +1,9 @@
 //! `UDP_CHECK`: sends a datagram, and expects a reply or just the absence of an ICMP error.
 //!
 //! As in keepalived, if no reply is required, the check passes when any datagram comes back or
-//! `connect_timeout` elapses without an ICMP error. So a silent server takes the whole timeout. The
-//! kernel reports an unused address after about three seconds (`ucast_solicit` and
-//! `mcast_solicit`); a shorter timeout misses that.
+//! `connect_timeout` elapses without an ICMP error. So a server that never replies takes the whole
+//! timeout. The kernel reports an unused address after about three seconds (`ucast_solicit` and
+//! `mcast_solicit`), and a shorter timeout misses that report.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use socket2::Type;
 use super::datagram::Datagrams;
 use super::{CheckError, Target, awake};
 
-/// The longest datagram there is.
+/// The maximum length of a UDP datagram.
 const LENGTH_MAX: usize = 0xffff;
 
 /// The default payload, of the same length as keepalived's.

@@ -1,8 +1,8 @@
 //! Multicast group memberships, by interface.
 //!
 //! A membership belongs to the interface: once any socket joins, every socket of the namespace
-//! receives the group. So dedicated sockets that receive nothing hold the memberships, as many as
-//! needed, since each has a limit (`net.ipv4.igmp_max_memberships` is 20).
+//! receives the group. So dedicated sockets that receive nothing hold the memberships. Several such
+//! sockets may be needed, since each has a limit (`net.ipv4.igmp_max_memberships` is 20).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,10 +12,10 @@ use socket2::{Domain, InterfaceIndexOrAddress, Socket, Type};
 
 use super::{VrrpError, index_of};
 
-/// The groups that are wanted, and where they were joined.
+/// The requested multicast groups, and the sockets that joined them.
 #[derive(Debug, Default)]
 pub(super) struct Memberships {
-    /// By interface and group. `None`: wanted, and not joined.
+    /// Memberships by interface and group. `None`: requested, but not joined yet.
     wanted: BTreeMap<(String, IpAddr), Option<Joined>>,
     v4: Vec<Socket>,
     v6: Vec<Socket>,
@@ -24,12 +24,12 @@ pub(super) struct Memberships {
 #[derive(Clone, Copy, Debug)]
 struct Joined {
     index: u32,
-    /// Which of the family's sockets holds it.
+    /// The index of the socket that holds the membership, in `v4` or `v6`.
     holder: usize,
 }
 
 impl Memberships {
-    /// Wants a group on an interface from now on, and joins it if the interface is there.
+    /// Joins a group on an interface. If the join fails, [`Self::refresh`] retries it.
     pub(super) fn join(&mut self, interface: &str, group: IpAddr) -> Result<(), VrrpError> {
         let key = (interface.to_owned(), group);
         self.forget(&key);
@@ -44,7 +44,7 @@ impl Memberships {
         Ok(())
     }
 
-    /// Leaves the group and stops wanting it.
+    /// Leaves the group, and stops retrying the join.
     pub(super) fn leave(&mut self, interface: &str, group: IpAddr) {
         if let Some(Some(joined)) = self.wanted.remove(&(interface.to_owned(), group)) {
             self.drop_out(group, joined);
@@ -62,7 +62,8 @@ impl Memberships {
         keys.iter().filter_map(|(interface, group)| self.join(interface, *group).err()).collect()
     }
 
-    /// Leaves what was joined on an interface that is gone: the socket still counts it.
+    /// Drops a membership whose interface is gone, since it still counts against the socket's
+    /// limit.
     fn forget(&mut self, key: &(String, IpAddr)) {
         let Some(Some(joined)) = self.wanted.get(key).copied() else { return };
         if !matches!(index_of(&key.0), Ok(index) if index == joined.index) {
@@ -95,7 +96,7 @@ impl Memberships {
             IpAddr::V4(_) => &self.v4,
             IpAddr::V6(_) => &self.v6,
         };
-        // The kernel may have forgotten it with the interface: it is left either way.
+        // Ignore errors: the kernel may have dropped the membership together with the interface.
         let _ = holders.get(joined.holder).map(|socket| unask(socket, joined.index, group));
     }
 }
@@ -108,7 +109,7 @@ fn ask(socket: &Socket, index: u32, group: IpAddr) -> io::Result<()> {
         IpAddr::V6(group) => socket.join_multicast_v6(&group, index),
     };
     match once() {
-        // A stale membership from a deleted interface with the same index.
+        // The socket has a stale membership from a deleted interface with the same index.
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             unask(socket, index, group)?;
             once()
@@ -163,7 +164,7 @@ mod tests {
                 "{missing:?}"
             );
             let shown = host.run("cat", &["/proc/net/igmp"]).expect("the kernel's table");
-            // 224.0.0.18, as the table writes it.
+            // 224.0.0.18 in the hexadecimal format of `/proc/net/igmp`.
             assert_eq!(shown.matches("120000E0").count(), 1, "{shown}");
         };
         host.enter(inside).expect("a thread in the host");

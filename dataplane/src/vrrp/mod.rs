@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use leasehold_dataplane_core::vrrp::EncodeError;
 use nix::net::if_::if_nametoindex;
 
-/// Why an advert was not sent, or none can be heard.
+/// Why adverts cannot be sent or received.
 #[derive(Debug, thiserror::Error)]
 pub enum VrrpError {
     #[error("cannot open a socket for VRRP over {family}: {source}; run as root with CAP_NET_RAW")]

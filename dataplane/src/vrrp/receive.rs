@@ -16,27 +16,28 @@ use tokio::io::unix::AsyncFd;
 use super::VrrpError;
 use super::membership::Memberships;
 
-/// Room for a few thousand adverts, so that a flood of junk does not displace valid ones.
+/// The socket buffer size: a few thousand adverts, so that a flood of junk does not displace valid
+/// adverts.
 const BUFFER: usize = 1 << 20;
-/// The longest packet with the longest headers, and a byte that shows that there was more.
+/// The longest packet with the longest IP and AH headers, plus one byte to detect longer packets.
 const ROOM: usize = 60 + 24 + LONGEST + 1;
 
-/// A packet that came in, and where.
+/// A received packet, and the interface that it arrived on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
     pub interface: String,
     pub index: u32,
-    /// Not yet validated: it may be for any virtual router, and any group joined here.
+    /// The packet is not validated yet: it may be for any virtual router and any joined group.
     pub packet: Result<Received, Malformed>,
 }
 
-/// Hears the adverts of the network namespace that it was made in, but not those that this
+/// Receives the adverts of the network namespace that it was opened in, except those that this
 /// machine sends.
 #[derive(Debug)]
 pub struct Receiver {
     v4: AsyncFd<Socket>,
     ah: AsyncFd<Socket>,
-    /// Absent where the kernel has no IPv6.
+    /// `None` if the kernel has no IPv6.
     v6: Option<AsyncFd<Socket>>,
     memberships: Memberships,
 }
@@ -45,10 +46,10 @@ impl Receiver {
     /// Opens the sockets, in the calling thread's network namespace.
     ///
     /// # Errors
-    /// Where the kernel gives no raw socket for IPv4.
+    /// If a raw socket cannot be opened.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// If called outside a tokio runtime.
     pub fn open() -> Result<Self, VrrpError> {
         let v4 = |protocol| {
             open_v4(protocol).map_err(|source| VrrpError::Socket { family: "IPv4", source })
@@ -65,7 +66,7 @@ impl Receiver {
     /// Joins a multicast group on an interface. Unicast adverts need no join.
     ///
     /// # Errors
-    /// If the join fails now. It is remembered, and [`Self::refresh`] retries it.
+    /// If the join fails now. The request is remembered, and [`Self::refresh`] retries it.
     pub fn join(&mut self, interface: &str, group: IpAddr) -> Result<(), VrrpError> {
         self.memberships.join(interface, group)
     }
@@ -77,15 +78,16 @@ impl Receiver {
 
     /// Retries all requested joins. Call it when an interface appears or disappears.
     ///
-    /// Returns what is still missing, such as interfaces that are not there.
+    /// Returns the errors of the joins that still fail, for example because an interface is
+    /// missing.
     pub fn refresh(&mut self) -> Vec<VrrpError> {
         self.memberships.refresh()
     }
 
-    /// The next packet. Nothing is lost if the future is dropped.
+    /// Receives the next packet. This is cancel-safe: dropping the future loses no packet.
     ///
     /// # Errors
-    /// Where the kernel refuses to go on: make a new receiver.
+    /// If a socket fails. The caller must then open a new receiver.
     pub async fn receive(&self) -> Result<Arrival, VrrpError> {
         loop {
             let arrival = tokio::select! {
@@ -114,7 +116,7 @@ async fn next_v6(socket: Option<&AsyncFd<Socket>>) -> io::Result<Option<Arrival>
     }
 }
 
-/// Reads one packet; `None` for one that is not ours to read.
+/// Reads one packet. `None` if the packet is to be ignored.
 fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
     let mut bytes = vec![0; ROOM];
     let mut space = nix::cmsg_space!(libc::in_pktinfo);

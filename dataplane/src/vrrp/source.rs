@@ -1,4 +1,4 @@
-//! The address that adverts come from.
+//! Chooses the source address of adverts.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,10 +6,11 @@ use std::net::IpAddr;
 use leasehold_model::Family;
 use nix::ifaddrs::getifaddrs;
 
-/// The address of `interface` that adverts of this family come from: the first of IPv4, the
-/// link-local one of IPv6 (RFC 9568, 5.1.2.1). Never one of `exclude`, the VIPs: those come and go.
+/// The source address for adverts of `family` on `interface`: the first IPv4 address, or the IPv6
+/// link-local address (RFC 9568, 5.1.2.1). It is never one of the VIPs in `exclude`, which may be
+/// unbound at any time.
 ///
-/// It reads every address of this namespace: ask when the interface has changed, not each time.
+/// This reads every address of the namespace, so call it only when the interface has changed.
 #[must_use]
 pub fn source_of(interface: &str, family: Family, exclude: &BTreeSet<IpAddr>) -> Option<IpAddr> {
     let fits = |address: &IpAddr| match (family, address) {

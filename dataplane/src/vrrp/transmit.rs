@@ -11,17 +11,17 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::{VrrpError, index_of};
 
-/// Internetwork control, as in the IPv4 header.
+/// The traffic class "internetwork control", as in the IPv4 header.
 const TRAFFIC_CLASS: u32 = 0xc0;
 
-/// How an instance's adverts leave.
+/// Options for sending an instance's adverts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Manner {
-    /// 255, except where `unicast_ttl` says otherwise.
+    /// 255, unless `unicast_ttl` is configured.
     pub ttl: u8,
-    /// The checksum of version 3 over IPv4 leaves out the pseudo-header.
+    /// Omit the pseudo-header from a version 3 checksum over IPv4.
     pub checksum_as_v2: bool,
-    /// Other programs of this machine hear it too.
+    /// Loop multicast adverts back, so that other programs on this machine receive them too.
     pub heard_here: bool,
 }
 
@@ -31,13 +31,13 @@ impl Default for Manner {
     }
 }
 
-/// Sends adverts in the network namespace that it was made in.
+/// Sends adverts in the network namespace that it was opened in.
 ///
-/// Interfaces may come and go: each packet looks its own up.
+/// The interface is looked up by name for each packet, since it may be deleted or recreated.
 #[derive(Debug)]
 pub struct Transmitter {
     v4: Socket,
-    /// Absent where the kernel has no IPv6.
+    /// `None` if the kernel has no IPv6.
     v6: Option<Socket>,
     id: u16,
     /// The sockets' current multicast loopback setting.
@@ -48,7 +48,7 @@ impl Transmitter {
     /// Opens the sockets, in the calling thread's network namespace.
     ///
     /// # Errors
-    /// Where the kernel gives no raw socket for IPv4.
+    /// If a raw socket cannot be opened.
     pub fn open() -> Result<Self, VrrpError> {
         let v4 = open_v4().map_err(|source| VrrpError::Socket { family: "IPv4", source })?;
         let v6 = match open_v6() {
@@ -59,10 +59,11 @@ impl Transmitter {
         Ok(Self { v4, v6, id: 0, heard_here: false })
     }
 
-    /// Sends one advert to each of `to`, a group or peers, by `interface`. Waits for nothing.
+    /// Sends one advert on `interface` to each address in `to`: a multicast group or unicast peers.
+    /// Never blocks.
     ///
     /// # Errors
-    /// The first failure; the other destinations have been tried all the same.
+    /// The first failure. The other destinations are still tried.
     pub fn send(
         &mut self,
         interface: &str,
@@ -73,7 +74,7 @@ impl Transmitter {
     ) -> Result<(), VrrpError> {
         let index = index_of(interface)?;
         self.be_heard_here(manner.heard_here);
-        // The kernel would choose the identification in place of a 0.
+        // Skip the identification 0, which the kernel would replace.
         self.id = self.id.checked_add(1).unwrap_or(1);
         let mut outcome = Ok(());
         for destination in to.iter().copied() {
@@ -118,7 +119,7 @@ impl Transmitter {
                 sendmsg(socket.as_raw_fd(), &data, &control, flags, Some(&to))?;
             }
             (IpAddr::V4(_), IpAddr::V4(destination)) => {
-                // The source stands in the packet's own header.
+                // The source address is already in the packet's IP header.
                 let any = libc::in_addr { s_addr: 0 };
                 let info = libc::in_pktinfo {
                     ipi_ifindex: libc::c_int::try_from(index).map_err(|_| Errno::ENODEV)?,
@@ -129,7 +130,7 @@ impl Transmitter {
                 let to = SockaddrIn::from(SocketAddrV4::new(destination, 0));
                 sendmsg(self.v4.as_raw_fd(), &data, &control, flags, Some(&to))?;
             }
-            // No advert could be encoded for these.
+            // Unreachable in practice: `encode` rejects mixed address families.
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {
                 return Err(Errno::EAFNOSUPPORT.into());
             }

@@ -1,4 +1,4 @@
-//! Checks against real sockets: what accepts, answers, refuses, and says nothing.
+//! Checks against real sockets that accept, reply, refuse or do not respond.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -29,7 +29,7 @@ fn http(path: &str, status_code: &[(u16, u16)]) -> Check {
     check(CheckKind::Http(HttpCheck { urls: vec![url], ..HttpCheck::default() }))
 }
 
-/// Answers every request with `answer`, and hands back what was asked.
+/// Replies to one request with `response`. The thread returns the request.
 fn serve(answer: &'static str) -> (SocketAddr, thread::JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -96,7 +96,7 @@ async fn the_time_is_for_each_page_and_not_for_all() {
     thread::spawn(move || {
         for _ in 0..3 {
             let (mut stream, _) = listener.accept().expect("a connection");
-            // Sleeps as a slow page does: less than its time.
+            // Simulate a slow page that is still within its timeout.
             thread::sleep(limit.mul_f64(0.4));
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("a reader");
             let _ = stream.read(&mut [0; 1024]);
@@ -109,7 +109,7 @@ async fn the_time_is_for_each_page_and_not_for_all() {
         .expect("each was in time");
 }
 
-/// In a network namespace whose one way out has no address of its own, and no port left.
+/// The test runs in a network namespace that has no free local port.
 #[test]
 fn what_this_machine_lacks_is_no_verdict() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
@@ -118,7 +118,7 @@ fn what_this_machine_lacks_is_no_verdict() {
         assert!(status.success(), "ip {words}");
     };
     ip("link set lo up");
-    // One port to choose from, and that one is taken.
+    // Allow only one local port, which the first connection then takes.
     std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "40000 40000").expect("root");
     let listener = TcpListener::bind("127.0.0.1:80").expect("a port");
     let address = listener.local_addr().expect("bound");

@@ -1,4 +1,4 @@
-//! The fence on the real kernel: what passes, what does not, and until when.
+//! The fence on the real kernel: which packets pass, and until when.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test may fail it too")]
 
@@ -15,7 +15,7 @@ use crate::bed::{
 };
 
 const SOON: Duration = Duration::from_millis(300);
-/// Long enough for an answer over a veth on a busy machine to have come.
+/// Long enough for a reply to arrive over a veth on a busy machine.
 const PATIENCE: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_secs(5);
 const BOTH: [IpAddr; 2] = [IpAddr::V4(VIP), IpAddr::V6(VIP6)];
@@ -25,7 +25,7 @@ fn silent_after(client: &bed::Client, vip: IpAddr, deadline: BootNanos) {
     while boot_now() < deadline {
         client.asks(vip, Duration::from_millis(5));
     }
-    // An answer that left before the deadline may still be read; it is let by first.
+    // Discard any reply that was sent before the deadline and is still queued.
     client.hears(Duration::from_millis(20), |_| false);
     assert!(!client.asks(vip, PATIENCE), "{vip} answers after its deadline");
 }
@@ -94,7 +94,7 @@ fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
         }
     };
     let deadline = gate.deadline(GROUP).unwrap().unwrap();
-    // SIGKILL.
+    // Dropping the holder sends it SIGKILL.
     drop(holder);
     assert!(client.asks(VIP.into(), PATIENCE), "the fence closed with its process");
 
@@ -165,8 +165,8 @@ fn what_goes_to_a_closed_vip_is_dropped_in_every_form() {
     client.send(&Ethernet { tags: vec![Tag::vlan(9)], ..header }.frame(payload));
     assert_eq!(dropped().ipv4, 4);
 
-    // A neighbour solicitation behind hop-by-hop options, destination options and in a first
-    // fragment; the fence looks through all of them.
+    // A neighbour solicitation after hop-by-hop options, after destination options, and in a first
+    // fragment. The fence skips all these extension headers.
     let question = client.nd_question(VIP6);
     let (header, packet) = Ethernet::parse(&question).unwrap();
     let (ip, message) = packet.split_at(40);
@@ -208,7 +208,7 @@ fn what_is_not_a_closed_vips_passes() {
 fn a_director_that_does_not_hold_the_vip_is_a_client_of_it() {
     let bed = Bed::new();
     let fence = bed.fence();
-    // The holder is the other end of the wire.
+    // The client's namespace acts as the holder.
     bed::ip(&format!("-n {} addr add {VIP}/24 dev eth0", bed.client));
     bed::ip(&format!("-n {} addr add {VIP6}/64 dev eth0 nodad", bed.client));
     for vip in BOTH {
@@ -273,7 +273,8 @@ fn each_link_has_its_own_router_address() {
         assert_eq!(clients.each_ref().map(answers), [open == GROUP, open == other]);
     }
 
-    // Closed on eth0: tagged frames pass on to the VLAN's interface, but tag 0 counts as untagged.
+    // While the VIP is closed on eth0, tagged frames pass on to the VLAN's interface. Tag 0 counts
+    // as untagged.
     let dropped = || gate.drops().unwrap().ingress.neighbour_discovery;
     let question = clients[0].nd_question(router);
     let (header, packet) = Ethernet::parse(&question).unwrap();

@@ -1,4 +1,4 @@
-//! A process without a file descriptor left.
+//! Checks in a process that has run out of file descriptors.
 
 use std::fs::File;
 use std::net::TcpListener;

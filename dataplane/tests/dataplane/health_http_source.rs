@@ -1,5 +1,4 @@
-//! Where questions come from, and what they leave behind, seen from both ends in network
-//! namespaces.
+//! The source addresses of probes, and the connection state that probes leave at both ends.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -12,7 +11,7 @@ use leasehold_model::{Check, CheckKind, HttpCheck, Source, Url};
 
 use crate::bed::{Bed, CLIENT_IP, CLIENT_IP6, DIRECTOR_IP, block_in_ns, in_ns, ip};
 
-/// Longer than any answer takes on a busy machine.
+/// Longer than any reply takes on a busy machine.
 const PATIENT: Duration = Duration::from_secs(20);
 
 fn http() -> CheckKind {
@@ -20,7 +19,7 @@ fn http() -> CheckKind {
     CheckKind::Http(HttpCheck { urls: vec![url], ..HttpCheck::default() })
 }
 
-/// Answers every request at this address in the client's namespace, and tells who asked.
+/// Replies to every request at `address` in the client's namespace, and reports each peer address.
 fn listen(bed: &Bed, address: SocketAddr) -> Receiver<SocketAddr> {
     let listener = in_ns(&bed.client, move || TcpListener::bind(address).expect("a free port"));
     let (tell, told) = mpsc::sync_channel(1000);
@@ -64,7 +63,8 @@ fn a_question_comes_from_the_address_and_port_that_it_says() {
             };
             assert_eq!(asked(Some(first), None).ip(), first);
             assert_eq!(asked(Some(second), None).ip(), second);
-            // The same port again at once: nothing of the connection before is in the way.
+            // The same source port can be reused at once, since the previous connection leaves no
+            // state.
             for _ in 0..20 {
                 assert_eq!(asked(Some(second), Some(4444)), SocketAddr::new(second, 4444));
             }
@@ -89,8 +89,8 @@ fn an_address_or_interface_that_is_not_here_is_no_verdict() {
     }
 }
 
-/// Two ways lead to the real server, and the first is the default: an interface or a mark leads
-/// to the second, which the server sees by the address that it is asked from.
+/// Two routes lead to the real server, and the first is preferred. An interface or a firewall mark
+/// selects the second route, which the server detects by the source address.
 #[test]
 fn an_interface_or_a_mark_leads_another_way() {
     let bed = Bed::new();
@@ -121,7 +121,7 @@ fn an_interface_or_a_mark_leads_another_way() {
     }
 }
 
-/// A network that has no route says so at once: as for keepalived, the real server is down.
+/// Connecting without a route fails at once. As in keepalived, the real server is then down.
 #[test]
 fn a_real_server_without_a_route_is_down() {
     let bed = Bed::new();
@@ -132,9 +132,9 @@ fn a_real_server_without_a_route_is_down() {
     }
 }
 
-/// The connections of this namespace by their state, without those that listen.
+/// The state of each TCP socket in this namespace, except listening sockets.
 fn connections() -> Vec<String> {
-    // Of this thread: the process may be in another namespace.
+    // Use `thread-self`, because the process may be in another namespace than this thread.
     let table = std::fs::read_to_string("/proc/thread-self/net/tcp").expect("the kernel's");
     let state = |line: &str| line.split_whitespace().nth(3).map(str::to_owned);
     let mut states: Vec<String> = table.lines().skip(1).filter_map(state).collect();
@@ -142,7 +142,7 @@ fn connections() -> Vec<String> {
     states
 }
 
-/// As the kernel's table has it.
+/// The TIME_WAIT state as `/proc/net/tcp` shows it.
 const TIME_WAIT: &str = "06";
 
 /// The message that stops the next test's server; shorter than any request.
@@ -153,7 +153,7 @@ fn ten_thousand_checks_leave_nothing_with_the_real_server() {
     let bed = Bed::new();
     let real = SocketAddr::new(CLIENT_IP.into(), 80);
     let listener = in_ns(&bed.client, move || TcpListener::bind(real).expect("a free port"));
-    // HTTP/1.0: the server closes first, which is what leaves TIME_WAIT with it.
+    // With HTTP/1.0 the server closes first, which would normally leave it in TIME_WAIT.
     let (tell, told) = mpsc::sync_channel(1);
     let server = thread::spawn(move || {
         let mut answered = 0;
@@ -174,7 +174,7 @@ fn ten_thousand_checks_leave_nothing_with_the_real_server() {
         for (prober, times) in [(of(CheckKind::Tcp), 10_000), (of(http()), 1000)] {
             for _ in 0..times {
                 prober.ask().await.expect("it is well");
-                // In step, or the queue of connections that nobody accepts would be full.
+                // Wait for the server after each probe, or its accept queue would overflow.
                 told.recv_timeout(PATIENT).expect("the server goes on");
             }
         }
@@ -191,7 +191,7 @@ fn ten_thousand_checks_leave_nothing_with_the_real_server() {
     });
     let (answered, mut left) = left;
     assert_eq!(answered, 1000);
-    // The last connection of all is the test's own.
+    // Ignore both ends of the last connection, which the test itself opened.
     left.truncate(left.len().saturating_sub(2));
     assert_eq!(left, Vec::<String>::new(), "with the real server");
 }

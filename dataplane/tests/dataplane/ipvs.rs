@@ -1,4 +1,4 @@
-//! What the kernel refuses, changes or forgets to tell: on a kernel that has IPVS.
+//! Requests that the kernel refuses or alters, and incomplete listings, on a kernel with IPVS.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -32,11 +32,11 @@ fn sync_threads() -> Vec<String> {
     all
 }
 
-/// In a network namespace that nobody else has.
+/// Runs `body` in a new network namespace, on a kernel with IPVS.
 fn with_ipvs(body: impl FnOnce() -> Result<()>) -> Result<()> {
     with_module("ip_vs", || {
         unshare(CloneFlags::CLONE_NEWNET).map_err(any)?;
-        // Without an interface that is up, no address is a unicast one.
+        // Until an interface is up, IPVS does not accept any address as unicast.
         ip("link set lo up")?;
         body()
     })
@@ -130,7 +130,7 @@ fn timeouts_that_are_refused_hold_no_service_up() -> Result<()> {
     })
 }
 
-/// Runs the calling test again, with an `nft` that knows no tables and fails otherwise.
+/// Runs the calling test again, with an `nft` that lists no tables and fails every other command.
 fn again_with_a_broken_nft() -> Result<()> {
     let folder = tempfile::tempdir().map_err(any)?;
     let nft = folder.path().join("nft");
@@ -194,7 +194,8 @@ fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
     })
 }
 
-/// A concurrent change can hide a service from a listing, so unlisted ones are removed too, once.
+/// A concurrent change can hide a service from a listing. So an unlisted service is deleted too,
+/// but only once.
 #[test]
 fn what_leaves_the_journal_was_removed_whether_it_was_listed_or_not() -> Result<()> {
     with_ipvs(|| {
@@ -247,7 +248,7 @@ fn what_a_dead_daemon_noted_is_cleared_with_its_sync_daemon() -> Result<()> {
     })
 }
 
-/// Says its own address to everybody who connects.
+/// Starts a server that sends its own address to every client.
 fn greet(address: &'static str) -> Result<()> {
     let listener = TcpListener::bind((address, 80)).map_err(any)?;
     thread::spawn(move || {

@@ -90,7 +90,7 @@ fn what_others_did_is_put_right_and_what_is_theirs_stays() {
         let clean = kernel.reconcile(&bindings(), &vips(), LIFETIME).await.unwrap();
         assert_eq!(clean, Report::default());
 
-        // Someone's own address in the same subnet, then a removal by hand.
+        // Another program adds an address in the same subnet, and the VIP is removed manually.
         bed::ip(&format!("-n {director} addr add 10.77.0.55/24 dev eth0"));
         bed::ip(&format!("-n {director} addr del {VIP}/24 dev eth0"));
         let report = kernel.reconcile(&bindings(), &vips(), LIFETIME).await.unwrap();
@@ -129,7 +129,7 @@ fn an_address_is_bound_as_it_was_asked_for() {
         let vip6 = shown.lines().find(|line| line.contains("fd77::100")).unwrap();
         assert!(vip6.contains("nodad") && !vip6.contains("tentative"), "{vip6}");
 
-        // Another label is another address to the kernel: it is bound anew.
+        // The kernel cannot change an address's label, so the VIP is rebound.
         let changed = [binding(VIP.into()), binding(VIP6.into())];
         let report = kernel.reconcile(&changed, &vips(), LIFETIME).await.unwrap();
         assert_eq!((report.unbound, report.bound), (vec![vip(VIP)], vec![vip(VIP)]));
@@ -179,7 +179,7 @@ fn changes_are_told_and_an_overrun_asks_for_a_resync() {
             expected.retain(|one| *one != event);
         }
 
-        // More than the socket's buffer holds, with no one reading.
+        // Cause more events than the socket's buffer holds, while nothing reads them.
         let lines: String = (0..4000)
             .map(|n| format!("addr add 10.78.{}.{}/32 dev lo\n", n / 250, n % 250 + 1))
             .collect();

@@ -1,4 +1,4 @@
-//! Virtual MAC addresses on the real kernel: VIPs answer with them, behind the fence.
+//! Virtual MAC addresses on the real kernel: VIPs reply from them, and are fenced.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test may fail it too")]
 
@@ -21,7 +21,7 @@ fn macvlan(name: &str, number: u8) -> Macvlan {
     Macvlan { name: name.to_owned(), parent: "eth0".to_owned(), mac }
 }
 
-/// By the frame's own header.
+/// The source MAC address in the frame's Ethernet header.
 fn sender(frame: &[u8]) -> Mac {
     Mac(frame[6..12].try_into().unwrap())
 }

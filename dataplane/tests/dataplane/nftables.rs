@@ -1,4 +1,4 @@
-//! The ruleset in every form that it can take, as the kernel reads it.
+//! Loads every form of the ruleset into the real kernel.
 
 use std::fs::Permissions;
 use std::io::Write;
@@ -126,7 +126,7 @@ fn what_another_hand_changed_right_after_is_mended() {
     assert_eq!(nft(&list), is);
 }
 
-/// With an `nft` that refuses whatever has a certain real server, as a kernel might.
+/// The test uses an `nft` that refuses any ruleset with a certain real server, as a kernel might.
 #[test]
 fn one_service_that_is_refused_stops_no_other() {
     const AGAIN: &str = "LEASEHOLD_TEST_NFT_REFUSES";

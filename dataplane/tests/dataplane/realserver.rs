@@ -32,7 +32,7 @@ fn routes() -> Vec<String> {
     ip("-4 route show default").lines().map(|line| line.trim().to_owned()).collect()
 }
 
-/// A network namespace with two wires, and a directory to remember in.
+/// Enters a new network namespace with two veth pairs, and returns a state directory.
 fn machine() -> tempfile::TempDir {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
     for (number, wire) in ["eth0", "eth1"].into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Routes and rules on the real kernel: ours come and go, and nobody else's is touched.
+//! Routes and rules on the real kernel: ours are added and removed, and other programs' stay.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test may fail it too")]
 

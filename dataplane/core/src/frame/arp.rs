@@ -28,7 +28,7 @@ pub struct Arp {
 const HEAD: [u8; 6] = [0x00, 0x01, 0x08, 0x00, 6, 4];
 
 impl Arp {
-    /// "Who has `target`?"
+    /// A request for the MAC address of `target`.
     #[must_use]
     pub fn request(sender: Ipv4Addr, sender_mac: Mac, target: Ipv4Addr) -> Self {
         let target_mac = Mac::UNSPECIFIED;
@@ -38,8 +38,8 @@ impl Arp {
     /// A gratuitous ARP: a broadcast request for the sender's own address.
     #[must_use]
     pub fn gratuitous(address: Ipv4Addr, mac: Mac) -> Self {
-        // RFC 5227, 3: the announcement in the form of a request is the one that every stack
-        // takes; a broadcast reply is dropped by some.
+        // RFC 5227, 3: every stack accepts an announcement that is a request, while some stacks
+        // drop a broadcast reply.
         Self::request(address, mac, address)
     }
 
@@ -59,7 +59,7 @@ impl Arp {
         bytes
     }
 
-    /// The whole frame: a request goes to all, a reply to the one who asked.
+    /// The whole Ethernet frame. A request is broadcast, and a reply goes to `target_mac`.
     #[must_use]
     pub fn frame(&self) -> Vec<u8> {
         let destination = match self.operation {
@@ -69,7 +69,7 @@ impl Arp {
         Ethernet::new(destination, self.sender_mac, ethernet::ARP).frame(&self.packet())
     }
 
-    /// The ARP packet in a frame, under any VLAN tags.
+    /// Parses the ARP packet in a frame, skipping any VLAN tags.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let (header, payload) = Ethernet::parse(frame)?;

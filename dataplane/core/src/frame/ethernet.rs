@@ -34,7 +34,7 @@ pub struct Tag {
 }
 
 impl Tag {
-    /// A customer's tag of priority 0.
+    /// An 802.1Q tag with this VLAN ID and priority 0.
     #[must_use]
     pub fn vlan(number: u16) -> Self {
         Self { service: false, control: number & 0x0fff }
@@ -45,12 +45,12 @@ impl Tag {
     }
 }
 
-/// An Ethernet header; the payload is the caller's.
+/// An Ethernet header, without the payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ethernet {
     pub destination: Mac,
     pub source: Mac,
-    /// The outermost first.
+    /// The VLAN tags, outermost first.
     pub tags: Vec<Tag>,
     /// The EtherType of the payload.
     pub protocol: u16,
@@ -60,7 +60,7 @@ pub(crate) const IPV6: u16 = 0x86dd;
 pub(crate) const ARP: u16 = 0x0806;
 const CUSTOMER: u16 = 0x8100;
 const PROVIDER: u16 = 0x88a8;
-/// More tags than any switch writes.
+/// The most VLAN tags that are parsed: more than any switch adds.
 const MAX_TAGS: usize = 4;
 
 impl Ethernet {
@@ -69,7 +69,7 @@ impl Ethernet {
         Self { destination, source, tags: Vec::new(), protocol }
     }
 
-    /// The whole frame.
+    /// Builds a frame from this header and `payload`.
     #[must_use]
     pub fn frame(&self, payload: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(14 + 4 * self.tags.len() + payload.len());
@@ -84,7 +84,7 @@ impl Ethernet {
         bytes
     }
 
-    /// The header of a frame, and what follows it.
+    /// Splits a frame into its header and its payload.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<(Self, &[u8])> {
         let (destination, rest) = frame.split_first_chunk()?;
@@ -104,7 +104,7 @@ impl Ethernet {
     }
 }
 
-/// The next two bytes, and what follows them.
+/// Reads a big-endian `u16`, and returns it with the remaining bytes.
 pub(crate) fn be16(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let (two, rest) = bytes.split_first_chunk()?;
     Some((u16::from_be_bytes(*two), rest))

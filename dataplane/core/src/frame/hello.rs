@@ -1,7 +1,7 @@
 //! Frames that directors exchange on their VIPs' networks, to verify layer 2 connectivity.
 //!
-//! A greeting is an ARP probe, since clients need ARP first. Its target is 0.0.0.0, so no host
-//! replies or updates its cache. The padding up to Ethernet's 60 bytes identifies the sender:
+//! A hello is an ARP probe, since clients need ARP first. Its target is 0.0.0.0, so no host replies
+//! or updates its cache. The padding up to Ethernet's 60 bytes identifies the sender:
 //!
 //! ```text
 //! | Ethernet, ARP request from 0.0.0.0 for 0.0.0.0 | "LSHD" | cluster | director | count |
@@ -15,22 +15,22 @@ use leasehold_model::NodeId;
 use super::arp::Arp;
 use super::ethernet::Mac;
 
-/// The offset of the greeting's own fields in an untagged frame.
+/// The offset of the hello's own fields in an untagged frame.
 pub const MARK_AT: u32 = 42;
-/// The magic number at that offset.
+/// The magic number at offset [`MARK_AT`].
 pub const MARK: u32 = u32::from_be_bytes(*b"LSHD");
 
-/// One director greets the others of its cluster.
+/// A frame by which a director announces itself to the other directors of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Tells clusters apart that share a network: [`mark_of`].
+    /// Distinguishes clusters that share a network: see [`mark_of`].
     pub cluster: u32,
     pub director: NodeId,
     /// Identifies the current start of the sender's daemon.
     pub start: u32,
 }
 
-/// A cluster's id in 32 bits (FNV-1a).
+/// Hashes a cluster's ID to 32 bits (FNV-1a).
 #[must_use]
 pub fn mark_of(cluster: &str) -> u32 {
     let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
@@ -44,13 +44,13 @@ impl Hello {
         let mut bytes = Arp::request(nobody, from, nobody).frame();
         bytes.extend(MARK.to_be_bytes());
         bytes.extend(self.cluster.to_be_bytes());
-        // Indices of log entries do not come near 48 bits.
+        // A node ID is a log index, which fits in 48 bits.
         bytes.extend(&self.director.0.to_be_bytes()[2..]);
         bytes.extend(self.start.to_be_bytes());
         bytes
     }
 
-    /// `None` if the frame is not a greeting.
+    /// `None` if the frame is not a hello.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let at = usize::try_from(MARK_AT).ok()?;
@@ -85,7 +85,7 @@ mod tests {
         }
     }
 
-    /// RFC 5227, 2.1.1: a probe names no sender, so no cache takes anything from it.
+    /// RFC 5227, 2.1.1: a probe has no sender address, so it updates no ARP cache.
     #[test]
     fn to_everybody_else_it_is_a_probe_for_nobody() {
         let arp = Arp::parse(&GREETING.frame(Mac([2, 0, 0, 0, 0, 1]))).unwrap();

@@ -1,5 +1,5 @@
-//! Announcements over InfiniBand (RFC 4391): hardware addresses have 20 bytes, and a frame begins
-//! with the one that it goes to.
+//! Announcements over InfiniBand (RFC 4391). Hardware addresses have 20 bytes, and a frame begins
+//! with the destination address.
 //!
 //! ```text
 //! | to: 20 bytes | protocol | 0 0 | ARP or IPv6 |
@@ -12,19 +12,19 @@ use super::nd::{ADVERTISEMENT, ALL_NODES, OVERRIDE, ROUTER, TARGET_LINK_LAYER, p
 
 const ADDRESS: usize = 20;
 
-/// An interface of IP over InfiniBand.
+/// An IP-over-InfiniBand interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Infiniband {
     pub address: [u8; ADDRESS],
-    /// Of its partition.
+    /// The broadcast address of the interface's partition.
     pub broadcast: [u8; ADDRESS],
 }
 
-/// Hardware type 32, protocol type IPv4, the lengths of their addresses, and a request.
+/// Hardware type 32, protocol type IPv4, the two address lengths, and the operation "request".
 const ARP_HEAD: [u8; 8] = [0x00, 0x20, 0x08, 0x00, ADDRESS as u8, 4, 0, 1];
 
 impl Infiniband {
-    /// The frame that says "`address` is here", for all who hear it; as [`announcement`].
+    /// The frame that announces `address` to all neighbours, like [`announcement`] on Ethernet.
     ///
     /// [`announcement`]: super::announcement
     #[must_use]
@@ -42,7 +42,8 @@ impl Infiniband {
                 let flags = OVERRIDE | if router { ROUTER } else { 0 };
                 let mut body = vec![flags, 0, 0, 0];
                 body.extend(address.octets());
-                // RFC 4391, 9.3: three units of eight bytes, and two bytes that are left free.
+                // RFC 4391, 9.3: the option's length is 3 units of 8 bytes, and 2 bytes of padding
+                // follow.
                 body.extend([TARGET_LINK_LAYER, 3, 0, 0]);
                 body.extend(self.address);
                 let packet = packet(address, ALL_NODES, ADVERTISEMENT, &body);
@@ -51,8 +52,8 @@ impl Infiniband {
         }
     }
 
-    /// Where a partition carries an IPv6 group (RFC 4391, 4): the scope and the key are those of its
-    /// broadcast address.
+    /// The hardware address of an IPv6 multicast group (RFC 4391, 4). The scope and the partition
+    /// key are copied from the broadcast address.
     fn group(&self, group: Ipv6Addr) -> [u8; ADDRESS] {
         let mut address =
             [0, 0xff, 0xff, 0xff, 0xff, 0x10, 0x60, 0x1b, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -1,7 +1,7 @@
 //! Frames that the data plane sends and reads: Ethernet, ARP, neighbour discovery.
 //!
-//! Decoding is strict about what it reads and silent about what it does not know: a frame of
-//! another kind is `None`, never an error.
+//! Decoding is strict, but reports no errors: a malformed frame, or a frame of another kind, yields
+//! `None`.
 
 mod arp;
 mod ethernet;
@@ -19,7 +19,7 @@ pub use nd::{Advertisement, Nd, Solicitation};
 
 use std::net::IpAddr;
 
-/// The frames that say "`address` is at `mac`", for all who hear them.
+/// The frame that announces to all neighbours that `address` is at `mac`.
 ///
 /// IPv4: a gratuitous ARP request (RFC 5944, 4.6), which keepalived sends and every stack accepts.
 /// IPv6: an unsolicited neighbour advertisement with the override flag (RFC 4861, 7.2.6). `router`

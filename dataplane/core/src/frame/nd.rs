@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use super::ethernet::{self, Ethernet, Mac};
 
-/// "Who has `target`?"
+/// A neighbour solicitation: a request for the MAC address of `target`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Solicitation {
     pub source: Ipv6Addr,
@@ -12,21 +12,21 @@ pub struct Solicitation {
     pub target: Ipv6Addr,
 }
 
-/// "`target` is at `mac`."
+/// A neighbour advertisement: it states that `target` has the MAC address `mac`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Advertisement {
     pub source: Ipv6Addr,
     pub destination: Ipv6Addr,
     pub destination_mac: Mac,
     pub target: Ipv6Addr,
-    /// Of the target, in the option; also the frame's source.
+    /// The target's MAC address, sent in the link-layer option and as the frame's source.
     pub mac: Mac,
     pub router: bool,
     pub solicited: bool,
     pub r#override: bool,
 }
 
-/// Either of the two, as read from a frame.
+/// A neighbour discovery message, parsed from a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nd {
     Solicitation(Solicitation),
@@ -44,7 +44,7 @@ const SOLICITED: u8 = 0x40;
 pub(super) const OVERRIDE: u8 = 0x20;
 
 impl Solicitation {
-    /// The whole frame, to the target's solicited-node group.
+    /// The whole Ethernet frame, addressed to the target's solicited-node multicast group.
     #[must_use]
     pub fn frame(&self) -> Vec<u8> {
         let destination = solicited_node(self.target);
@@ -73,7 +73,7 @@ impl Advertisement {
         }
     }
 
-    /// The whole frame.
+    /// The whole Ethernet frame.
     #[must_use]
     pub fn frame(&self) -> Vec<u8> {
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
@@ -90,7 +90,7 @@ impl Advertisement {
 }
 
 impl Nd {
-    /// The message in a frame, under any VLAN tags, if its checksum is right.
+    /// Parses the message in a frame, skipping any VLAN tags. `None` if the checksum is wrong.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let (header, packet) = Ethernet::parse(frame)?;
@@ -133,7 +133,7 @@ impl Nd {
     }
 }
 
-/// The IPv6 packet around an ICMPv6 message that begins with `kind`, code 0 and the checksum.
+/// Builds an IPv6 packet with an ICMPv6 message of type `kind` and code 0.
 pub(super) fn packet(source: Ipv6Addr, destination: Ipv6Addr, kind: u8, body: &[u8]) -> Vec<u8> {
     let mut message = vec![kind, 0, 0, 0];
     message.extend(body);
@@ -149,7 +149,8 @@ pub(super) fn packet(source: Ipv6Addr, destination: Ipv6Addr, kind: u8, body: &[
     packet
 }
 
-/// RFC 8200, 8.1: over the pseudo-header and the message; 0 where the message's own is right.
+/// The checksum over the pseudo-header and the message (RFC 8200, 8.1). The result is 0 if the
+/// message already contains a correct checksum.
 fn checksum(source: Ipv6Addr, destination: Ipv6Addr, message: &[u8]) -> u16 {
     let mut sum = u32::try_from(message.len()).unwrap_or(u32::MAX) + u32::from(ICMPV6);
     let addresses = [source.octets(), destination.octets()];
@@ -180,7 +181,7 @@ fn address(octets: &[u8]) -> Option<Ipv6Addr> {
     Some(Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?))
 }
 
-/// The address in the link-layer option of this kind.
+/// The MAC address in the link-layer option of type `wanted`.
 fn link_layer(mut options: &[u8], wanted: u8) -> Option<Mac> {
     while let [kind, len, ..] = options {
         let len = usize::from(*len) * 8;

@@ -1,4 +1,4 @@
-//! Golden bytes, and that what is written is what is read.
+//! Tests of frame encoding: golden bytes and round trips.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 

@@ -9,7 +9,7 @@ pub enum Answer {
     Unknown,
 }
 
-/// What a check that passed does to the weight of its real server.
+/// The effect of a passed check on the weight of its real server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Effect {
     #[default]
@@ -25,15 +25,15 @@ impl Answer {
     pub const PASSED: Self = Self::Passed(Effect::None);
 }
 
-/// What all checks of one real server do to its weight together.
+/// The combined effect of all checks of one real server on its weight.
 ///
-/// As keepalived adds up: each check has a difference to the configured weight (`cur_weight`),
-/// which for `misc_dynamic` is the weight it asks for less the configured one, and all differences
-/// are added. So one `misc_dynamic` alone sets the weight; two add up to less than either where
-/// both ask for less than is configured.
+/// As in keepalived, each check contributes a difference from the configured weight (`cur_weight`),
+/// and the differences are added. For `misc_dynamic`, the difference is the requested weight minus
+/// the configured weight. So a single `misc_dynamic` check sets the weight. If two checks both
+/// request less than the configured weight, the result is below both requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Adjustment {
-    /// Checks that ask for a weight.
+    /// The number of checks that request a weight.
     asking: u32,
     /// The sum of all requested weights and additions.
     sum: i64,
@@ -57,8 +57,8 @@ impl Adjustment {
         self
     }
 
-    /// The weight that it makes of the configured one: 0 to 65535, which is all that a
-    /// configuration can say (keepalived's sum ends at 2147483647).
+    /// Applies the adjustment to the configured weight. The result is clamped to 0 to 65535, the
+    /// range of a configured weight (keepalived clamps at 2147483647).
     #[must_use]
     pub fn weigh(self, configured: u16) -> u16 {
         let configured = i64::from(configured);

@@ -10,7 +10,8 @@ use super::{Answer, Effect, Verdict};
 /// The first retry delay of a check that has never passed. It doubles up to the normal interval.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
-/// One checker of one real server, with keepalived's counting (`tcp_epilog` of `check_tcp.c`).
+/// One check of one real server. It counts results as keepalived does (`tcp_epilog` in
+/// `check_tcp.c`).
 ///
 /// - The first probe is sent at once, and later ones `delay_loop` apart with a random phase. With
 ///   `warmup`, the first is sent at a random time within it. keepalived defaults `warmup` to
@@ -35,14 +36,14 @@ pub struct Checker {
     verdict: Option<Verdict>,
     asked: bool,
     effect: Effect,
-    /// In a row.
+    /// The number of consecutive failures.
     failures: u32,
-    /// In a row, while it is down.
+    /// The number of consecutive successes while the server is down.
     successes: u32,
-    /// The number of early retries. `None` after the first pass, or once their delay has reached the
-    /// normal interval.
+    /// The number of early retries. `None` after the first pass, or once the retry delay has
+    /// reached the normal interval.
     early_retries: Option<u32>,
-    /// By how much the first wait of a whole `delay_loop` is cut short.
+    /// The first full `delay_loop` wait is shortened by this much, to stagger the checks.
     early: Duration,
     next: BootNanos,
     suspended: bool,
@@ -118,7 +119,7 @@ impl Checker {
         self.verdict
     }
 
-    /// What it does to the weight; nothing unless it is up.
+    /// The check's effect on the weight. `Effect::None` unless the verdict is up.
     #[must_use]
     pub fn effect(&self) -> Effect {
         self.effect

@@ -1,7 +1,7 @@
 //! Flap damping: a real server that flaps is held down for a while.
 //!
-//! Two numbers and a list of instants: a penalty that decays, as BGP's route flap damping has it
-//! (RFC 2439), would be as good and harder to foretell. An operator can count to `flaps`.
+//! The damper counts falls within a time window. A decaying penalty, as in BGP's route flap damping
+//! (RFC 2439), would work equally well, but is harder for an operator to predict.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use leasehold_model::{BootNanos, Damping};
 /// The upper bound on `flaps`, since the time of each flap is stored.
 const MOST_FLAPS: u32 = 1000;
 
-/// Counts the falls of one real server, from up to down.
+/// Counts the falls of one real server. A fall is a change from up to down.
 ///
 /// After more than `flaps` falls within `window_ms`, the server is held down until `hold_ms` after
 /// the last one. A fall during the hold restarts the hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damper {
     damping: Damping,
-    /// What its checks say, without damping.
+    /// Whether the checks report the server as up, before damping.
     up: bool,
-    /// The latest falls within the window, oldest first; never more than `flaps` and one.
+    /// The latest falls within the window, oldest first. At most `flaps + 1` are kept.
     pub(super) falls: VecDeque<BootNanos>,
     /// When the current hold ends.
     until: Option<BootNanos>,
@@ -38,7 +38,7 @@ impl Damper {
         self.forget();
     }
 
-    /// Takes in what its checks say.
+    /// Records whether the checks report the server as up.
     pub fn handle_state(&mut self, up: bool, now: BootNanos) {
         self.handle_timeout(now);
         let fell = self.up && !up;
@@ -60,7 +60,7 @@ impl Damper {
         self.until = self.until.filter(|until| now < *until);
     }
 
-    /// Whether it is down whatever its checks say.
+    /// Whether the server is held down, regardless of its checks.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.until.is_some()

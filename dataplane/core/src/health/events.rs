@@ -32,7 +32,7 @@ pub struct Facts<'a> {
     pub config: &'a Config,
     pub health: &'a Health,
     pub overrides: &'a Overrides,
-    /// Virtual servers that are served here: [`super::served`].
+    /// The virtual servers that this director serves: see [`super::served`].
     pub served: &'a BTreeSet<Name>,
 }
 
@@ -45,15 +45,15 @@ pub enum Subject {
 /// The reason for an event, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// Where a real server stands now.
+    /// The real server entered this state.
     Standing(Standing),
     /// The quorum's initial state on this director.
     Began,
-    /// The quorum is gained, or lost.
+    /// The quorum was gained or lost.
     Quorum,
-    /// It left the configuration.
+    /// The server was removed from the configuration.
     Removed,
-    /// It is served here no more, and has `omega`.
+    /// This director stopped serving a virtual server that has `omega`.
     GivenUp,
 }
 
@@ -66,7 +66,8 @@ pub struct Event {
     pub cause: Cause,
     /// `notify_up` or `notify_down`, `quorum_up` or `quorum_down`.
     pub script: Option<Script>,
-    /// As configured. Absent: see [`RealServer::smtp_alert`] and [`VirtualServer::smtp_alert`].
+    /// The configured `smtp_alert`. For the meaning of `None`, see [`RealServer::smtp_alert`] and
+    /// [`VirtualServer::smtp_alert`].
     pub smtp_alert: Option<bool>,
 }
 
@@ -93,7 +94,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// These virtual servers have left the configuration.
+    /// Reports the virtual servers `names`, which were removed from the configuration, as down.
     pub fn handle_removed(&mut self, names: &BTreeSet<Name>) {
         for name in names {
             let mut page = self.told.remove(name).unwrap_or_default();
@@ -101,14 +102,15 @@ impl Reporter {
         }
     }
 
-    /// Takes in how the virtual servers of `facts.config`, which may be an excerpt, are now.
+    /// Queues events for changes in all virtual servers of `facts.config`, which may be only a part
+    /// of the configuration.
     pub fn handle_facts(&mut self, facts: &Facts<'_>) {
         for server in &facts.config.virtual_servers {
             self.handle_server(facts, server);
         }
     }
 
-    /// Takes in how one virtual server and all its real servers are now.
+    /// Queues events for changes in one virtual server and all its real servers.
     pub fn handle_server(&mut self, facts: &Facts<'_>, server: &VirtualServer) {
         let there: BTreeSet<_> = server.real_servers.iter().map(|one| one.address).collect();
         self.turn(server.key(), |this, name, page| {
@@ -126,8 +128,8 @@ impl Reporter {
         });
     }
 
-    /// Takes in how one real server is now, and the quorum that it counts for: enough where no
-    /// other has changed, and cheap where there are thousands.
+    /// Queues events for changes in one real server and in its virtual server's quorum. Use it when
+    /// no other real server has changed: it stays cheap with thousands of real servers.
     pub fn handle_real_server(
         &mut self,
         facts: &Facts<'_>,
@@ -206,7 +208,7 @@ impl Reporter {
         page.quorum = Some(Told { up, on_down, smtp_alert });
     }
 
-    /// Reports as down everything in `page` that was last reported up.
+    /// Reports as down every server in `reports` that was last reported up.
     fn close(&mut self, name: &Name, page: &mut Page, cause: Cause) {
         let real = page.real.iter_mut().map(|(at, told)| (Subject::RealServer(*at), told));
         let quorum = page.quorum.iter_mut().map(|told| (Subject::VirtualServer, told));
@@ -249,7 +251,7 @@ impl Event {
         }
     }
 
-    /// Whether it is in the configuration no more.
+    /// Whether this is the server's last event, because it was removed from the configuration.
     #[must_use]
     pub fn is_last(&self) -> bool {
         match self.cause {
@@ -293,17 +295,17 @@ impl fmt::Display for Cause {
     }
 }
 
-/// What keepalived calls a virtual server (`format_vs` of `check_data.c`).
+/// Formats a virtual server as keepalived does (`format_vs` in `check_data.c`).
 fn server_words((service, protocol): &Name) -> String {
     match service {
         Service::Address(at) => trio(*at, protocol.name()),
         Service::Fwmark(fwmark) => format!("FWM {}", fwmark.mark),
-        // A group has no port of its own.
+        // A virtual server group has no port of its own.
         Service::Group(name) => format!("[{name}]:0"),
     }
 }
 
-/// And a real server (`format_rs`).
+/// Formats a real server as keepalived does (`format_rs`).
 fn real_words(at: SocketAddr, (service, protocol): &Name) -> String {
     match service {
         Service::Fwmark(_) => trio(at, "none"),

@@ -1,4 +1,4 @@
-//! What all checks of one real server say together.
+//! The combined result of all checks of one real server.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,24 +14,24 @@ pub struct Finding {
     pub complete: bool,
 }
 
-/// By virtual server and real server. What is missing was not checked yet.
+/// Findings by virtual server and real server. A real server without an entry is not checked yet.
 pub type Findings = BTreeMap<(Name, SocketAddr), Finding>;
 
-/// What one check says.
+/// The current state of one check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Said {
-    /// Absent: nothing yet.
+    /// `None`: the check has no verdict yet.
     pub verdict: Option<Verdict>,
     pub effect: Effect,
-    /// The real server is not up before it has passed.
+    /// The check must pass before the real server counts as up.
     pub alpha: bool,
-    /// See [`Checker::has_asked`].
+    /// See [`Checker::has_probed`].
     pub asked: bool,
 }
 
 impl Finding {
-    /// The server is down if any check says so. Otherwise there is no verdict while any `alpha`
-    /// check lacks one.
+    /// Combines the checks of one real server. The server is down if any check is down. Otherwise
+    /// it has no verdict until every `alpha` check has a verdict.
     #[must_use]
     pub fn of(checks: impl IntoIterator<Item = Said>) -> Self {
         let (mut up, mut down, mut unproven) = (false, false, false);

@@ -1,9 +1,9 @@
 //! Health of real servers, derived from probe results, flap damping and overrides, without I/O.
 //!
-//! Each probe yields an [`Answer`]; a [`Checker`] turns answers into a verdict; all checks of one
-//! real server make a [`Finding`]; and [`Health`] is one director's view of all real servers and
-//! quorums. [`Reporter`] reports each change once. The rules are keepalived's (`keepalived/check/`
-//! of its source), except where noted.
+//! Each probe yields a [`ProbeResult`], and a [`Checker`] turns results into a verdict. All checks
+//! of one real server combine into a [`Finding`]. [`Health`] is one director's view of all real
+//! servers and quorums, and [`Reporter`] reports each change once. The rules are keepalived's
+//! (`keepalived/check/` in its source), except where noted.
 
 mod answer;
 mod checker;
@@ -32,7 +32,7 @@ pub use view::Health;
 /// The key that identifies a virtual server in the configuration.
 pub type Name = ServerKey;
 
-/// What a check, or all checks of one real server, say.
+/// The verdict of one check, or of all checks of one real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Up,
@@ -45,7 +45,7 @@ pub fn is_alpha(server: &VirtualServer, real: &RealServer, check: &Check) -> boo
     server.alpha || real.alpha || check.alpha
 }
 
-/// Whether any check of it has to pass before it is up.
+/// Whether the real server has a check that must pass before the server is up.
 fn has_alpha(server: &VirtualServer, real: &RealServer) -> bool {
     real.checks.iter().any(|check| is_alpha(server, real, check))
 }

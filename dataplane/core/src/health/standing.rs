@@ -6,19 +6,20 @@ use leasehold_model::{Override, Overrides, RealName, RealServer, VirtualServer};
 
 use super::{Finding, Verdict};
 
-/// Where a real server stands, and why.
+/// A real server's state, including the reason why it is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     Up,
-    /// It is up, and an operator wants no new connection on it.
+    /// The server is up, but an operator stopped new connections to it.
     Drained,
-    /// It has to pass its checks first: it has `alpha`, or was added where others serve.
+    /// The server must pass its checks first: it has `alpha`, or was added while other servers were
+    /// serving.
     Unproven,
-    /// A check of it fails.
+    /// One of the server's checks fails.
     Failed,
-    /// Its checks pass, but it flapped too often and is held down for a while.
+    /// The checks pass, but the server flapped too often and is held down for a while.
     Held,
-    /// An operator took it out.
+    /// An operator disabled the server.
     Disabled,
 }
 
@@ -26,7 +27,7 @@ impl Standing {
     pub const ALL: [Self; 6] =
         [Self::Up, Self::Drained, Self::Unproven, Self::Failed, Self::Held, Self::Disabled];
 
-    /// Whether it has its place in the kernel's table: keepalived's `alive`.
+    /// Whether the server belongs in the kernel's table: keepalived's `alive`.
     #[must_use]
     pub fn is_up(self) -> bool {
         match self {
@@ -35,7 +36,7 @@ impl Standing {
         }
     }
 
-    /// For people and for `status`.
+    /// The state's name, as `status` and messages show it.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -53,15 +54,16 @@ impl Standing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effective {
     pub standing: Standing,
-    /// 0 unless it is up.
+    /// 0 unless the server is up.
     pub weight: u16,
 }
 
 impl Effective {
-    /// `Disable` takes the server out whatever its checks say. `Drain` and `Weight` only set its
-    /// weight while it is up, so that an override never keeps clients on a server that has failed.
+    /// `Disable` takes the server out regardless of its checks. `Drain` and `Weight` only set the
+    /// weight of a server that is up, so an override never keeps clients on a failed server.
     ///
-    /// `up` is the checks' verdict, `held` the flap damper's, and `said` the operator's override.
+    /// `up` is the checks' verdict, `held` is the flap damper's, and `overridden` is the operator's
+    /// override.
     pub(super) fn of(
         real: &RealServer,
         finding: Finding,
@@ -77,7 +79,7 @@ impl Effective {
             (true, _) if held => return down(Standing::Held),
             (true, _) => {}
             (false, Some(Verdict::Down)) => return down(Standing::Failed),
-            // Of several checks, some may have passed.
+            // Some checks may have passed while others have not run yet.
             (false, Some(Verdict::Up) | None) => return down(Standing::Unproven),
         }
         match said {

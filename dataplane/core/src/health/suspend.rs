@@ -1,4 +1,5 @@
-//! Which virtual servers this director serves, and whose checks pause because it does not.
+//! Which virtual servers this director serves, and which have their checks suspended
+//! (`ha_suspend`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +7,8 @@ use leasehold_model::{Config, GroupId, ServiceMatch, VirtualServer};
 
 use super::Name;
 
-/// Virtual servers with at least one address or mark whose lease is open here. `groups` maps
-/// instance names to groups.
+/// The virtual servers with at least one address or firewall mark whose lease this director holds.
+/// `groups` maps instance names to groups.
 #[must_use]
 pub fn served(
     config: &Config,
@@ -25,10 +26,13 @@ pub fn served(
     served.map(VirtualServer::key).collect()
 }
 
-/// Virtual servers whose checks pause here: those with `ha_suspend` none of whose addresses is
-/// open here. keepalived looks for the address on the machine instead; it never pauses the checks
-/// of a mark (nor does this), and those of a group always (`addr_matches` of `check_api.c` knows no
-/// group): here they go on while one address of the group is held, and where it has marks only.
+/// The virtual servers whose checks are suspended: they have `ha_suspend`, and this director holds
+/// none of their addresses.
+///
+/// keepalived tests whether the address is bound instead. As in keepalived, the checks of a
+/// firewall mark are never suspended. keepalived always suspends the checks of a virtual server
+/// group, because `addr_matches` in `check_api.c` ignores groups. Here they run while any address
+/// of the group is held, or if the group has only marks.
 #[must_use]
 pub fn suspended(
     config: &Config,

@@ -1,4 +1,4 @@
-//! One director's view of all real servers: which are up, and whether they are enough.
+//! One director's view of all real servers: which are up, and whether each quorum is met.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,14 +9,15 @@ use super::standing::said;
 use super::{Damper, Effective, Finding, Findings, Name, Verdict, has_alpha};
 
 /// The health of every configured real server. An unchecked server is up, as in keepalived, unless
-/// it must pass a check first (`alpha`) or is on trial.
+/// it must pass a check first (`alpha`) or is pending.
 ///
-/// A real server is on trial if it was added while other real servers, or the sorry server, were
+/// A real server is pending if it was added while other real servers, or the sorry server, were
 /// serving. It gets no traffic until each of its checks has run and none has failed. If no server
-/// is serving, as at the first start, there is no trial: an unchecked server is better than none.
+/// is serving, as at the first start, no server is pending: an unchecked server is better than
+/// none.
 ///
-/// Quorums (hysteresis) and dampers keep state. All else follows from the arguments, which may be
-/// newer when the kernel's table is built.
+/// Only quorums (hysteresis) and dampers keep state. Everything else is derived from the arguments,
+/// which may be newer than this view when the kernel's table is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     pub(super) servers: Sorted<View>,
@@ -24,17 +25,18 @@ pub struct Health {
     pub(super) holds: BTreeSet<(BootNanos, Name, SocketAddr)>,
 }
 
-/// Of one virtual server.
+/// The health of one virtual server and its real servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct View {
     name: Name,
-    /// Boxed, because even a map of one has room for eleven.
+    /// The values are boxed, because a `BTreeMap` allocates space for 11 entries even if it holds
+    /// one.
     pub(super) real: BTreeMap<SocketAddr, Box<Known>>,
     /// The sum of the real servers' effective weights.
     live: u64,
-    /// The sum of the configured weights of those who are not on trial.
+    /// The sum of the configured weights of the real servers that are not pending.
     total: u64,
-    /// How many are on trial.
+    /// The number of pending real servers.
     trials: usize,
     quorum: bool,
 }
@@ -44,11 +46,11 @@ pub(super) struct Known {
     finding: Finding,
     /// The checks' verdict, or the configured initial state until there is one.
     up: bool,
-    /// Others serve until it has passed its checks.
+    /// The server is new, and gets no traffic until it has passed its checks.
     on_trial: bool,
     /// `None`: no flap damping is configured.
     pub(super) damper: Option<Damper>,
-    /// What it adds to `live`.
+    /// The weight that this server contributes to `View::live`.
     counted: u64,
 }
 
@@ -138,7 +140,8 @@ impl View {
         self.settle(server, overrides);
     }
 
-    /// Ends all trials if no real server serves and there is no sorry server. Updates the quorum.
+    /// Updates the quorum. Pending servers stop waiting if no real server is serving and there is
+    /// no sorry server.
     fn settle(&mut self, server: &VirtualServer, overrides: &Overrides) {
         if self.trials == 0 || self.live > 0 || server.sorry_server.is_some() {
             self.judge_quorum(server);
@@ -154,11 +157,13 @@ impl View {
         self.count_all(server, overrides);
     }
 
-    /// As keepalived counts: gained at quorum + hysteresis, lost below quorum - hysteresis, where
-    /// a quorum above the sum of all configured weights is that sum, and hysteresis is less than
-    /// the quorum (`validate_check_config` of `check_data.c`). Unlike there, what is wanted to
-    /// gain it is no more than that sum either: it could never be gained. And those on trial are
-    /// not in the sum yet: adding them costs nobody a quorum.
+    /// As in keepalived, the quorum is gained at quorum + hysteresis, and lost below quorum -
+    /// hysteresis. The quorum is capped at the sum of all configured weights, and the hysteresis is
+    /// less than the quorum (`validate_check_config` in `check_data.c`).
+    ///
+    /// Unlike in keepalived, the threshold for gaining the quorum is also capped at that sum, so it
+    /// can always be reached. Pending servers are not in the sum, so adding servers never loses a
+    /// quorum.
     fn judge_quorum(&mut self, server: &VirtualServer) {
         let total = self.total.max(1);
         let quorum = u64::from(server.quorum).clamp(1, total);
@@ -170,7 +175,8 @@ impl View {
         }
     }
 
-    /// Whether an existing real server or the sorry server serves `server`, so new ones can wait.
+    /// Whether an existing real server or the sorry server is serving, so new real servers can wait
+    /// for their checks.
     fn is_served(&self, server: &VirtualServer) -> bool {
         let sorry = server.sorry_server.is_some() && !self.quorum;
         let counts =
@@ -185,14 +191,14 @@ impl Health {
         self.servers.since(&before.servers).map(|one| one.key)
     }
 
-    /// These virtual servers have left the configuration.
+    /// Forgets the virtual servers `names`, which were removed from the configuration.
     pub fn handle_removed(&mut self, names: &BTreeSet<Name>) {
         names.iter().for_each(|name| self.servers.remove(name));
         self.holds.retain(|(_, name, _)| !names.contains(name));
     }
 
-    /// The virtual servers of `config`, which may be an excerpt, are new or changed. `findings` are
-    /// the results of their checks that go on.
+    /// Adds or updates the virtual servers of `config`, which may be only a part of the
+    /// configuration. `findings` are the results of the checks that keep running.
     pub fn handle_config(
         &mut self,
         config: &Config,
@@ -233,8 +239,8 @@ impl Health {
         }
     }
 
-    /// Records the results of a real server's checks. Returns true if its standing, its weight or
-    /// the quorum changed, or if its health changed while an override hides that.
+    /// Records the results of a real server's checks. Returns true if its state, its weight or the
+    /// quorum changed. Also returns true if its health changed but an override hides the change.
     pub fn handle_finding(
         &mut self,
         server: &VirtualServer,
@@ -307,7 +313,7 @@ impl Health {
         names
     }
 
-    /// A real server's effective standing and weight.
+    /// A real server's effective state and weight.
     #[must_use]
     pub fn effective(
         &self,
@@ -324,7 +330,7 @@ impl Health {
         effective(server, real, &Known::new(server, real, others_serve), overrides)
     }
 
-    /// Whether it would be up if no operator had said anything.
+    /// Whether the real server would be up without any operator override.
     #[must_use]
     pub fn is_up(&self, server: &VirtualServer, real: &RealServer) -> bool {
         self.effective(server, real, &Overrides::new()).standing.is_up()

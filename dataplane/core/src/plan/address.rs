@@ -1,4 +1,4 @@
-//! The addresses of VIPs: what should be bound, what is, and the difference.
+//! VIP addresses: the desired bindings, the actual bindings, and the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,12 +11,12 @@ pub struct Binding {
     pub address: IpAddr,
     pub prefix: u8,
     pub interface: String,
-    /// IPv4 only. Absent: the interface's name, as the kernel has it.
+    /// IPv4 only. `None`: the kernel uses the interface's name.
     pub label: Option<String>,
-    /// IPv4 only. Absent: none.
+    /// IPv4 only. `None`: no broadcast address.
     pub broadcast: Option<Ipv4Addr>,
     pub scope: Scope,
-    /// The lease that it is held on.
+    /// The group whose lease covers this VIP.
     pub group: GroupId,
 }
 
@@ -26,14 +26,14 @@ pub struct Bound {
     pub address: IpAddr,
     pub prefix: u8,
     pub interface: String,
-    /// `None` where it is the interface's name.
+    /// `None` if the label is the interface's name.
     pub label: Option<String>,
     pub broadcast: Option<Ipv4Addr>,
-    /// `rt_scope_t`, as the kernel says it: others than [`Scope`] exist.
+    /// The kernel's `rt_scope_t`, which has more values than [`Scope`].
     pub scope: u8,
-    /// IPv4 only: another address of its subnet stands before it.
+    /// IPv4 only: an earlier address of the same subnet is the primary.
     pub secondary: bool,
-    /// The machine's own address: it lacks the lifetime that VIPs are bound with.
+    /// True for the machine's own address, recognised by not having the short lifetime of a VIP.
     pub own: bool,
 }
 
@@ -69,14 +69,14 @@ impl Binding {
         Zoned::new(self.address, &self.interface)
     }
 
-    /// Whether `bound` is this binding, and nothing about it is to be changed.
+    /// Whether `bound` matches this binding in every attribute.
     #[must_use]
     pub fn is(&self, bound: &Bound) -> bool {
         let label = self.label.as_ref().filter(|label| **label != self.interface);
         let wanted = (self.address, self.prefix, &self.interface);
         let same = wanted == (bound.address, bound.prefix, &bound.interface);
         match self.address {
-            // The kernel derives an IPv6 address's scope from the address, and knows no label.
+            // The kernel derives an IPv6 address's scope from the address, and IPv6 has no labels.
             IpAddr::V6(_) => same,
             IpAddr::V4(_) => {
                 same && label == bound.label.as_ref()
@@ -86,7 +86,7 @@ impl Binding {
         }
     }
 
-    /// Whether `bound` is this binding, or the machine's own address in its place.
+    /// Whether `bound` is this binding, or the same address configured as the machine's own.
     #[must_use]
     pub fn is_served_by(&self, bound: &Bound) -> bool {
         let here = (self.address, &self.interface) == (bound.address, &bound.interface);
@@ -94,11 +94,11 @@ impl Binding {
     }
 }
 
-/// The requests that make `actual` what `desired` says, for the VIPs in `owned` or in `desired`.
+/// The requests that change `actual` into `desired`, for the VIPs in `owned` or in `desired`.
 ///
-/// Other addresses are left alone. So is a VIP that is also the machine's own address: if it is
-/// desired, it serves as it is. A VIP of ours that differs in any attribute is unbound and bound
-/// again. All unbinds precede all binds, so a VIP that moves is never on two interfaces.
+/// Other addresses are left alone. A VIP that is also the machine's own address is left alone too,
+/// and is used as it is. A VIP of ours that differs in any attribute is unbound and bound again.
+/// All unbinds precede all binds, so a VIP that moves is never on two interfaces.
 #[must_use]
 pub fn diff(desired: &[Binding], actual: &[Bound], owned: &BTreeSet<Zoned>) -> Vec<AddressOp> {
     let wanted = by_vip(desired);
@@ -115,13 +115,13 @@ pub fn diff(desired: &[Binding], actual: &[Bound], owned: &BTreeSet<Zoned>) -> V
             None => {}
         }
     }
-    // In the order of the configuration: the first VIP of a subnet is its primary.
+    // Keep the order of the configuration: the first VIP of a subnet becomes its primary address.
     let missing = desired.iter().filter(|binding| present.insert(binding.vip()));
     ops.extend(missing.cloned().map(AddressOp::Bind));
     ops
 }
 
-/// Those of `desired` that are not bound.
+/// The bindings of `desired` that are not bound.
 #[must_use]
 pub fn missing(desired: &[Binding], actual: &[Bound]) -> Vec<Binding> {
     let wanted = by_vip(desired);
@@ -148,13 +148,13 @@ pub fn lent(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
     &served - &ours
 }
 
-/// The VIPs that stand before an address of the machine's own, and have to be bound anew to stand
-/// behind it. `actual` is in the kernel's order.
+/// The VIPs that the kernel lists before one of the machine's own addresses. They must be rebound
+/// so that they are listed after it. `actual` is in the kernel's order.
 ///
-/// As source address the kernel picks the first of a subnet, or the first of an interface if no
-/// subnet fits. A host address that a network manager flushes and adds again lands behind the VIPs:
-/// health checks and connections to peers would then start from a VIP and break when the lease
-/// ends. IPv6 has no such order, and never prefers a VIP.
+/// As the source address, the kernel picks the first address of a subnet, or the first of an
+/// interface if no subnet fits. A host address that a network manager flushes and adds again is
+/// listed after the VIPs. Health checks and connections to peers would then use a VIP as their
+/// source, and break when the lease ends. IPv6 has no such order, and never prefers a VIP.
 #[must_use]
 pub fn ahead_of_own(
     desired: &[Binding],
@@ -171,7 +171,7 @@ pub fn ahead_of_own(
             wanted.get(&bound.vip()),
             (&bound.interface, Network::of(bound.address, bound.prefix)),
         );
-        // A VIP that somebody added by hand is no better a source than ours.
+        // A VIP that was added manually does not count as a host address.
         if binding.is_none() && !owned.contains(&bound.vip()) {
             // A secondary address is listed after all primaries, whatever their subnet.
             if !bound.secondary {
@@ -186,7 +186,7 @@ pub fn ahead_of_own(
             ours.push((bound, *binding, place));
         }
     }
-    // Rebind all VIPs of such a subnet: each would become primary when the one before is unbound.
+    // Rebind all VIPs of an affected subnet: unbinding only the primary would promote the next VIP.
     let moved = ours.into_iter().rev().filter(|(_, _, place)| ahead.contains(place));
     moved.map(|(bound, binding, _)| (bound.clone(), binding.clone())).collect()
 }

@@ -1,12 +1,12 @@
-//! When VIPs are announced: at a takeover, again in case that was lost, and for as long as they
-//! are held where the operator asks for it.
+//! Schedules the announcements of VIPs: at a takeover, again in case those were lost, and
+//! periodically if the operator configured a refresh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Garp, Zoned};
 
-/// Where the configuration says nothing: a lost gratuitous ARP would black-hole a VIP until the
+/// The default repeats after a takeover. A lost gratuitous ARP would black-hole a VIP until the
 /// neighbours' caches expire.
 const REPEATS: [Duration; 4] = [
     Duration::from_millis(100),
@@ -27,20 +27,20 @@ const MASTER_REFRESH_REPEAT: u32 = 1;
 /// director may hold the address by now.
 const TOO_LATE: Duration = Duration::from_secs(1);
 
-/// When, and how many announcements then.
+/// Bursts of announcements, each as a delay and a count.
 type Bursts = Vec<(Duration, u32)>;
 
-/// A VIP to be announced, and how.
+/// A VIP to announce, with its announcement settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announced<'a> {
     pub vip: Zoned,
     pub interface: &'a str,
     pub garp: Garp,
-    /// Between two announcements out of one interface.
+    /// The pause between two announcements on the same interface.
     pub apart: Duration,
 }
 
-/// Announcements to come.
+/// The schedule of pending announcements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcements {
     due: BTreeMap<BootNanos, Vec<Zoned>>,
@@ -55,7 +55,7 @@ struct Refresh {
 }
 
 impl Announcements {
-    /// The node has taken these over and announced each of them once, just now.
+    /// Schedules the repeats for VIPs that this director has just taken over and announced once.
     pub fn handle_taken(&mut self, taken: &[Announced<'_>], now: BootNanos) {
         self.schedule(taken, now, takeover);
         for one in taken {
@@ -70,13 +70,13 @@ impl Announcements {
         }
     }
 
-    /// Announces again, as neighbours may cache another MAC: a link came back, or a rival was
-    /// heard.
+    /// Announces the VIPs again, because neighbours may have cached another MAC address: a link
+    /// came back up, or another router advertised.
     pub fn handle_doubt(&mut self, doubted: &[Announced<'_>], now: BootNanos) {
         self.schedule(doubted, now, doubt);
     }
 
-    /// What to announce now, as often as it is listed. What is not among `held` is forgotten.
+    /// The VIPs to announce now, with one entry per announcement. VIPs not in `held` are dropped.
     pub fn take_due(&mut self, held: &BTreeSet<Zoned>, now: BootNanos) -> Vec<Zoned> {
         let later = self.due.split_off(&now.after(Duration::from_nanos(1)));
         let due = std::mem::replace(&mut self.due, later);
@@ -91,7 +91,7 @@ impl Announcements {
         send
     }
 
-    /// When the next is due.
+    /// When the next announcement is due.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
         let refresh = self.refresh.values().map(|one| one.next).min();
@@ -119,7 +119,7 @@ impl Announcements {
     }
 }
 
-/// The bursts after a takeover, less the first announcement, which the takeover itself sends.
+/// The bursts after a takeover, without the first announcement, which the takeover itself sends.
 fn takeover(garp: &Garp, usual: &[Duration]) -> Bursts {
     let mut plan = bursts(garp.master_repeat, garp.master_delay_s, usual);
     plan[0].1 = plan[0].1.saturating_sub(1);
@@ -131,7 +131,7 @@ fn doubt(garp: &Garp, usual: &[Duration]) -> Bursts {
     bursts(repeat, garp.lower_prio_delay_s.or(garp.master_delay_s), usual)
 }
 
-/// How many at once, and how many again and when.
+/// An immediate burst, followed by the configured delayed burst or by the default repeats.
 fn bursts(repeat: Option<u32>, delay_s: Option<u32>, usual: &[Duration]) -> Bursts {
     if repeat.is_none() && delay_s.is_none() {
         let again = usual.iter().map(|after| (*after, 1));
@@ -165,7 +165,7 @@ mod tests {
         BootNanos::default().after(Duration::from_millis(1_000_000 + ms))
     }
 
-    /// What is sent, and when, in milliseconds from the takeover, over so long.
+    /// The bursts sent in the first `until` milliseconds, each as its time and its count.
     fn sent(all: &mut Announcements, until: u64) -> Vec<(u64, usize)> {
         let held = [A, B, SIX].into();
         let mut sent = Vec::new();

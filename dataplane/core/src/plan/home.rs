@@ -1,9 +1,8 @@
-//! The networks that VIPs share with this machine's own addresses: each needs its route, or clients
-//! there get no answer.
+//! The networks that contain both a VIP and one of this machine's own addresses. Each network needs
+//! its subnet route, or its clients get no replies.
 //!
-//! The kernel makes that route with the first address of a network, and not with those that follow.
-//! So a VIP that comes second has none where somebody removed it, as DHCP clients and restarts of the
-//! network do.
+//! The kernel creates that route only with the first address of a network. DHCP clients and network
+//! restarts may remove the route, and binding a VIP as a second address does not restore it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,22 +21,22 @@ const METRIC: u32 = 0xffff_ff00;
 pub struct Home {
     pub network: Network,
     pub interface: String,
-    /// This machine's own address there.
+    /// This machine's own address in the network.
     pub own: IpAddr,
     pub vip: IpAddr,
-    /// An address there that is not this machine's.
+    /// An address in the network that is not this machine's, used to look up the route.
     pub neighbour: IpAddr,
 }
 
 impl Home {
-    /// Whether clients there get no answer, `way` being the route to the neighbour. A default
-    /// route leads away from a network that is on the link.
+    /// Whether the network's subnet route is missing. `lookup` is the route to `neighbour`. A
+    /// default route does not count, because it leads away from the link.
     #[must_use]
     pub fn is_lost(&self, way: Option<RouteLookup>) -> bool {
         way.is_none_or(|way| way.ours || way.prefix < self.network.prefix)
     }
 
-    /// The route as the kernel would have made it, but for its metric.
+    /// The subnet route as the kernel would create it, except for the metric.
     #[must_use]
     pub fn route(&self) -> KernelRoute {
         let family = Family::of(self.own);

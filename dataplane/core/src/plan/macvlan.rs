@@ -14,7 +14,7 @@ pub struct Macvlan {
 }
 
 impl Macvlan {
-    /// What `instance` wants at the director called `director`.
+    /// The macvlan that `instance` needs on `director`. `None` without `use_vmac`.
     #[must_use]
     pub fn of(instance: &Instance, director: &str) -> Option<Self> {
         let wish = instance.use_vmac.as_ref()?;

@@ -1,7 +1,7 @@
 //! The routes and rules of instances: desired, actual, and the difference.
 //!
-//! The kernel fills in what a configuration leaves out. Here it is filled in beforehand, so that
-//! what is read back can be compared.
+//! The kernel fills in defaults for what the configuration omits. This module applies the same
+//! defaults in advance, so that desired and actual routes can be compared.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,9 +10,9 @@ use leasehold_model::{Family, Instance, Network, Route, RouteKind, Rule, Scope};
 
 use super::scope_number;
 
-/// The main table, where a route names none (`RT_TABLE_MAIN`).
+/// The main table, used if a route names no table (`RT_TABLE_MAIN`).
 pub(super) const MAIN: u32 = 254;
-/// What the kernel makes of an IPv6 route without a metric (`IP6_RT_PRIO_USER`).
+/// The kernel's default metric for IPv6 routes (`IP6_RT_PRIO_USER`).
 const METRIC_V6: u32 = 1024;
 
 /// A set of routes and rules, either desired or actual.
@@ -23,26 +23,26 @@ pub struct Routing {
     pub rules: Vec<KernelRule>,
 }
 
-/// A route as the kernel has it.
+/// A route in the kernel's form, with all defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KernelRoute {
     pub family: Family,
-    /// Absent: the default route.
+    /// `None`: the default route.
     pub to: Option<Network>,
     pub kind: RouteKind,
     pub via: Option<IpAddr>,
-    /// `None` in a desired route: the interface that `via` is on.
+    /// `None` in a desired route: the kernel picks the interface that reaches `via`.
     pub dev: Option<String>,
     pub src: Option<IpAddr>,
     pub table: u32,
     pub metric: u32,
-    /// `rt_scope_t`; IPv6 has the widest only.
+    /// The `rt_scope_t`. Always 0 (global) for IPv6.
     pub scope: u8,
     pub mtu: Option<u32>,
     pub onlink: bool,
 }
 
-/// A rule as the kernel has it.
+/// A routing rule in the kernel's form.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KernelRule {
     pub family: Family,
@@ -64,11 +64,11 @@ pub struct RoutingOps {
 }
 
 impl Routing {
-    /// What `instance` wants at the director called `director`.
+    /// The routes and rules that `instance` needs on `director`.
     #[must_use]
     pub fn of(instance: &Instance, director: &str) -> Self {
         let name = |written: &String| -> String {
-            // The instance's interface, which this director may call otherwise.
+            // The instance's interface may have a different name on this director.
             let own = *written == instance.interface;
             if own { instance.interface_at(director).to_owned() } else { written.clone() }
         };
@@ -91,7 +91,7 @@ impl Routing {
 impl KernelRoute {
     fn of(route: &Route, name: &impl Fn(&String) -> String) -> Self {
         let some = route.to.map(|to| to.address).or(route.via).or(route.src);
-        // As `ip route` has it.
+        // Derive the family and the scope as `ip route` does.
         let family = some.map_or(Family::Inet, Family::of);
         let scope = match (route.scope, route.kind) {
             (Some(scope), _) => scope,
@@ -103,7 +103,7 @@ impl KernelRoute {
             to: route.to.filter(|to| to.prefix > 0),
             kind: route.kind,
             via: route.via,
-            // The kernel forgets the interface of a route that leads nowhere.
+            // The kernel stores no interface for blackhole, unreachable and prohibit routes.
             dev: route.dev.as_ref().filter(|_| route.kind == RouteKind::Unicast).map(name),
             src: route.src,
             table: route.table.unwrap_or(MAIN),
@@ -127,7 +127,7 @@ impl KernelRoute {
         (self.family, self.to, self.table, self.metric)
     }
 
-    /// Whether `actual` is this route, and nothing about it is to be changed.
+    /// Whether `actual` matches this route in every attribute.
     fn is(&self, actual: &Self) -> bool {
         let dev = self.dev.clone().or_else(|| actual.dev.clone());
         Self { dev, ..self.clone() } == *actual
@@ -144,7 +144,7 @@ impl KernelRule {
             to: limited(rule.to),
             iif: rule.iif.as_ref().map(name),
             oif: rule.oif.as_ref().map(name),
-            // The kernel has no rule for packets without a mark.
+            // The kernel treats the mark 0 as no mark.
             fwmark: rule.fwmark.filter(|mark| *mark != 0),
             priority: rule.priority,
             table: rule.table,
@@ -158,7 +158,7 @@ impl KernelRule {
     }
 }
 
-/// The requests that make `actual`, which is all ours, what `desired` says.
+/// The requests that change `actual` into `desired`. `actual` must contain only our entries.
 #[must_use]
 pub fn routing_diff(desired: &Routing, actual: &Routing) -> RoutingOps {
     let mut places = BTreeSet::new();

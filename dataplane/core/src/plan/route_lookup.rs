@@ -1,11 +1,11 @@
-//! Whether a director could answer the clients of a VIP, before it has it.
+//! Decides whether a director has routes for replying to a VIP's clients, before it takes the VIP.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use leasehold_model::Network;
 
-/// The route that the kernel takes to some address.
+/// The route that the kernel selects for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteLookup {
     /// The route's prefix length; 0 for the default route.
@@ -16,18 +16,19 @@ pub struct RouteLookup {
     pub ours: bool,
 }
 
-/// What a director lacks to answer clients. The worst comes last.
+/// A routing problem that keeps a director from replying to clients, ordered from least to most
+/// severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortfall {
-    /// There is no default route: clients behind routers get no answer.
+    /// There is no default route, so clients behind routers get no replies.
     NoDefault,
     /// The default route leaves by another interface, so strict `rp_filter` drops client packets.
     Filtered,
-    /// Only the VIP itself brings a route to its network.
+    /// The only route to the VIP's network is the one that binding the VIP creates.
     Borrowed,
-    /// Answers to the VIP's network leave by another interface.
+    /// Replies to the VIP's network leave by another interface.
     Detour,
-    /// No answer leaves at all.
+    /// There is no route to any client.
     Nothing,
 }
 
@@ -35,14 +36,15 @@ pub enum Shortfall {
 #[derive(Clone, Copy, Debug)]
 pub struct ClientRoutes {
     pub index: u32,
-    /// An address of the machine's own is in the VIP's network there. Should the route to that
-    /// network be missing, it is put back while the VIP is here ([`super::homes`]).
+    /// The interface has one of the machine's own addresses in the VIP's network. If the subnet
+    /// route is missing, it is restored while the VIP is held ([`super::local_networks`]).
     pub at_home: bool,
-    /// The VIP brings no subnet route of its own.
+    /// Binding the VIP creates no subnet route.
     pub alone: bool,
-    /// The VIP is held here and nothing was missing before, so routes that came with it count.
+    /// This director holds the VIP and had no routing problem before taking it. Routes installed
+    /// for the lease then count too.
     pub here: bool,
-    /// The route to an address beside the VIP.
+    /// The route to another address in the VIP's network.
     pub near: Option<RouteLookup>,
     /// The route to clients behind routers.
     pub far: Option<RouteLookup>,
@@ -72,7 +74,7 @@ impl ClientRoutes {
 }
 
 impl Shortfall {
-    /// What is missing for `vip` on `interface`.
+    /// Describes the problem for `vip` on `interface`.
     #[must_use]
     pub fn words(self, vip: IpAddr, interface: &str) -> String {
         match self {
@@ -109,7 +111,7 @@ pub fn beside(vip: IpAddr, network: Network, taken: &BTreeSet<IpAddr>) -> Option
     (1..TRIED).map(nth).find(|one| network.contains(*one) && !taken.contains(one))
 }
 
-/// An address that stands for clients behind routers: no machine has it (RFC 7600, RFC 9637).
+/// An address that represents clients behind routers. No machine has it (RFC 7600, RFC 9637).
 #[must_use]
 pub fn elsewhere(v4: bool) -> IpAddr {
     if v4 { [192, 0, 0, 8].into() } else { [0x3fff, 0, 0, 0, 0, 0, 0, 1].into() }

@@ -1,7 +1,7 @@
-//! Which address a director's own connections start from.
+//! Chooses the source address of a director's own connections.
 //!
-//! The kernel picks a VIP where the VIP's prefix is longer than that of the machine's address, or
-//! where a route names it as `src`. A check from there fails at every real server that has the VIP
+//! The kernel picks a VIP if the VIP's prefix is longer than that of the machine's address, or if a
+//! route names the VIP as `src`. A check from a VIP fails at every real server that has the VIP
 //! itself (DR, TUN), and a connection to a peer breaks when the lease ends. IPv6 VIPs are bound as
 //! deprecated addresses, which the kernel avoids by itself.
 
@@ -15,18 +15,19 @@ use super::Bound;
 /// The IPv4 VIPs that may be bound, and the machine's other addresses.
 #[derive(Clone, Debug, Default)]
 pub struct SourceTable {
-    /// With their interfaces.
+    /// Maps each VIP to its interface.
     vips: BTreeMap<IpAddr, String>,
     own: Vec<Bound>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceChoice {
-    /// What the kernel picks is no VIP.
+    /// Use the kernel's choice, which is not a VIP.
     Kernel,
     /// Bind to this address.
     Own(IpAddr),
-    /// The machine has nothing but a VIP on that network. `elsewhere` is its best other address.
+    /// The machine has only a VIP on the destination's network. `elsewhere` is its best other
+    /// address.
     OnlyVip { elsewhere: Option<IpAddr> },
 }
 
@@ -46,9 +47,11 @@ impl SourceTable {
         !self.vips.is_empty()
     }
 
-    /// The kernel would reach `to` from `picked`. In place of a VIP, an address in the network of `to`
-    /// is best, then one in the network of the VIP, then a /32 on the VIP's interface, as clouds give.
-    /// `to` may have no route back to any other.
+    /// Chooses the source for a connection to `to`, for which the kernel would use `picked`.
+    ///
+    /// To replace a VIP, it prefers an address in the network of `to`, then an address in the VIP's
+    /// network, then a /32 on the VIP's interface (common in clouds). `to` may have no route back
+    /// to any other address.
     #[must_use]
     pub fn choose(&self, picked: IpAddr, to: IpAddr) -> SourceChoice {
         let Some(interface) = self.vips.get(&picked).filter(|_| picked != to) else {

@@ -41,7 +41,7 @@ fn own(address: &str) -> Bound {
     Bound { own: true, ..bound(&binding(address, "eth0")) }
 }
 
-/// As the kernel lists the IPv4 addresses of an interface: the first of each subnet, then others.
+/// Orders IPv4 addresses as the kernel lists them: each subnet's primary first, then secondaries.
 fn listed(mut some: Vec<Bound>) -> Vec<Bound> {
     let mut seen = BTreeSet::new();
     for one in &mut some {

@@ -12,9 +12,9 @@ use super::{Key, Server, Service, Settings, Stickiness};
 
 pub type Table = BTreeMap<Key, Service>;
 
-/// The services of the groups that are open here, as they should be.
+/// The desired services of the groups in `open`, whose leases this director holds.
 ///
-/// `groups` are the groups of instances, by name.
+/// `groups` maps instance names to groups.
 #[must_use]
 pub fn desired(
     config: &Config,
@@ -70,10 +70,11 @@ fn settings(server: &VirtualServer, family: Family) -> Settings {
     }
 }
 
-/// The real servers that are up, or the sorry server if the quorum is lost. As in keepalived's
-/// `ipvs_cmd` of `ipvswrapper.c`, a server that does not serve is removed, or gets weight 0 with
-/// `inhibit_on_failure`. That also applies to real servers that the sorry server replaces, and with
-/// `sorry_server_inhibit` to the sorry server itself.
+/// The real servers that are up, or the sorry server if the quorum is lost.
+///
+/// As in keepalived (`ipvs_cmd` in `ipvswrapper.c`), a server that is not serving is removed, or
+/// gets weight 0 with `inhibit_on_failure`. That also applies to real servers that the sorry server
+/// replaces, and with `sorry_server_inhibit` to the sorry server itself.
 ///
 /// A drained server also stays beside the sorry server, so that its connections can finish.
 fn servers(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Vec<Server> {

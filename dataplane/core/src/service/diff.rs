@@ -1,4 +1,4 @@
-//! The requests that make the kernel's services what they should be.
+//! Computes the requests that change the kernel's services into the desired services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use leasehold_model::BootNanos;
 use super::drain::{Drains, Load};
 use super::{Existing, ExistingServer, Key, Server, Service, Settings, Table};
 
-/// Whether something is new to the kernel.
+/// Whether a request adds an entry or updates an existing entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Put {
     New,
@@ -37,11 +37,11 @@ impl Op {
     }
 }
 
-/// The requests that make `actual` what `desired` says, for the services in `owned` or in
-/// `desired`. A service that is neither is someone else's, and is not touched.
+/// The requests that change `actual` into `desired`, for the services in `owned` or in `desired`.
+/// Any other service belongs to another program, and is left alone.
 ///
-/// A real server that left the configuration takes no new connection, and goes when `drains`
-/// says so. Removals of whole services come last.
+/// A real server that was removed from the configuration gets weight 0, and is deleted once it has
+/// drained. Removals of whole services come last.
 #[must_use]
 pub fn diff(
     desired: &Table,
@@ -77,8 +77,8 @@ pub fn diff(
     ops
 }
 
-/// The requests that give services the real servers of `desired`, without reading the kernel: it is
-/// taken to have `programmed`. `None` if a service is new or differs in more than its real servers.
+/// The requests that update only real servers, assuming that the kernel has `programmed` instead of
+/// reading it. `None` if a service is new, or differs in more than its real servers.
 ///
 /// A real server that left the configuration only gets weight 0. The next [`diff`] drains it.
 #[must_use]

@@ -1,4 +1,4 @@
-//! Real servers on their way out: no new connections, and time to finish those that are there.
+//! Drains removed real servers: they get no new connections, and existing connections may finish.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,14 +11,14 @@ use super::Key;
 /// Connections to one real server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Established.
+    /// Established connections.
     pub active: u32,
-    /// Opening, or closed and not forgotten yet. With UDP, all.
+    /// Connections that are opening, or closed but still tracked. With UDP, all connections.
     pub inactive: u32,
     pub traffic: Traffic,
 }
 
-/// What went through a real server since it entered the kernel's table. `in` is from clients.
+/// A real server's traffic since it entered the kernel's table. `in` counts traffic from clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub connections: u64,
@@ -29,7 +29,7 @@ pub struct Traffic {
 }
 
 impl Load {
-    /// The load of a real server that serves by two entrances.
+    /// Adds two loads, for a real server that appears in several kernel services.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         let sum = |of: fn(&Traffic) -> u64| of(&self.traffic).saturating_add(of(&other.traffic));
@@ -47,7 +47,7 @@ impl Load {
     }
 }
 
-/// A connection that was being opened is established by then, or never.
+/// How long to wait for connections that are still in their handshake.
 const OPENING: Duration = Duration::from_secs(3);
 
 /// When each real server that left the configuration began to drain.

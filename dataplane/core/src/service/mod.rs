@@ -1,7 +1,7 @@
 //! Virtual services: a lease holder's desired kernel table, and the requests that reconcile it.
 //!
-//! [`desired`] reads the configuration, the leases and the health of real servers; [`diff`]
-//! compares with what the kernel has. Neither knows which of the kernel's balancers it is for.
+//! [`desired`] derives the table from the configuration, the leases and the health of real servers.
+//! [`diff`] compares it with the kernel's table. Both work for IPVS and for nftables.
 
 mod desired;
 mod diff;
@@ -36,14 +36,15 @@ pub enum Key {
 /// How a service chooses among its real servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The kernel's name for it. An actual service may use a scheduler that cannot be configured.
+    /// The kernel's name for the scheduler. An actual service may use a scheduler that cannot be
+    /// configured.
     pub scheduler: String,
     pub flags: SchedulerFlags,
     pub one_packet: bool,
     pub persistence: Option<Stickiness>,
 }
 
-/// A client that came once comes to the same real server again.
+/// Persistence: a returning client is sent to the same real server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stickiness {
     pub timeout_s: u32,
@@ -62,20 +63,20 @@ pub struct Server {
     pub lower: u32,
 }
 
-/// A service as the holder should have it.
+/// The desired state of a service on the lease holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The lease that it is served on.
+    /// The group whose lease covers this service.
     pub group: GroupId,
     pub settings: Settings,
-    /// In the order of the configuration.
+    /// The real servers, in configuration order.
     pub servers: Vec<Server>,
-    /// Real servers that the configuration has and that are down: they go at once, while one
-    /// that left the configuration may finish its connections.
+    /// Configured real servers that are down. They are deleted at once, whereas a server that was
+    /// removed from the configuration may finish its connections.
     pub failed: Vec<SocketAddr>,
 }
 
-/// A service as the kernel has it.
+/// The actual state of a service in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Existing {
     pub settings: Settings,
@@ -85,7 +86,7 @@ pub struct Existing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExistingServer {
     pub address: SocketAddr,
-    /// Absent: a way of forwarding that no configuration can hold.
+    /// `None`: a forwarding method that cannot be configured.
     pub forward: Option<Forward>,
     pub weight: u32,
     pub upper: u32,
@@ -111,7 +112,7 @@ impl Key {
     }
 }
 
-/// As `ipvsadm` writes it.
+/// Formats the key as `ipvsadm` arguments.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -154,7 +155,7 @@ impl std::str::FromStr for Key {
 }
 
 impl ExistingServer {
-    /// Whether it is as `wanted` says, and nothing about it is to be changed.
+    /// Whether this server matches `wanted` in every setting.
     #[must_use]
     pub fn is(&self, wanted: &Server) -> bool {
         let Server { address, forward, weight, upper, lower } = *wanted;

@@ -1,8 +1,8 @@
 //! Services as an nftables ruleset: for kernels without IPVS.
 //!
-//! Addresses are translated, there and back, by the kernel's connection tracking. A real server
-//! is chosen for the first packet of a connection: in turn, in turn by weight, or by a hash of the
-//! client's address, which every director computes alike.
+//! The kernel's connection tracking translates addresses in both directions. The real server is
+//! chosen at the first packet of a connection: by round robin, by weighted round robin, or by a
+//! hash of the client's address that is the same on every director.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -12,13 +12,13 @@ use leasehold_model::{Forward, Protocol};
 
 use super::{Key, Server, Service, Settings, Table};
 
-/// Every director hashes alike.
+/// A fixed hash seed, so that every director maps a client to the same real server.
 const SEED: &str = "0x1ea5e401";
 
 /// If the weights add up to more than this, servers are picked at random instead of in turn.
 const DEALT: u32 = 1024;
 
-/// Why a service can't be served by translating addresses.
+/// Why nftables cannot serve a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unservable {
     Fwmark,
@@ -30,7 +30,7 @@ pub enum Unservable {
     Limit,
 }
 
-/// Why nftables can't serve it, if it can't.
+/// Why nftables cannot serve this service. `None` if it can.
 #[must_use]
 pub fn unservable(key: &Key, service: &Service) -> Option<Unservable> {
     let Settings { scheduler, flags, one_packet, persistence } = &service.settings;
@@ -57,10 +57,10 @@ pub fn unservable(key: &Key, service: &Service) -> Option<Unservable> {
 /// For a `table` that was refused as a whole, bisects to find the refused services and the reasons.
 /// The remaining services are accepted.
 ///
-/// `refusal` is asked `tries` times at most. What could not be tried then counts as refused.
+/// `refusal` is called at most `tries` times. Services that remain untested count as refused.
 ///
 /// # Errors
-/// Where `refusal` can't say.
+/// If `refusal` fails.
 pub fn refused<E>(
     table: &Table,
     tries: usize,
@@ -99,8 +99,8 @@ pub fn refused<E>(
 
 const UNTRIED: &str = "too many services are refused: this one was not tried";
 
-/// One transaction that replaces the table `name` by these services; what can't be served is left
-/// out. Where nothing is left, it removes the table.
+/// One transaction that replaces the nftables table `name` with these services, omitting those that
+/// nftables cannot serve. If no service remains, the transaction removes the table.
 #[must_use]
 pub fn ruleset(name: &str, table: &Table) -> String {
     let served = || table.iter().filter(|(key, one)| unservable(key, one).is_none());
@@ -130,7 +130,7 @@ pub fn ruleset(name: &str, table: &Table) -> String {
     text.push_str(&entrances.maps());
     for (chain, hook) in [
         ("prerouting", "type nat hook prerouting priority dstnat; policy accept;"),
-        // Connections that this machine itself makes.
+        // For connections that this machine itself opens.
         ("output", "type nat hook output priority -100; policy accept;"),
     ] {
         line(&mut text, &format!("\tchain {chain} {{\n\t\t{hook}\n{LOOKUPS}\t}}"));
@@ -156,14 +156,15 @@ fn translation(protocol: Protocol, to: SocketAddr) -> String {
         IpAddr::V6(ip) => ("ip6", format!("[{ip}]")),
     };
     let to = match to.port() {
-        // The port that the client asked for.
+        // Port 0 keeps the port that the client connected to.
         0 => to.ip().to_string(),
         port => format!("{ip}:{port}"),
     };
     format!("meta l4proto {} counter dnat {family} to {to}", protocol.name())
 }
 
-/// Which of the open servers gets a connection.
+/// The statement that picks a real server for a connection. `open` are the servers with a weight
+/// above 0.
 fn choice(settings: &Settings, vip: IpAddr, index: usize, open: &[&Server]) -> String {
     let weighted = settings.scheduler != "rr";
     let weights = reduced(open, weighted);
@@ -196,7 +197,7 @@ fn common(a: u32, b: u32) -> u32 {
     if b == 0 { a } else { common(b, a % b) }
 }
 
-/// The first numbers to the first server, the next ones to the next.
+/// Assigns each server a range of consecutive numbers, as long as its weight.
 fn ranges(weights: &[u32]) -> Vec<(String, usize)> {
     let mut from = 0;
     let mut all = Vec::new();
@@ -209,8 +210,8 @@ fn ranges(weights: &[u32]) -> Vec<(String, usize)> {
     all
 }
 
-/// One number each, the servers mixed as evenly as their weights allow: the one furthest behind
-/// its share comes next.
+/// Assigns the numbers one by one, interleaving the servers as evenly as their weights allow
+/// (smooth weighted round robin).
 fn dealt(weights: &[u32]) -> Vec<(String, usize)> {
     let sum: i64 = weights.iter().map(|one| i64::from(*one)).sum();
     let mut behind = vec![0_i64; weights.len()];

@@ -1,4 +1,5 @@
-//! Clients that come back to a real server that is to take nothing new.
+//! Decides when to change `expire_quiescent_template`, which moves persistent clients off real
+//! servers of weight 0.
 //!
 //! With persistence, the kernel sends a client to its previous real server even at weight 0
 //! (drained, or failed and inhibited). A sysctl turns that off, but for every service of the
@@ -6,26 +7,26 @@
 
 use super::Table;
 
-/// What there is to do about the setting.
+/// What to do about the sysctl `expire_quiescent_template`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Returning {
-    /// It is as it should be, or nothing depends on it.
+    /// Leave the sysctl alone: its value is right, or no service depends on it.
     Leave,
-    /// Have the kernel choose anew for clients of a real server of weight 0.
+    /// Switch the sysctl on, so that clients of a real server of weight 0 are rescheduled.
     Choose,
-    /// Restore the setting, which Leasehold changed for its own services.
+    /// Restore the sysctl, which Leasehold changed for its own services.
     GiveBack,
-    /// It would be changed, were there no persistent services of others.
+    /// The sysctl should be on, but that would affect another program's persistent services.
     Shared,
 }
 
-/// `others`: somebody else has persistent services here. `is_on`: the setting as it is; `ours`: it
-/// is on because of us.
+/// Decides what to do about the sysctl. `others` is true if another program has persistent
+/// services. `is_on` is the current value, and `ours` is true if Leasehold switched it on.
 #[must_use]
 pub fn returning(table: &Table, others: bool, is_on: bool, ours: bool) -> Returning {
     let needed = table.values().any(|one| one.settings.persistence.is_some());
     if ours {
-        // If someone has switched it off since, assume that was deliberate.
+        // If someone has switched the sysctl off since, assume that was deliberate.
         return if needed && !others { Returning::Leave } else { Returning::GiveBack };
     }
     match (needed && !is_on, others) {

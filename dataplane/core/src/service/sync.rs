@@ -4,20 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Config, GroupId, SyncDaemon};
 
-/// What the kernel's connection sync should do here. Every director listens, the holder too if it
-/// can: the last batch of its predecessor arrives up to three seconds late.
+/// The desired IPVS connection sync on this director. Every director runs a backup daemon. The
+/// holder does too if it can, because the previous holder's last batch arrives up to 3 s late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sync {
     pub daemon: SyncDaemon,
-    /// It sends.
+    /// Whether to run the master daemon, which sends connections.
     pub master: bool,
-    /// It holds a lease, so it must not listen if that would stop it from balancing.
+    /// This director holds a lease, so it must not run a backup daemon if that would stop IPVS from
+    /// balancing.
     pub serves: bool,
 }
 
-/// `None` if no sync daemon is configured. If it names an instance, only that one's holder sends.
-/// Otherwise all do, so that a takeover need not wait for the kernel to start and stop threads. A
-/// standby has no traffic to tell of.
+/// The desired connection sync, or `None` if no sync daemon is configured.
+///
+/// If the configuration names an instance, only that instance's holder sends. Otherwise all
+/// directors send, so that a takeover need not wait for the kernel to start and stop threads. A
+/// standby has no connections, so it sends nothing.
 #[must_use]
 pub fn sync(
     config: &Config,

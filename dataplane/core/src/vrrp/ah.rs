@@ -1,5 +1,5 @@
-//! The authentication header as keepalived uses it: HMAC-MD5-96 over the datagram (RFC 2402,
-//! RFC 2403), the sender's address as index, numbers that only rise.
+//! The IPsec authentication header (AH) as keepalived uses it: HMAC-MD5-96 over the datagram (RFC
+//! 2402, RFC 2403), the sender's address as the SPI, and increasing sequence numbers.
 
 use std::net::Ipv4Addr;
 
@@ -8,10 +8,10 @@ use md5::Md5;
 
 use super::PROTOCOL;
 
-/// The header's length, and that of the value it ends with.
+/// The lengths in bytes of the header, and of the integrity check value at its end.
 pub(super) const HEADER: usize = 24;
 pub(super) const VALUE: usize = 12;
-/// In units of four bytes, less two.
+/// The header's length field: its length in 32-bit words, minus 2.
 pub(super) const LENGTH_FIELD: u8 = 4;
 
 /// The header with an empty integrity check value.
@@ -24,11 +24,11 @@ pub(super) fn header(source: Ipv4Addr, sequence: u32) -> [u8; HEADER] {
     header
 }
 
-/// The integrity check value over an IPv4 header, an authentication header and what follows it.
+/// The integrity check value over an IPv4 header, an authentication header and the payload.
 ///
-/// Routers may change the type of service, the fragment field and the header checksum: they
-/// count as zero. The TTL counts as zero only where it may change: a packet to a group stays on
-/// the link, and keepalived protects its TTL.
+/// Routers may change the type of service, the fragment field and the header checksum, so these
+/// count as zero. The TTL counts as zero only for unicast: a multicast packet stays on the link,
+/// and keepalived includes its TTL.
 pub(super) fn value(key: [u8; 8], ip: &[u8], header: &[u8], payload: &[u8]) -> [u8; VALUE] {
     let routed = ip.get(16).is_some_and(|first| first >> 4 != 0xe);
     let mut fixed = ip.to_vec();
@@ -51,10 +51,10 @@ pub(super) fn same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
-/// The sequence numbers of an instance: a receiver takes no number twice, whoever sends it.
+/// The AH sequence numbers of an instance. A receiver accepts no number twice, from any sender.
 ///
-/// Seconds since 1970 outrun one advert a second, so a director that takes over, or comes back,
-/// goes on above the last one without being told its number.
+/// A number is at least the Unix time in seconds, which keeps pace with one advert a second. So a
+/// director that takes over or restarts continues above the last number without knowing it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sequence {
     highest: u32,
@@ -66,7 +66,7 @@ impl Sequence {
         self.highest = self.highest.max(sequence);
     }
 
-    /// The number to send now. `None`: no number is left under this key.
+    /// The sequence number for the next advert. `None` once all numbers are used up.
     pub fn next(&mut self, unix_seconds: u64) -> Option<u32> {
         let after = self.highest.checked_add(1)?;
         let clock = u32::try_from(unix_seconds).unwrap_or(after);
@@ -74,7 +74,7 @@ impl Sequence {
         Some(self.highest)
     }
 
-    /// The highest number sent or heard.
+    /// The highest number sent or received.
     #[must_use]
     pub const fn highest(&self) -> u32 {
         self.highest

@@ -4,12 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::PROTOCOL;
 
-/// A sum in progress.
+/// A partial checksum.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sum(u64);
 
 impl Sum {
-    /// Adds `bytes`; an odd one at the end counts as if a zero followed.
+    /// Adds `bytes`, padded with a zero byte if their length is odd.
     pub(crate) fn add(self, bytes: &[u8]) -> Self {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let whole: u64 = pairs.iter().map(|pair| u64::from(u16::from_be_bytes(*pair))).sum();
@@ -19,8 +19,8 @@ impl Sum {
 
     /// Starts with the pseudo-header of a VRRP packet of `length` bytes.
     ///
-    /// For IPv6 it always counts. For IPv4 RFC 5798, 5.2.8 was read both ways: keepalived counts
-    /// it, and RFC 9568, 5.2.8 leaves it out.
+    /// IPv6 always includes the pseudo-header. For IPv4, RFC 5798, 5.2.8 is ambiguous: keepalived
+    /// includes it, and RFC 9568, 5.2.8 leaves it out.
     pub(super) fn pseudo_header(source: IpAddr, destination: IpAddr, length: usize) -> Self {
         let sum = Self::default().octets(source).octets(destination);
         Self(sum.0 + length as u64 + u64::from(PROTOCOL))
@@ -33,7 +33,8 @@ impl Sum {
         }
     }
 
-    /// What goes into the checksum field; zero over data that holds its own checksum.
+    /// The value for the checksum field. It is zero if the data already contains a correct
+    /// checksum.
     pub(crate) fn finish(self) -> u16 {
         let mut sum = self.0;
         while sum > 0xffff {

@@ -1,36 +1,37 @@
-//! Bytes as adverts: every length is checked before it is used, and nothing may be left over.
+//! Decodes VRRP adverts. Every length is checked before use, and trailing bytes are rejected.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::checksum::Sum;
 use super::{Advert, Auth, PROTOCOL, PROTOCOL_AH, TTL, VrrpVersion, ah};
 
-/// The fixed part of a VRRP packet.
+/// The length of the fixed VRRP header.
 const FIXED: usize = 8;
-/// Version 2 ends with as many bytes, whatever its authentication.
+/// The length of the authentication data that ends every version 2 advert, even without
+/// authentication.
 const AUTH_DATA: usize = 8;
-/// What keepalived 2.4 appends under `auth_hmac`, and the first byte of it.
+/// The length and the first byte of the trailer that keepalived 2.4 appends with `auth_hmac`.
 const HMAC_TRAILER: usize = 28;
 const HMAC_SCHEME: u8 = 1;
 
-/// A packet that came in.
+/// A received packet, not validated yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
     source: IpAddr,
     destination: IpAddr,
     ttl: u8,
-    /// IPv4: the whole datagram. IPv6: what follows the IP header.
+    /// For IPv4, the whole datagram. For IPv6, the bytes after the IP header.
     bytes: Vec<u8>,
-    /// Where the VRRP packet, or the authentication header before it, begins.
+    /// The offset of the VRRP packet, or of the authentication header before it.
     start: usize,
     authenticated: bool,
 }
 
 impl Received {
-    /// A whole IPv4 datagram, as a raw socket yields it. Its header checksum is the kernel's care.
+    /// Wraps a whole IPv4 datagram from a raw socket. The kernel has verified the header checksum.
     ///
     /// # Errors
-    /// Where the IP header makes no sense or announces another protocol.
+    /// If the IP header is malformed or names another protocol.
     pub fn ipv4(bytes: Vec<u8>) -> Result<Self, Malformed> {
         let Some(ip) = bytes.first_chunk::<20>() else {
             return Err(Malformed::TooShort { need: 20, have: bytes.len() });
@@ -105,7 +106,7 @@ impl Received {
     }
 }
 
-/// Why a packet is no advert.
+/// Why a packet is not a valid advert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     #[error("{have} bytes where {need} are announced")]
@@ -155,21 +156,21 @@ pub enum AhFault {
     Index,
 }
 
-/// What must be known to read a packet.
+/// The settings needed to decode a packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
-    /// Of the authentication header.
+    /// The key for verifying an authentication header.
     pub key: Option<[u8; 8]>,
-    /// A checksum of version 3 over IPv4 may leave out the pseudo-header. One that includes it
-    /// stays right: the two ends need not be switched at the same instant.
+    /// Also accept a version 3 checksum over IPv4 that omits the pseudo-header. A checksum that
+    /// includes it stays valid, so the routers need not be switched at the same time.
     pub checksum_as_v2: bool,
 }
 
-/// A packet of sound form; its authentication is still to be verified.
+/// A well-formed packet whose authentication is not verified yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Opened<'a> {
     received: &'a Received,
-    /// The authentication header, or nothing.
+    /// The authentication header. Empty if the packet has none.
     header: &'a [u8],
     payload: &'a [u8],
     pub version: VrrpVersion,
@@ -177,7 +178,7 @@ pub struct Opened<'a> {
     pub(super) auth: Seen,
 }
 
-/// The authentication that a packet shows.
+/// The authentication that a packet carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     None,
@@ -185,20 +186,20 @@ pub(super) enum Seen {
     Ah { sequence: u32 },
 }
 
-/// Reads a packet as an advert.
+/// Decodes a packet as an advert.
 ///
 /// # Errors
-/// The first rule of RFC 9568, 7.1 (or of RFC 3768, 7.1) that it breaks.
+/// The first rule of RFC 9568, 7.1 (or RFC 3768, 7.1) that the packet breaks.
 pub fn decode(received: &Received, reading: Reading) -> Result<Advert, Malformed> {
     let opened = open(received, reading.checksum_as_v2)?;
     opened.verify(reading.key)?;
     Ok(opened.advert(reading.key.unwrap_or_default()))
 }
 
-/// Checks everything of a packet that can be checked without knowing who it is for.
+/// Runs all checks of a packet that do not depend on the receiving instance.
 ///
 /// # Errors
-/// The first rule that it breaks.
+/// The first rule that the packet breaks.
 pub fn open(received: &Received, checksum_as_v2: bool) -> Result<Opened<'_>, Malformed> {
     let rest = received.bytes.get(received.start..).unwrap_or_default();
     let (header, payload) = if received.authenticated {
@@ -210,7 +211,7 @@ pub fn open(received: &Received, checksum_as_v2: bool) -> Result<Opened<'_>, Mal
     let Some(&[first, vrid, _, count, auth_type, low, ..]) = payload.first_chunk::<FIXED>() else {
         return Err(Malformed::TooShort { need: FIXED, have: payload.len() });
     };
-    // A packet to one host may have been routed, and is sent by configuration only.
+    // A unicast advert may have been routed, so check the TTL only for multicast.
     if received.destination.is_multicast() && received.ttl != TTL {
         return Err(Malformed::BadTtl(received.ttl));
     }
@@ -253,8 +254,8 @@ fn check_length(
     let (need, have) = (FIXED + usize::from(count) * each + after, payload.len());
     match have.checked_sub(need) {
         None => Err(Malformed::TooShort { need, have }),
-        // RFC 9568, 5.2.5: such an advert must be ignored. keepalived sends one of version 2
-        // where all its addresses are excluded ones.
+        // RFC 9568, 5.2.5: an advert without addresses must be ignored. Version 2 is accepted,
+        // because keepalived sends such an advert if all its addresses are excluded.
         Some(0) if count == 0 && version == VrrpVersion::V3 => Err(Malformed::BadCount),
         Some(0) => Ok(()),
         Some(HMAC_TRAILER) if payload.get(need) == Some(&HMAC_SCHEME) => {
@@ -303,10 +304,10 @@ fn seen(
 }
 
 impl Opened<'_> {
-    /// Checks the value of an authentication header, if there is one.
+    /// Verifies the authentication header, if the packet has one.
     ///
     /// # Errors
-    /// Where it is not of this key.
+    /// If `key` is missing, or the header does not match the key or the sender.
     pub fn verify(&self, key: Option<[u8; 8]>) -> Result<(), Malformed> {
         let (Seen::Ah { .. }, Some((index, value))) = (self.auth, index_and_value(self.header))
         else {
@@ -323,7 +324,8 @@ impl Opened<'_> {
         Ok(())
     }
 
-    /// What the packet says; with `key` where it is authenticated, which [`Self::verify`] proves.
+    /// The advert in this packet. With AH it carries `key`, which [`Self::verify`] must have
+    /// checked.
     pub(super) fn advert(&self, key: [u8; 8]) -> Advert {
         let [_, vrid, priority, _, high, low, _, _] =
             self.payload.first_chunk::<FIXED>().copied().unwrap_or_default();
@@ -347,7 +349,7 @@ impl Opened<'_> {
     }
 }
 
-/// The sender's index and the integrity check value of an authentication header.
+/// The SPI and the integrity check value of an authentication header.
 fn index_and_value(header: &[u8]) -> Option<(Ipv4Addr, &[u8])> {
     let index: [u8; 4] = *header.get(4..)?.first_chunk()?;
     Some((index.into(), header.get(ah::HEADER - ah::VALUE..)?))

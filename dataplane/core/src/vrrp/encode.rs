@@ -1,13 +1,13 @@
-//! Adverts as bytes: for IPv4 the whole datagram, for IPv6 what follows the IP header.
+//! Encodes VRRP adverts: the whole datagram for IPv4, and the bytes after the IP header for IPv6.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::checksum::Sum;
 use super::{Advert, Auth, PROTOCOL, PROTOCOL_AH, VrrpVersion, ah, number};
 
-/// Internetwork control (RFC 791).
+/// The type of service "internetwork control" (RFC 791).
 const TOS: u8 = 0xc0;
-/// Milliseconds in the unit of the interval field.
+/// The units of the interval field in milliseconds, for version 2 and version 3.
 const SECOND_MS: u32 = 1000;
 const CENTISECOND_MS: u32 = 10;
 /// The interval field of version 3 has twelve bits.
@@ -18,12 +18,12 @@ const LONGEST_V3_CS: u32 = 0xfff;
 pub struct Envelope {
     pub source: IpAddr,
     pub destination: IpAddr,
-    /// Of IPv4; for IPv6 the socket sets the hop limit.
+    /// IPv4 only. For IPv6, the socket sets the hop limit.
     pub ttl: u8,
-    /// IPv4's identification. 0: the kernel chooses one, except where it is authenticated.
+    /// The IPv4 identification. With 0 the kernel chooses a value, unless the advert uses AH.
     pub id: u16,
-    /// The checksum of version 3 over IPv4 leaves out the pseudo-header, as RFC 9568 has it;
-    /// otherwise it is there, as keepalived has it.
+    /// Omit the pseudo-header from a version 3 checksum over IPv4, as RFC 9568 specifies. Otherwise
+    /// it is included, as keepalived does.
     pub checksum_as_v2: bool,
 }
 
@@ -49,10 +49,10 @@ pub enum EncodeError {
     Vrid,
 }
 
-/// Writes an advert.
+/// Encodes an advert.
 ///
 /// # Errors
-/// Where the version has no form for what the advert says.
+/// If the advert's VRRP version cannot represent its contents.
 pub fn encode(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError> {
     let payload = payload(advert, envelope)?;
     match (envelope.source, envelope.destination) {
@@ -95,7 +95,7 @@ fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError>
     if version == VrrpVersion::V2 {
         bytes.extend(match advert.auth {
             Auth::Pass(password) => password,
-            // Eight bytes are there all the same (RFC 3768, 5.3.10).
+            // The eight bytes of authentication data are present even if unused (RFC 3768, 5.3.10).
             Auth::None | Auth::Ah { .. } => [0; 8],
         });
     }
@@ -110,7 +110,8 @@ fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError>
     Ok(bytes)
 }
 
-/// The two bytes before the checksum.
+/// Encodes the two bytes before the checksum: the interval, and in version 2 the authentication
+/// type.
 fn interval(advert: &Advert) -> Result<[u8; 2], EncodeError> {
     let ms = advert.interval_ms;
     let unspeakable = EncodeError::Interval(ms);
@@ -152,7 +153,7 @@ fn datagram(
     let mut ip = vec![0x45, TOS];
     ip.extend(total.to_be_bytes());
     ip.extend(id.to_be_bytes());
-    // It may be fragmented: 255 addresses are longer than some links take.
+    // Allow fragmentation: an advert with 255 addresses exceeds the MTU of some links.
     ip.extend([0, 0, envelope.ttl, protocol, 0, 0]);
     ip.extend(source.octets());
     ip.extend(destination.octets());

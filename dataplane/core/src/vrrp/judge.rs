@@ -6,17 +6,17 @@ use std::net::IpAddr;
 use super::decode::Seen;
 use super::{Advert, AhFault, Auth, Malformed, Received, VrrpVersion, ah, open};
 
-/// What an instance takes for an advert of its virtual router.
+/// What an instance requires of an advert for its virtual router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
     pub version: VrrpVersion,
     pub vrid: u8,
-    /// With AH, its sequence number is the highest that was heard: no number is taken twice.
+    /// With AH, the sequence number is the highest received so far. An advert must exceed it.
     pub auth: Auth,
     pub interval_ms: u32,
     pub addresses: BTreeSet<IpAddr>,
     pub audience: Audience,
-    /// A checksum of version 3 over IPv4 may leave out the pseudo-header.
+    /// Also accept a version 3 checksum over IPv4 that omits the pseudo-header.
     pub checksum_as_v2: bool,
 }
 
@@ -28,53 +28,55 @@ pub enum Audience {
     Peers(BTreeSet<IpAddr>),
 }
 
-/// What became of a packet.
+/// The result of validating a packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     Advert {
         advert: Advert,
         source: IpAddr,
-        /// What is odd about it: it counts all the same.
+        /// A mismatch that is counted but does not invalidate the advert.
         note: Option<Reason>,
     },
     Dropped(Reason),
 }
 
-/// Why a packet does not count. The names are those of a metric's label, and stay.
+/// Why a packet was dropped. The names are metric label values, and must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// Shorter than it says.
+    /// The packet is shorter than its length fields specify.
     Truncated,
-    /// Longer than it says.
+    /// The packet is longer than its length fields specify.
     TrailingBytes,
-    /// Carries the trailer of keepalived's `auth_hmac`.
+    /// The packet carries the trailer of keepalived's `auth_hmac`.
     AuthHmac,
-    /// Its IP header makes no sense.
+    /// The IP header is malformed.
     IpHeader,
     Ttl,
     Version,
-    /// No advertisement.
+    /// The VRRP packet type is not "advertisement".
     Type,
     Checksum,
     /// An advert of version 3 without addresses.
     AddressCount,
     /// No instance here has this VRID.
     VridUnknown,
-    /// To a group where peers are configured, to one host where a group is, or to another group.
+    /// The destination is wrong: multicast instead of unicast, unicast instead of multicast, or
+    /// another multicast group.
     Destination,
-    /// Another kind of authentication.
+    /// The authentication type differs from the configured type.
     AuthType,
-    /// Another password or key, or a changed packet.
+    /// The password or key is wrong, or the packet was modified.
     Auth,
-    /// An authentication header of another form.
+    /// The authentication header does not have keepalived's format.
     AhHeader,
-    /// A sequence number that has been heard, or one below it.
+    /// The AH sequence number is not above the highest number received.
     AhSequence,
-    /// Not from a configured peer.
+    /// The sender is not a configured unicast peer.
     UnicastSource,
-    /// Another interval, in version 2.
+    /// The interval of a version 2 advert differs from the configured interval.
     Interval,
-    /// Other addresses. Only a note: two versions of a configuration must not make two masters.
+    /// The addresses differ from the configured addresses. The advert is still accepted, so that
+    /// two versions of a configuration do not cause two masters.
     AddressList,
 }
 
@@ -101,7 +103,7 @@ impl Reason {
         Self::AddressList,
     ];
 
-    /// The stable name.
+    /// The reason's metric label value.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -150,7 +152,7 @@ impl From<Malformed> for Reason {
     }
 }
 
-/// Judges a packet as the instance that `expected` describes.
+/// Validates a packet for the instance that `expected` describes.
 #[must_use]
 pub fn judge(expected: &Expected, received: &Received) -> Heard {
     match accept(expected, received) {
@@ -182,7 +184,8 @@ fn accept(expected: &Expected, received: &Received) -> Result<(Advert, Option<Re
         (Auth::None | Auth::Pass(_) | Auth::Ah { .. }, _) => return Err(Reason::AuthType),
     };
     let advert = opened.advert(key);
-    // Version 3 takes the sender's interval (RFC 9568, 6.4.2); version 2 has no way to follow.
+    // Version 3 adopts the sender's interval (RFC 9568, 6.4.2), but version 2 requires equal
+    // intervals.
     if advert.version == VrrpVersion::V2 && advert.interval_ms != expected.interval_ms {
         return Err(Reason::Interval);
     }

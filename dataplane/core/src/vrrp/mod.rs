@@ -1,8 +1,8 @@
-//! VRRP on the wire: adverts written, read and judged (RFC 3768, RFC 9568, and what keepalived
-//! makes of RFC 2338's authentication).
+//! Encodes, decodes and validates VRRP adverts (RFC 3768, RFC 9568, and keepalived's variant of RFC
+//! 2338 authentication).
 //!
-//! A packet is opened first, as far as that goes without knowing who it is for; [`judge`] then
-//! compares it with what an instance expects. Every packet that is turned away has one [`Reason`].
+//! [`parse`] first runs the checks that do not depend on the receiving instance. [`validate`] then
+//! compares the packet with what an instance expects. Every dropped packet has one [`Reason`].
 
 mod ah;
 pub(crate) mod checksum;
@@ -29,12 +29,12 @@ pub use leasehold_model::VrrpVersion;
 pub const PROTOCOL: u8 = 112;
 /// The protocol number of the authentication header.
 pub const PROTOCOL_AH: u8 = 51;
-/// A router that is further away can not have sent a packet with this TTL (RFC 9568, 5.1.1.3).
+/// The TTL of an advert, which proves that no router forwarded it (RFC 9568, 5.1.1.3).
 pub const TTL: u8 = 255;
-/// Where adverts go if nothing else is configured.
+/// The default multicast groups for adverts.
 pub const GROUP4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 pub const GROUP6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
-/// The longest packet there is: 255 IPv6 addresses.
+/// The length of the longest VRRP packet, which has 255 IPv6 addresses.
 pub const LONGEST: usize = 8 + 255 * 16;
 
 /// One advertisement.
@@ -42,16 +42,16 @@ pub const LONGEST: usize = 8 + 255 * 16;
 pub struct Advert {
     pub version: VrrpVersion,
     pub vrid: u8,
-    /// 0: the sender stops being master; 255: it owns the addresses.
+    /// 0 means that the sender stops being master, and 255 that it owns the addresses.
     pub priority: u8,
     /// Version 2: whole seconds up to 255 s; version 3: hundredths up to 40.95 s.
     pub interval_ms: u32,
-    /// All of one family.
+    /// The addresses, all of the same family.
     pub addresses: Vec<IpAddr>,
     pub auth: Auth,
 }
 
-/// How an advert of version 2 shows that it is from one of us. Version 3 has nothing of the kind.
+/// The authentication of a version 2 advert. Version 3 has no authentication.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Auth {
     None,
@@ -60,7 +60,7 @@ pub enum Auth {
     /// `auth_type AH`: HMAC-MD5 with this key, padded with zeros.
     Ah {
         key: [u8; 8],
-        /// Of the advert; where an advert is expected, the highest that was heard.
+        /// The advert's sequence number. In [`Expected`], the highest number received so far.
         sequence: u32,
     },
 }
@@ -76,7 +76,7 @@ impl Auth {
         padded
     }
 
-    /// The number in the header (RFC 2338, 5.3.6).
+    /// The authentication type's number in the VRRP header (RFC 2338, 5.3.6).
     const fn number(self) -> u8 {
         match self {
             Self::None => 0,
@@ -97,7 +97,7 @@ impl std::fmt::Debug for Auth {
     }
 }
 
-/// The number in the first four bits.
+/// The version number in the first four bits of the VRRP header.
 const fn number(version: VrrpVersion) -> u8 {
     match version {
         VrrpVersion::V2 => 2,

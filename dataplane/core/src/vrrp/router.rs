@@ -5,7 +5,8 @@
 //! to report a master outside the cluster and, with `foreign_master = "yield"`, to yield to it as a
 //! VRRP backup does.
 //!
-//! Pure: instants and events come in, [`Command`]s and the next wake-up go out.
+//! The router does no I/O: it takes instants and events, and returns [`Command`]s and the next
+//! timeout.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -21,7 +22,7 @@ const ANSWER_APART: Duration = Duration::from_millis(500);
 /// The most routers that are remembered, since any host on the link can forge sources.
 pub(super) const SOURCES: usize = 16;
 
-/// Whose lease it is, as far as this director knows.
+/// Who holds the virtual router's lease, as far as this director knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// There is no leader, so the local log may be stale: an advert may come from a newer holder.
@@ -35,7 +36,7 @@ pub enum Standing {
     Open,
 }
 
-/// What the router is to do.
+/// An action that the router requests from its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Send an advert of this priority.
@@ -52,7 +53,7 @@ pub struct Foreign {
     pub source: IpAddr,
     pub priority: u8,
     pub since: BootNanos,
-    /// When it counts as gone, if it is not heard again.
+    /// When the foreign router counts as gone, unless it advertises again.
     down: BootNanos,
 }
 
@@ -60,14 +61,14 @@ pub struct Foreign {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub expected: Expected,
-    /// 1 to 255.
+    /// The priority in adverts, from 1 to 255.
     pub priority: u8,
     /// The source address of adverts. `None` if the director has none.
     pub source: Option<IpAddr>,
     pub policy: ForeignMaster,
 }
 
-/// How many packets came and went.
+/// Counts of sent, received and dropped packets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub sent: u64,
@@ -81,17 +82,18 @@ pub struct Router {
     standing: Standing,
     next_advert: Option<BootNanos>,
     pub(super) foreign: BTreeMap<IpAddr, Foreign>,
-    /// Sources heard while another director held the lease. That holder's last advert may arrive
-    /// after the handover, so the next advert from each of these sources is ignored.
+    /// The sources of adverts received while another director held the lease. That holder's last
+    /// advert may arrive after the handover, so the next advert from each of these sources is
+    /// ignored.
     fellows: BTreeSet<IpAddr>,
     /// The end of the initial listening period, by which any existing master has advertised.
     listens_until: Option<BootNanos>,
     spoke: bool,
-    /// Another program of this machine serves the addresses.
+    /// Another program on this machine serves the addresses.
     claimed: bool,
-    /// When a lower master was last answered.
+    /// When this router last replied to a master of lower priority.
     answered: Option<BootNanos>,
-    /// When an advert of priority 0 was last answered.
+    /// When this router last replied to an advert of priority 0.
     relieved: Option<BootNanos>,
     commands: VecDeque<Command>,
     pub counters: Counters,
@@ -118,7 +120,8 @@ impl Router {
         one
     }
 
-    /// With the `yield` policy, starts a listening period long enough to hear any existing master.
+    /// With the `yield` policy, starts a listening period long enough to detect any existing
+    /// master.
     fn listen(&mut self, now: BootNanos) {
         self.listens_until = match self.settings.policy {
             ForeignMaster::Warn => None,
@@ -181,7 +184,8 @@ impl Router {
         self.yield_to_claim(now);
     }
 
-    /// That program receives our adverts and still took over, so treat it as a higher priority.
+    /// Yields to another local program that serves the addresses. That program receives our adverts
+    /// and still took over, so it is treated as having a higher priority.
     fn yield_to_claim(&mut self, now: BootNanos) {
         if let Some(source) = self.settings.source
             && self.claimed
@@ -242,7 +246,7 @@ impl Router {
                 one.down = one.down.min(now.after(wait));
             }
             // RFC 9568, 6.4.3: "If the Priority in the ADVERTISEMENT is 0, then: Send an
-            // ADVERTISEMENT." Its backups would elect another master.
+            // ADVERTISEMENT." Otherwise the sender's backups would elect another master.
             if self.standing == Standing::Open && is_apart(self.relieved, now) {
                 self.relieved = Some(now);
                 self.advertise(now);
@@ -301,13 +305,13 @@ impl Router {
         self.settings.policy == ForeignMaster::Yield
     }
 
-    /// Traffic passes here.
+    /// Whether this director holds the lease and its traffic passes.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.standing == Standing::Open
     }
 
-    /// The highest authentication sequence number that was heard; 0 where there is none.
+    /// The highest AH sequence number received, or 0 without AH.
     #[must_use]
     pub fn highest_sequence(&self) -> u32 {
         match self.settings.expected.auth {
@@ -327,7 +331,7 @@ impl Router {
         [self.next_advert, down, self.listens_until].into_iter().flatten().min()
     }
 
-    /// As VRRP compares: by priority, then by address.
+    /// Whether a foreign router outranks this router: by priority, then by address, as in VRRP.
     fn is_above(&self, one: &Foreign) -> bool {
         (one.priority, Some(one.source)) > (self.settings.priority, self.settings.source)
     }

@@ -1,10 +1,11 @@
-//! When a silent master counts as gone (RFC 3768, 6.1; RFC 9568, 6.1).
+//! When a master that stops advertising counts as down (RFC 3768, 6.1; RFC 9568, 6.1).
 
 use std::time::Duration;
 
 use super::VrrpVersion;
 
-/// Adverts that must be missed; keepalived's `vrrp_down_timer_adverts` changes it.
+/// The number of missed adverts after which a master is down. keepalived's
+/// `vrrp_down_timer_adverts` changes this number.
 pub const DOWN_ADVERTS: u32 = 3;
 
 /// The skew time: the lower the priority, the longer a backup waits, so the highest goes first.
@@ -17,15 +18,16 @@ pub fn skew(version: VrrpVersion, priority: u8, interval: Duration) -> Duration 
     unit * (256 - u32::from(priority)) / 256
 }
 
-/// How long after an advert a backup of this priority takes over, if no other comes.
+/// How long after the last advert a backup of this priority takes over.
 ///
-/// The interval is the master's: in version 3 it is heard, and need not be ours.
+/// `interval` is the master's interval. In version 3 it comes from the advert, and may differ from
+/// ours.
 #[must_use]
 pub fn master_down(version: VrrpVersion, priority: u8, interval: Duration) -> Duration {
     master_down_after(version, priority, interval, DOWN_ADVERTS)
 }
 
-/// The same where another number of adverts must be missed.
+/// Like [`master_down`], with the number of missed adverts given by `adverts`.
 #[must_use]
 pub fn master_down_after(
     version: VrrpVersion,

@@ -1,5 +1,5 @@
-//! Packets that no router sends, and what becomes of them: shared by the tests and by
-//! `examples/fuzz_vrrp.rs`.
+//! Mutates VRRP packets and collects the results of validating them. The tests and
+//! `examples/fuzz_vrrp.rs` share this module.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,8 +13,8 @@ use leasehold_random::Random;
 const SECRET: [u8; 8] = *b"secret\0\0";
 const SOURCE6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
 
-/// A packet as it is kept in the corpus: a byte that says how it came (6: by IPv6, to the
-/// group; anything else: by IPv4), a hop limit for IPv6, and its bytes.
+/// Decodes a corpus entry. The first byte selects the family: 6 is IPv6 multicast, and any other
+/// value is IPv4. The second byte is the IPv6 hop limit, and the rest is the packet.
 pub(crate) fn received(input: &[u8]) -> Result<Received, Malformed> {
     match input {
         [6, hops, bytes @ ..] => Ok(Received::ipv6(SOURCE6, GROUP6, *hops, bytes.to_vec())),
@@ -83,8 +83,8 @@ fn seed(instance: Expected, ahead: u32) -> Vec<u8> {
     [vec![if v6 { 6 } else { 4 }, 255], bytes].concat()
 }
 
-/// Changes a packet in a few places; now and then puts lengths and checksums right again, so
-/// that what lies behind those checks is reached.
+/// Mutates a packet in a few places. It often repairs the length and the checksum afterwards, so
+/// that the later checks are reached.
 pub(crate) fn mutate(random: &mut Random, input: &mut Vec<u8>) {
     const TELLING: [u8; 12] = [0, 1, 2, 3, 4, 6, 0x21, 0x31, 51, 112, 254, 255];
     for _ in 0..=random.below(4) {
@@ -95,7 +95,7 @@ pub(crate) fn mutate(random: &mut Random, input: &mut Vec<u8>) {
             3 => set(input, at, random.word() as u8),
             4 => input.truncate(at),
             5 => input.extend((0..random.below(40)).map(|_| random.word() as u8)),
-            // The length of keepalived's trailer, with its first byte.
+            // Append a trailer with the length and first byte of keepalived's `auth_hmac` trailer.
             6 => input.extend((0..28).map(|nth| u8::from(nth == 0))),
             _ => {
                 let piece: Vec<u8> =
@@ -122,7 +122,7 @@ fn set(input: &mut [u8], at: usize, value: u8) {
     }
 }
 
-/// Makes the total length and a checksum without a pseudo-header right.
+/// Repairs the IP total length and the VRRP checksum, without the pseudo-header.
 fn mend(input: &mut [u8]) {
     let total = input.len().saturating_sub(2) as u16;
     let start = match input {
@@ -148,10 +148,10 @@ fn mend(input: &mut [u8]) {
     input[start + 6..start + 8].copy_from_slice(&(!(sum as u16)).to_be_bytes());
 }
 
-/// What becomes of one packet: for each instance a reason, or `None` where it counts.
+/// Validates one packet for every instance, and returns the reasons. `None` means accepted.
 ///
 /// # Panics
-/// Where reading and judging contradict each other.
+/// If decoding and validation disagree.
 pub(crate) fn outcomes(input: &[u8]) -> BTreeSet<Option<Reason>> {
     let packet = match received(input) {
         Ok(packet) => packet,

@@ -23,7 +23,7 @@ struct Compiled {
     regex: Regex,
     no_match: bool,
     min_offset: usize,
-    /// No match begins here or later.
+    /// A match must begin before this offset.
     before: usize,
 }
 
@@ -57,7 +57,7 @@ impl Compiled {
     }
 
     fn matches(&self, body: &[u8]) -> bool {
-        // Only the leftmost match matters: if it starts too late, so do all others.
+        // Only the leftmost match matters: if it starts too late, so does every other match.
         let from = (self.min_offset <= body.len()).then_some(self.min_offset);
         let found = from.and_then(|from| self.regex.find_at(body, from));
         found.is_some_and(|found| found.start() < self.before)
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_digest_is_of_the_whole_body() {
-        // From RFC 1321 and FIPS 180-4: "abc".
+        // The digests of "abc", from RFC 1321 and FIPS 180-4.
         let md5 = "900150983cd24fb0d6963f7d28e17f72";
         let sha256 = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         let bytes = |hex: &str, nth: usize| {

@@ -1,10 +1,10 @@
-//! Chunked transfer coding (RFC 9112 section 7.1), taken apart as it arrives.
+//! An incremental decoder for chunked transfer coding (RFC 9112 section 7.1).
 
-/// It is not chunked as the RFC says.
+/// The input is not valid chunked coding.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
-/// Where in the coding the next byte is.
+/// The decoder's state: which part of the coding the next byte belongs to.
 #[derive(Debug, PartialEq, Eq)]
 enum At {
     /// In the hexadecimal length of a chunk.
@@ -19,7 +19,7 @@ enum At {
     Data {
         left: u64,
     },
-    /// At the line end behind the data.
+    /// At the line ending after a chunk's data.
     DataEnd,
     /// In a trailer line, of which `bytes` bytes have been read.
     Trailer {
@@ -28,7 +28,7 @@ enum At {
     End,
 }
 
-/// A decoder that keeps nothing but its place.
+/// A decoder that buffers no data, and keeps only its state.
 #[derive(Debug)]
 pub(super) struct Chunked(At);
 
@@ -37,7 +37,7 @@ impl Chunked {
         Self(At::Size { length: 0, digits: 0 })
     }
 
-    /// Whether the last chunk and the trailer have come.
+    /// Whether the last chunk and the trailer have been read.
     pub(super) fn is_end(&self) -> bool {
         self.0 == At::End
     }
@@ -69,7 +69,7 @@ impl Chunked {
 fn after(at: &At, byte: u8) -> Result<At, Malformed> {
     match *at {
         At::Size { length, digits } => match (byte, char::from(byte).to_digit(16)) {
-            // Sixteen digits are all that a length can have.
+            // A 64-bit length has at most 16 hexadecimal digits.
             (_, Some(digit)) if digits < 16 => {
                 Ok(At::Size { length: length << 4 | u64::from(digit), digits: digits + 1 })
             }
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn the_end_is_the_last_chunk_and_not_the_last_byte() {
-        // Its zero chunk ends the body; what comes behind is a trailer that does not end.
+        // The zero chunk in `CODED` ends the body, and the rest is an unterminated trailer.
         assert_eq!(decode([CODED]), Ok((b"hello,".to_vec(), false)));
         assert_eq!(decode([b"5\r\nhel".as_slice()]), Ok((b"hel".to_vec(), false)));
     }

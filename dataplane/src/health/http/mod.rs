@@ -73,7 +73,7 @@ pub(super) struct Pages {
     tls: Option<Tls>,
 }
 
-/// One page, ready to be asked for.
+/// One page of a check, with its prebuilt request.
 #[derive(Debug)]
 struct Page {
     path: String,

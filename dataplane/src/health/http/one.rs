@@ -1,4 +1,4 @@
-//! HTTP/1.0 and 1.1: one request, and its answer to the end.
+//! HTTP/1.0 and 1.1: sends one request, and reads the whole response.
 //!
 //! The request is prebuilt and the response is parsed in place, because this is the most common
 //! check and runs thousands of times a second.
@@ -13,7 +13,7 @@ use super::{HttpFault, Page};
 /// The longest response header accepted: 64 KiB.
 pub(super) const HEADER_LIMIT: usize = 64 << 10;
 
-/// Lines that a header may have, as hyper's.
+/// The most header lines accepted, the same limit as in hyper.
 const LINES: usize = 100;
 
 /// The size of a header read: most responses to a check fit.
@@ -48,7 +48,8 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         match stream.read_buf(&mut buffer).await {
             Ok(0) => break,
             Ok(_) => {}
-            // TLS closed without `close_notify`. Many servers do that, and OpenSSL sees an end too.
+            // TLS closed without `close_notify`. Many servers do that, and OpenSSL also treats it
+            // as the end of the stream.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
             Err(error) => return Err(error.into()),
         }
@@ -59,16 +60,16 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// What the header says.
+/// A parsed response header.
 struct Head {
-    /// Of the header itself, in bytes.
+    /// The header's length in bytes.
     length: usize,
     status: u16,
     /// An error if the header does not determine where the body ends.
     framing: Result<Framing, HttpFault>,
 }
 
-/// Reads until the header is complete, and past interim answers (1xx).
+/// Reads until the response header is complete, skipping interim responses (1xx).
 async fn header<S: AsyncRead + Unpin>(
     stream: &mut S,
     buffer: &mut Vec<u8>,
@@ -106,7 +107,7 @@ fn ends_header(bytes: &[u8]) -> bool {
 fn parse(buffer: &[u8]) -> Result<Option<Head>, HttpFault> {
     let mut lines = [httparse::EMPTY_HEADER; LINES];
     let mut response = httparse::Response::new(&mut lines);
-    // keepalived reads the status and looks for lengths, and is strict with nothing else.
+    // Be lenient, as keepalived is: it reads only the status and the length headers.
     let parsed = httparse::ParserConfig::default()
         .allow_multiple_spaces_in_response_status_delimiters(true)
         .allow_spaces_after_header_name_in_responses(true)
@@ -131,7 +132,7 @@ fn parse(buffer: &[u8]) -> Result<Option<Head>, HttpFault> {
     }
 }
 
-/// Where the body ends.
+/// How the end of the body is determined.
 #[derive(Debug)]
 enum Framing {
     Length(u64),
@@ -139,7 +140,7 @@ enum Framing {
     UntilClosed,
 }
 
-/// RFC 9112 section 6.3, for the answer to a GET.
+/// Determines the framing of the response to a GET (RFC 9112 section 6.3).
 fn framing(status: u16, lines: &[httparse::Header<'_>]) -> Result<Framing, HttpFault> {
     if matches!(status, 204 | 304) {
         return Ok(Framing::Length(0));
@@ -168,7 +169,7 @@ fn framing(status: u16, lines: &[httparse::Header<'_>]) -> Result<Framing, HttpF
 }
 
 impl Framing {
-    /// Passes the body bytes in `input` to `hand_on`. Returns true once the body is complete.
+    /// Passes the body bytes in `input` to `consume`. Returns true once the body is complete.
     fn take(
         &mut self,
         mut input: &[u8],

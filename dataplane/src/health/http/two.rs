@@ -1,4 +1,4 @@
-//! HTTP/2: one stream on one connection, both carried by the check's own task.
+//! HTTP/2: one stream on one connection. The check's own task polls both.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! Trust in any certificate: as keepalived, and OpenSSL with `SSL_VERIFY_NONE`.
+//! A verifier that accepts any certificate, like keepalived and OpenSSL with `SSL_VERIFY_NONE`.
 //!
 //! The certificate is not validated, but its key must have signed the handshake, or no client could
 //! talk to the server. If ring can't verify the signature (an unknown curve or certificate

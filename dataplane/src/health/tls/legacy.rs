@@ -1,5 +1,5 @@
-//! TLS by the system's OpenSSL with its defaults, as keepalived has it: for servers with small RSA
-//! keys, CBC ciphers or no ECDHE. It verifies no certificate.
+//! TLS through the system's OpenSSL with its defaults, as in keepalived. This supports servers with
+//! small RSA keys, CBC ciphers or no ECDHE. Certificates are not verified.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -13,8 +13,8 @@ use tokio_openssl::SslStream;
 
 use super::{CheckError, HTTP2, Stream, TlsFault, failed};
 
-/// `SSL_OP_IGNORE_UNEXPECTED_EOF` of OpenSSL 3, and unused in 1.1. Many servers close without an
-/// alert, and HTTP notices by itself if an answer is cut short.
+/// `SSL_OP_IGNORE_UNEXPECTED_EOF` of OpenSSL 3; the bit is unused in 1.1. Many servers close
+/// without an alert, and HTTP detects a truncated response by itself.
 const IGNORE_UNEXPECTED_EOF: SslOptions = SslOptions::from_bits_retain(1 << 7);
 
 pub(super) async fn handshake(
@@ -58,7 +58,7 @@ fn context() -> Result<&'static SslContext, ErrorStack> {
     }
     let mut builder = SslContext::builder(SslMethod::tls_client())?;
     builder.set_options(IGNORE_UNEXPECTED_EOF);
-    // `AsyncWrite` may repeat a write from another buffer.
+    // `AsyncWrite` may retry a write with a different buffer.
     builder.set_mode(SslMode::ACCEPT_MOVING_WRITE_BUFFER | SslMode::ENABLE_PARTIAL_WRITE);
     Ok(CONTEXT.get_or_init(|| builder.build()))
 }

@@ -22,7 +22,7 @@ struct Session {
 }
 
 impl std::fmt::Debug for Sessions {
-    /// Secrets are not shown.
+    /// Omits the session secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Sessions({})", self.lock().len())
     }

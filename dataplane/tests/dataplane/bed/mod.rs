@@ -1,4 +1,4 @@
-//! A director and a client, each in a network namespace of its own, on one wire.
+//! A test bed: a director and a client in separate network namespaces, joined by a veth pair.
 //!
 //! The client probes with raw frames, so that no neighbour cache affects the results.
 
@@ -87,7 +87,7 @@ impl Bed {
         Client::new(&self.client, "eth0")
     }
 
-    /// A fence in the director's namespace, attached, with the VIPs of the two constants.
+    /// Attaches a fence in the director's namespace, with `VIP` and `VIP6`.
     pub(crate) fn fence(&self) -> Fence {
         let pin_dir = self.pin_dir.clone();
         self.on_director(move || {
@@ -129,7 +129,7 @@ pub(crate) fn run(program: &str, words: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The object file of BPF programs in C.
+/// Compiles BPF programs from C source, and returns the object file.
 pub(crate) fn compile_bpf(text: &str) -> Vec<u8> {
     let directory = tempfile::tempdir().unwrap();
     let [source, object] = ["program.c", "program.o"].map(|name| directory.path().join(name));
@@ -160,7 +160,7 @@ where
     })
 }
 
-/// A VIP as the fence knows it on the director's interface.
+/// The fence's key for `address` on the director's interface.
 pub(crate) fn vip(address: impl Into<IpAddr>) -> Zoned {
     Zoned::new(address.into(), "eth0")
 }
@@ -199,7 +199,7 @@ impl Client {
                 SockProtocol::EthAll,
             )
             .unwrap();
-            // A thousand frames may come while the observer waits for its turn.
+            // A thousand frames may arrive before this thread is scheduled.
             setsockopt(&socket, RcvBufForce, &(8 << 20)).unwrap();
             setsockopt(&socket, ReceiveTimestampns, &true).unwrap();
             bind(socket.as_raw_fd(), &link).unwrap();
@@ -237,8 +237,7 @@ impl Client {
         }
     }
 
-    /// The next frame that has come, and when the kernel had it: not when this thread got its
-    /// turn to read it.
+    /// The next queued frame, with the kernel's receive timestamp instead of the time of this read.
     pub(crate) fn received(&self) -> Option<(Vec<u8>, BootNanos)> {
         let mut buffer = vec![0; 2048];
         let mut space = nix::cmsg_space!(TimeSpec);
@@ -292,7 +291,7 @@ impl Client {
         None
     }
 
-    /// Whether the frame says that the sender is `vip`.
+    /// Whether the frame's sender claims the address `vip`.
     pub(crate) fn is_claim(&self, frame: &[u8], vip: IpAddr) -> bool {
         match vip {
             IpAddr::V4(vip) => Arp::parse(frame).is_some_and(|arp| arp.sender == vip),
@@ -312,7 +311,7 @@ impl Client {
     }
 }
 
-/// The instant of a wall-clock time: nothing steps that clock during a test.
+/// Converts a wall-clock time to boot time. Nothing steps the wall clock during a test.
 fn boot_time_of(wall: Duration) -> BootNanos {
     // Retry until both clocks are read without preemption, which would skew their offset.
     loop {

@@ -1,4 +1,4 @@
-//! `DNS_CHECK` against Debian's nsd, and against servers that answer something else.
+//! `DNS_CHECK` against Debian's nsd, and against servers that send wrong responses.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ fn dns(record: RecordType, name: &str) -> Check {
     Check { connect_timeout_ms: 2000, ..Check::new(kind) }
 }
 
-/// Asks in a host.
+/// Runs one probe in the network namespace of `host`.
 fn ask_in(host: &Host, check: &Check, real: &str) -> Result<(), CheckError> {
     let asked = host.enter(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -51,7 +51,7 @@ async fn serve(
     (address, server)
 }
 
-/// The question, sent back with these flags.
+/// A response that echoes the query, with these flags.
 fn reply(question: &[u8], flags: u16) -> Vec<u8> {
     let mut reply = question.to_vec();
     reply[2..4].copy_from_slice(&flags.to_be_bytes());
@@ -72,10 +72,10 @@ fn nsd_answers_for_its_zone_and_nobody_once_it_is_gone() {
             (RecordType::A, "www.example.com"),
             (RecordType::Aaaa, "www.example.com"),
             (RecordType::Cname, "web.example.com"),
-            // A name without a record of that type is no error.
+            // A name without a record of the requested type is not an error.
             (RecordType::Dnskey, "example.com"),
             (RecordType::Rrsig, "example.com"),
-            // Cut off.
+            // This response is truncated (TC).
             (RecordType::Txt, "big.example.com"),
         ] {
             let asked = ask_in(&host, &dns(record, name), server);

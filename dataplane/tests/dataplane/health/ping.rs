@@ -15,7 +15,7 @@ use super::ask;
 
 const ADDRESSES: [&str; 2] = ["10.77.0.2:0", "[fd77::2]:80"];
 
-/// Who may have sockets for datagrams of ICMP, in the director's namespace.
+/// Values of `ping_group_range`: no group, or every group, may open ICMP datagram sockets.
 const NOBODY: &str = "1 0";
 const ALL: &str = "0 2147483647";
 
@@ -33,7 +33,7 @@ fn allow(bed: &Bed, who: &'static str) {
     bed.on_director(written).expect("root");
 }
 
-/// Asks once from the director.
+/// Runs one probe from the director.
 fn asked(bed: &Bed, real: &str, check: Check) -> Result<(), CheckError> {
     let real: SocketAddr = real.parse().expect("an address");
     block_in_ns(&bed.director, move || async move { ask(&check, real).await })
@@ -74,7 +74,7 @@ fn an_echo_comes_back_or_is_dropped_or_can_not_get_there() {
     }
 }
 
-/// Concurrent checks: half probe a host that replies, and half a silent host.
+/// Concurrent checks: half probe a host that replies, and half probe a host that does not.
 #[test]
 fn a_thousand_at_once_do_not_take_each_other_s_replies() {
     let bed = Bed::new();
@@ -85,7 +85,7 @@ fn a_thousand_at_once_do_not_take_each_other_s_replies() {
     in_client(&bed, "nft add chain inet t c { type filter hook input priority 0 ; }");
     in_client(&bed, "nft add rule inet t c ip daddr 10.77.0.3 drop");
     in_client(&bed, "nft add rule inet t c ip6 daddr fd77::3 icmpv6 type echo-request drop");
-    // By default it answers a thousand a second, and fifty at once.
+    // Raise the ICMP rate limit, which defaults to 1000 messages a second with bursts of 50.
     in_client(&bed, "sysctl -qw net.ipv4.icmp_msgs_per_sec=100000");
     in_client(&bed, "sysctl -qw net.ipv4.icmp_msgs_burst=10000");
     in_client(&bed, "sysctl -qw net.ipv4.icmp_ratelimit=0");
@@ -133,17 +133,17 @@ fn what_is_no_reply_to_the_question_is_passed_over() {
     assert!(liar.stop() > 10_000, "it got through the identifiers");
 }
 
-/// Errors that quote somebody else's requests to the same address, as a traceroute has them.
+/// ICMP errors that quote another program's requests to the same address, as a traceroute causes.
 #[test]
 fn errors_of_others_requests_are_passed_over() {
     let bed = Bed::new();
     ip(&format!("-n {} route add 10.88.0.0/16 via 10.77.0.2", bed.director));
     let liar = Liar::start(&bed, |identifier| {
         let [high, low] = identifier.to_be_bytes();
-        // A host that can't be reached, and the header and echo that could not reach it.
+        // A "host unreachable" error, followed by the quoted IP header and echo request.
         let mut error = vec![3, 1, 0, 0, 0, 0, 0, 0, 0x45, 0, 0, 44, 0, 1, 0, 0, 64, 1, 0, 0];
         error.extend([10, 77, 0, 1, 10, 88, 1, 1]);
-        // Its sequence number differs from ours, except once in 65536 times.
+        // The quoted sequence number differs from the probe's, except once in 65536 runs.
         error.extend([8, 0, 0, 0, high, low, 0, 7]);
         error
     });
@@ -154,8 +154,7 @@ fn errors_of_others_requests_are_passed_over() {
     assert!(liar.stop() > 1000, "it lied all the time");
 }
 
-/// Sends messages of ICMP from the client to the director, one for each identifier, over and
-/// over.
+/// Sends ICMP messages from the client to the director in a loop, one for each identifier.
 struct Liar {
     stop: mpsc::SyncSender<()>,
     thread: JoinHandle<usize>,
@@ -188,7 +187,7 @@ impl Liar {
         Self { stop, thread }
     }
 
-    /// How many it sent.
+    /// Stops sending, and returns the number of messages sent.
     fn stop(self) -> usize {
         drop(self.stop);
         self.thread.join().expect("a liar")
@@ -212,7 +211,7 @@ fn it_asks_from_where_the_check_says() {
         allow(&bed, who);
         let from = |bindto: Option<&str>| {
             let bindto = bindto.map(|one| one.parse().expect("an address"));
-            // A port means nothing here.
+            // The ping check must ignore `bind_port`.
             let source = Source { bindto, bind_port: Some(9), ..Source::default() };
             asked(&bed, "10.77.0.2:80", Check { source, ..ping(500) })
         };

@@ -26,7 +26,7 @@ fn smtp(helo_name: &str, hosts: &[SocketAddr]) -> Check {
 /// What a server sends: its greeting, then a reply to each line received.
 type Says = Vec<&'static [u8]>;
 
-/// A server for one connection; hands back what it heard, and from whom.
+/// A server for one connection. Its task returns the client's address and the lines received.
 async fn serve(says: Says, pause: Duration) -> (SocketAddr, JoinHandle<(IpAddr, Vec<String>)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -37,7 +37,7 @@ async fn serve(says: Says, pause: Duration) -> (SocketAddr, JoinHandle<(IpAddr, 
         for packets in says {
             let mut clock = tokio::time::interval(pause.max(Duration::from_millis(1)));
             clock.tick().await;
-            // A NUL is where one packet ends and another begins.
+            // A NUL byte separates packets.
             for packet in packets.split(|byte| *byte == 0) {
                 clock.tick().await;
                 if stream.write_all(packet).await.is_err() {
@@ -101,7 +101,7 @@ async fn the_conversation_is_keepalived_s() {
     assert_eq!(heard, ["HELO lb.example.com\r\n", "QUIT\r\n"]);
 
     for says in [
-        // Cut into packets, of several lines, and with bare line feeds.
+        // Replies that are split into packets, have several lines, or end in a bare line feed.
         [b"2\x002\x000 mx1\x00\r\x00\n".as_slice(), b"250\r\n", b"221 bye\n"],
         [
             b"220-mx1\r\n\x00220\x00-\r\n220 go\r\n",
@@ -193,7 +193,7 @@ async fn the_time_is_for_each_whole_reply() {
     let says: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
     let (address, _server) = serve(says, LIMIT.mul_f64(0.45)).await;
     ask(&smtp("lb", &[]), address).await.expect("each was in time");
-    // Something comes all the time, but never a whole line.
+    // Bytes keep arriving, but the line is not complete within the timeout.
     let drops: Says = vec![b"2\x002\x000\x00 \x00m\x00x\x001\x00 \x00g\x00o\x00\r\n"];
     let (address, _server) = serve(drops, Duration::from_millis(100)).await;
     let short = Check { connect_timeout_ms: 400, ..smtp("lb", &[]) };
@@ -209,7 +209,7 @@ async fn every_host_must_answer_each_asked_from_where_it_says() {
     let mut check = smtp("lb", &[first, second]);
     let CheckKind::Smtp(kind) = &mut check.kind else { panic!("it is one") };
     kind.hosts[1].source.bindto = Some("127.0.0.7".parse().expect("an address"));
-    // Nobody listens at the real server's own address, and nobody asks there.
+    // Nothing listens on the real server's own address, so the check must not connect to it.
     let real = "127.0.0.1:1".parse().expect("an address");
     ask(&check, real).await.expect("both are well");
     assert_eq!(one.await.expect("a server").0.to_string(), "127.0.0.1");

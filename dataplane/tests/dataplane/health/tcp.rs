@@ -7,7 +7,7 @@ use std::thread;
 use leasehold_dataplane::health::Prober;
 use leasehold_model::{Check, CheckKind};
 
-/// How the connection of one check ends for a server that greets with `greeting`.
+/// Runs one check against a server that sends `greeting`, and returns the server's read result.
 fn seen(greeting: &'static [u8]) -> io::Result<usize> {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");

@@ -1,5 +1,4 @@
-//! `UDP_CHECK` against servers that answer, refuse, and say nothing, and against ones that no
-//! way leads to.
+//! `UDP_CHECK` against servers that reply, refuse, do not respond, or are unreachable.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -22,7 +21,7 @@ fn reply(begins: &[Option<u8>], min_length: u32, max_length: u32) -> Option<UdpR
     Some(UdpReply { begins: begins.to_vec(), min_length, max_length })
 }
 
-/// A server that answers with `answers`, and hands back what it was sent.
+/// A server that replies with `answers`. Its task returns the datagram that it received.
 async fn serve(answers: &'static [&'static [u8]]) -> (SocketAddr, JoinHandle<Vec<u8>>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = socket.local_addr().expect("bound");
@@ -88,7 +87,7 @@ async fn without_a_reply_to_wait_for_only_a_refusal_is_a_failure() {
         assert!(refused.expect_err("refused").is_verdict());
     }
 
-    // Any datagram back ends the wait, whatever is in it.
+    // Any reply ends the wait, whatever it contains.
     let (address, _server) = serve(&[b""]).await;
     let begun = Instant::now();
     ask(&udp(b"x", None, 60_000), address).await.expect("it is there");
@@ -105,7 +104,8 @@ fn hosts_and_networks_that_nobody_leads_to_are_told_of() {
     run("ip", &format!("netns exec {client} sysctl -qw net.ipv6.conf.all.forwarding=1"));
     ip(&format!("-n {client} route add unreachable 10.88.1.0/24"));
     ip(&format!("-n {client} -6 route add unreachable fd88::/64"));
-    // The client also reports unreachable where it has no route, as for the rest of 10.88.
+    // The client also reports addresses as unreachable if it has no route, as for the rest of
+    // 10.88.
     for real in ["10.88.1.1:53", "10.88.2.1:53", "[fd88::1]:53"] {
         let asked = block_in_ns(director, move || async move {
             ask(&udp(b"x", None, 20_000), real.parse().expect("an address")).await
@@ -132,7 +132,7 @@ fn hosts_and_networks_that_nobody_leads_to_are_told_of() {
     .expect("nobody said otherwise");
 }
 
-/// In a namespace with one port to ask from, which is taken.
+/// The test runs in a network namespace whose only local port is taken.
 #[test]
 fn a_port_that_this_machine_lacks_is_no_verdict() {
     let bed = Bed::new();

@@ -78,7 +78,7 @@ fn a_status_is_in_one_of_the_ranges() {
         (303, &[(200, 200), (301, 302)]),
         (200, &[(201, 201)]),
     ] {
-        // One below 200 is interim: the answer is yet to come, and does not.
+        // A status below 200 is interim, and the server closes before a final response.
         let expected = if code < 200 {
             "the connection ended before the answer did".to_owned()
         } else {
@@ -136,7 +136,7 @@ fn a_body_ends_where_its_framing_says() {
 
 #[test]
 fn a_digest_is_of_the_body_alone() {
-    // Of "abc", by RFC 1321.
+    // The MD5 of "abc", from RFC 1321.
     let md5 = [
         0x90, 0x01, 0x50, 0x98, 0x3c, 0xd2, 0x4f, 0xb0, 0xd6, 0x96, 0x3f, 0x7d, 0x28, 0xe1, 0x7f,
         0x72,

@@ -1,4 +1,4 @@
-//! Real servers at fault: each fault is found, by its name, and within its time.
+//! Faulty real servers: each fault must yield its specific error, within the timeout.
 
 use std::io::{ErrorKind, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -89,7 +89,7 @@ fn a_slow_accept_that_is_in_time_is_well() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     thread::spawn(move || {
-        // Sleeps as a busy program does before it accepts.
+        // Simulate a busy server that is slow to accept.
         thread::sleep(SHORT);
         let (mut stream, _) = listener.accept().expect("a connection");
         request(&mut stream);
@@ -192,7 +192,7 @@ fn a_flood_of_headers_ends_the_question() {
     }
 }
 
-/// What a server of another protocol says to a handshake, and one that goes away in it.
+/// The handshake meets a server of another protocol, a server that closes, and one that hangs.
 #[test]
 fn a_handshake_with_garbage_fails_at_once() {
     let check = || over_tls(TlsCheck::default(), plain());

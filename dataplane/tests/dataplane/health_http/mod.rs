@@ -1,4 +1,4 @@
-//! `HTTP_GET` and `SSL_GET` against Debian's nginx, and against servers that are at fault.
+//! `HTTP_GET` and `SSL_GET` against Debian's nginx, and against faulty servers.
 
 mod answers;
 mod faults;
@@ -47,7 +47,7 @@ pub(crate) fn prober(check: HttpCheck, real: SocketAddr, limit: Duration) -> Pro
     Prober::new(&check, real, Some(server::HOST)).expect("it asks the network")
 }
 
-/// Asks once, on a runtime of this thread, and so in its network namespace.
+/// Runs one probe on this thread, and so in this thread's network namespace.
 pub(crate) fn ask(check: HttpCheck, real: SocketAddr) -> Result<(), CheckError> {
     block_on(prober(check, real, PATIENT).ask())
 }
@@ -73,7 +73,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     runtime.expect("a runtime").block_on(future)
 }
 
-/// A server whose every connection is given to `talk`, each after the one before.
+/// A server that passes its connections to `handle`, one at a time.
 pub(crate) fn serve(talk: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -95,7 +95,7 @@ pub(crate) fn says(answer: impl Into<Vec<u8>>) -> SocketAddr {
     })
 }
 
-/// The header of a request.
+/// Reads the header of a request.
 pub(crate) fn request(stream: &mut TcpStream) -> String {
     let mut request = Vec::new();
     let mut byte = [0];

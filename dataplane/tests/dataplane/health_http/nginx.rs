@@ -1,4 +1,4 @@
-//! Debian's nginx, and what checks find there.
+//! HTTP checks against Debian's nginx.
 
 use std::fs;
 use std::process::Command;
@@ -36,11 +36,11 @@ fn nginx_hears_what_is_asked() {
     }
 }
 
-/// What `genhash` prints for a page is the digest of its check.
+/// A check must accept the digest that keepalived's `genhash` prints for the page.
 #[test]
 fn a_digest_is_as_genhash_prints_it() {
     own_network();
-    // SSI makes the answer to HTTP/1.1 a chunked one; larger than HTTP/2's first window.
+    // SSI makes the HTTP/1.1 response chunked. The page is larger than HTTP/2's initial window.
     let servers = "server { listen 8080; ssi on; ssi_types text/plain; default_type text/plain; }
         server { listen 8081 http2; }";
     let page: Vec<u8> = (0..300_000_u32).flat_map(|n| n.to_string().into_bytes()).collect();

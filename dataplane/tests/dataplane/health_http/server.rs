@@ -13,18 +13,18 @@ use tempfile::TempDir;
 /// Longer than nginx takes to start on a busy machine.
 const PATIENT: Duration = Duration::from_secs(20);
 
-/// The name in the certificates that are for no other.
+/// The host name in most of the test certificates.
 pub(crate) const HOST: &str = "www.example.com";
 
-/// nginx with nothing of the machine's.
+/// An nginx that uses none of the machine's configuration.
 pub(crate) struct Nginx {
     child: Child,
     dir: TempDir,
 }
 
 impl Nginx {
-    /// `servers` are the blocks of that name. Files are served from [`Self::dir`], which `prepare`
-    /// may fill.
+    /// Starts nginx with the `server` blocks in `servers`. Files are served from [`Self::dir`],
+    /// which `prepare` may fill.
     pub(crate) fn start(servers: &str, prepare: impl FnOnce(&Path)) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let at = dir.path().display();
@@ -50,7 +50,7 @@ impl Nginx {
         self.dir.path()
     }
 
-    /// Its address at this port, once it listens there.
+    /// Waits until nginx listens on `port`, and returns that address.
     pub(crate) fn at(&mut self, port: u16) -> SocketAddr {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         let (_never, tick) = mpsc::sync_channel::<()>(0);

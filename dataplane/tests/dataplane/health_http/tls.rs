@@ -1,4 +1,4 @@
-//! `SSL_GET`: certificates that are good, have run out, are another's, or anybody's.
+//! `SSL_GET` with certificates that are valid, expired, for another name, or self-signed.
 
 use std::fs;
 use std::process::Command;
@@ -34,7 +34,7 @@ fn tls_fault(asked: Result<(), CheckError>) -> TlsFault {
     }
 }
 
-/// nginx's word for a session that is not resumed, as a regex.
+/// A regex for nginx's `$ssl_session_reused` when the session is not resumed.
 const FRESH: &str = r"\.";
 
 const BOTH: &str = "TLSv1.2 TLSv1.3";
@@ -54,7 +54,7 @@ fn a_certificate_is_what_the_trust_says() {
     for server in [good, address, expired, future, other, selfsigned] {
         ask(tls(Sni::Off, Trust::Any), server).expect("any will do");
         ask(tls(Sni::Virtualhost, Trust::Any), server).expect("any will do");
-        // None of them is by an authority of this machine.
+        // None of the certificates is signed by a CA that this machine trusts.
         assert!(tls_fault(ask(tls(Sni::Off, Trust::System), server)).is_distrust());
     }
     let unknown = tls_fault(ask(tls(Sni::Off, Trust::System), good));
@@ -136,7 +136,7 @@ fn the_name_is_sent_where_it_is_to_be_and_both_versions_are_spoken() {
     }
 }
 
-/// A resumed session shows no certificate, so only a check that trusts any may resume.
+/// A resumed session shows no certificate, so only a check that accepts any certificate may resume.
 #[test]
 fn sessions_are_resumed_only_where_any_certificate_will_do() {
     own_network();
@@ -151,7 +151,8 @@ fn sessions_are_resumed_only_where_any_certificate_will_do() {
             let check = tls_says(Sni::Virtualhost, trust.clone(), &said(reused));
             super::prober(check, address, PATIENT)
         };
-        // One check, whose pages are asked again and again: the second is asked as the first was.
+        // One check fetches three pages: the first needs a full handshake, and the other two
+        // resume.
         let mut pages = pages(saying(&said(FRESH)));
         pages.urls.extend(saying(&said("r")));
         pages.urls.extend(saying(&said("r")));

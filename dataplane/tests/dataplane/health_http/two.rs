@@ -1,4 +1,4 @@
-//! HTTP/2 with servers that speak something else, or stop in the middle.
+//! HTTP/2 checks, including servers that use another protocol or stop mid-connection.
 
 use std::io::Write;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use leasehold_model::{HttpCheck, HttpVersion, Url};
 use super::server::Nginx;
 use super::{ask, asks_in_vain, closes_within, fault, own_network, pages, serve, url, version};
 
-/// The server's half of a connection's beginning: an empty SETTINGS frame (RFC 9113 section 6.5).
+/// The server's connection preface: an empty SETTINGS frame (RFC 9113 section 6.5).
 const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
 
-/// Takes the client's preface and its SETTINGS, and does not wait for more.
+/// Reads the client's preface and SETTINGS, and does not wait for more.
 fn hears(stream: &mut std::net::TcpStream) {
     let _ = closes_within(stream, Duration::from_secs(1));
 }

@@ -26,7 +26,7 @@ fn later() -> u64 {
     boot_now_ns() + 5_000_000_000
 }
 
-/// A fence in the director's namespace, attached, with the one VIP.
+/// Attaches a fence in the director's namespace, with `VIP` as its only VIP.
 fn fence(bed: &Bed, hook: Hook) -> Fence {
     fence_at(bed, &bed.pin_dir, hook)
 }
@@ -119,7 +119,7 @@ fn a_filter_that_someone_deleted_is_noticed_and_put_back() {
 #[test]
 fn strangers_filters_stay() {
     let (bed, stranger) = (Bed::new(), Bed::new());
-    // The stranger: a fence on the same interface with maps of its own.
+    // The other program is a fence on the same interface, with its own maps.
     let ours = fence(&bed, Hook::Clsact);
     let theirs = fence_at(&bed, &stranger.pin_dir, Hook::Clsact);
     drop(ours);
@@ -206,7 +206,7 @@ fn a_vip_is_fenced_on_a_macvlan_a_bridge_and_a_device_without_ethernet() {
     gate.close(SLOT).unwrap();
     bed::ip(&format!("-n {director} addr del {VIP}/24 dev br0"));
 
-    // Nothing reads the tun device, but what is routed to it passes its egress.
+    // Nothing reads the tun device, but packets routed to it still pass its egress hook.
     bed::ip(&format!("-n {director} addr add {VIP}/32 dev tun0"));
     bed::ip(&format!("-n {director} route add 10.99.0.0/24 dev tun0 src {DIRECTOR_IP}"));
     let before = gate.drops().unwrap().egress.ipv4;

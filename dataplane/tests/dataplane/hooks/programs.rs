@@ -1,4 +1,4 @@
-//! The programs themselves: their place among others, their upgrade, and frames that are hard to read.
+//! The BPF programs: their position among other programs, upgrades, and unusual frames.
 
 use std::net::Ipv6Addr;
 use std::process::Command;
@@ -10,7 +10,8 @@ use leasehold_fence::{Hook, Side};
 use super::{PATIENCE, SLOT, fence, hooks};
 use crate::bed::{self, Bed, VIP};
 
-/// Attaches a program that accepts every packet first on both sides of `eth0`, until it is dropped.
+/// Attaches a program that accepts every packet, ahead of the fence on both sides of `eth0`.
+/// Dropping the result detaches it.
 fn attach_accepting(bed: &Bed, hook: Hook) -> aya::Ebpf {
     use aya::programs::tc::{NlOptions, TcAttachOptions};
     use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
@@ -82,7 +83,7 @@ fn vips_that_an_earlier_release_put_behind_the_fence_are_fenced_from_the_start()
 #[test]
 fn vips_with_the_same_short_key_follow_their_own_slots() {
     let bed = Bed::new();
-    // They differ only in the second word.
+    // The two addresses differ only in their second 32-bit word, which the short key omits.
     let vips = [0, 1].map(|subnet| Ipv6Addr::new(0xfd77, 0, 0, subnet, 0, 0, 0, 0x100));
     let (mut fence, client) = (fence(&bed, Hook::of_kernel()), bed.client());
     fence.gate.set_vips(&[((vips[0].into(), 0), 0), ((vips[1].into(), 0), 1)].into()).unwrap();
@@ -109,7 +110,8 @@ fn a_frame_that_the_fence_cannot_read_is_dropped() {
     }
 }
 
-/// Writes an IPv4 packet to `tun0`, for each address given, of which only one byte is linear.
+/// A script that writes one IPv4 packet to `tun0` for each address argument. Only one byte of each
+/// packet is in the skb's linear area.
 const WRITE_PAGED: &str = "
 import fcntl, os, socket, struct, sys
 tun = os.open('/dev/net/tun', os.O_RDWR)

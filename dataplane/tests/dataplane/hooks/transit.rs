@@ -1,6 +1,6 @@
-//! Traffic that passes through a director, and what a stopped director's fence lets go of.
+//! Traffic that a director forwards, and the VIPs that a stopped director's fence releases.
 //!
-//! The bed's client plays the holder, and a guest stands behind the director.
+//! The test bed's client acts as the holder, and a guest is connected behind the director.
 
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
@@ -53,7 +53,7 @@ fn close_both(fence: &mut Fence) {
     fence.gate.set_vips(&BOTH.map(|vip| ((vip, 0), SLOT)).into()).unwrap();
 }
 
-/// What a daemon does as it stops.
+/// Sets the fence up as a daemon does when it stops.
 fn stop(bed: &Bed, fence: &mut Fence) {
     let interface = bed.on_director(|| nix::net::if_::if_nametoindex("eth0").unwrap());
     fence
@@ -67,11 +67,11 @@ fn socket(namespace: &str, address: IpAddr) -> UdpSocket {
     bed::in_ns(namespace, move || UdpSocket::bind((address, 7)).unwrap())
 }
 
-/// Whether a datagram to `to` arrives at `receiver`, of several that are sent within `patience`.
+/// Sends datagrams to `to` for up to `patience`, and returns whether any arrives at `receiver`.
 fn arrives(sender: &UdpSocket, to: IpAddr, receiver: &UdpSocket, patience: Duration) -> bool {
     receiver.set_read_timeout(Some(PATIENCE)).unwrap();
     (0..patience.as_millis() / PATIENCE.as_millis()).any(|_| {
-        // The fence may refuse it.
+        // The send fails if the fence drops the datagram.
         let _ = sender.send_to(b"?", (to, 7));
         receiver.recv(&mut [0; 1]).is_ok()
     })
@@ -191,7 +191,7 @@ fn the_holders_announcement_frees_nothing_when_a_bridge_passes_it_on_unmarked() 
     bridge_guest(&bed, with_guest(&bed, &other));
     let mut fence = fence(&bed, Hook::of_kernel());
     stop(&bed, &mut fence);
-    // As a port that came after the stop: it has no fence to mark the frame.
+    // This port is added after the stop, so it has no fence to mark the frame.
     bed.wire("late");
     ip(&bed.director, &["link set late master br0"]);
     let holder = Client::new(&bed.client, "late");

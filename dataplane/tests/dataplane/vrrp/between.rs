@@ -59,7 +59,7 @@ fn hear(host: &Host, groups: &[(&str, IpAddr)], count: usize, then: impl FnOnce(
     })
 }
 
-/// Before it has seen the carrier, the kernel drops what is sent.
+/// Waits for carrier on `interface`. Until then, the kernel drops sent packets.
 fn await_carrier(host: &Host, interface: &str) {
     let show = format!("-br link show {interface}");
     let up = || host.ip(&show).ok().filter(|line| line.contains(" UP "));
@@ -70,7 +70,7 @@ fn both_groups() -> [(&'static str, IpAddr); 2] {
     [("eth0", GROUP4.into()), ("eth0", GROUP6.into())]
 }
 
-/// The interface is named, and the packet is what was sent, to the TTL.
+/// Asserts that the packet arrived on `eth0` exactly as it was sent, including its TTL.
 fn assert_same(arrival: &Arrival, kind: &Kind) {
     assert_eq!(arrival.interface, "eth0", "{}", kind.name);
     let packet = arrival.packet.as_ref().expect("sound");
@@ -110,7 +110,7 @@ fn what_is_sent_here_is_not_heard_here() {
     assert_eq!(sources, [ip("10.78.0.2"), ip("fe80::2")].into());
 }
 
-/// Far more than `igmp_max_memberships`, which is 20, and each packet once.
+/// Joins far more groups than `igmp_max_memberships` (20), and receives each packet once.
 #[test]
 fn more_groups_than_a_socket_may_hold() {
     let wire = Wire::new();
@@ -199,7 +199,8 @@ fn interfaces_come_and_go() {
     });
 }
 
-/// One peer that the kernel refuses, here the broadcast address, costs the other nothing.
+/// If the kernel refuses one peer, here the broadcast address, the other peer still gets the
+/// advert.
 #[test]
 fn every_peer_is_tried() {
     let wire = Wire::new();
@@ -242,7 +243,7 @@ fn the_source_is_no_vip() {
     assert_eq!(none.expect("a thread in the host"), None);
 }
 
-/// Ten thousand packets of nonsense, and the adverts between them are heard as ever.
+/// Valid adverts are still received among 10,000 random packets.
 #[test]
 fn nonsense_pushes_nothing_out() {
     let wire = Wire::new();
@@ -256,7 +257,7 @@ fn nonsense_pushes_nothing_out() {
     let mut random = Random::new(1);
     let mut nonsense = || {
         let mut payload = [(); 12].map(|()| random.word() as u8);
-        // Half of it looks as if it were ours.
+        // Give half of the packets our version, type and VRID.
         if random.one_in(2) {
             payload[..2].copy_from_slice(&[0x31, 51]);
         }
@@ -281,7 +282,7 @@ fn nonsense_pushes_nothing_out() {
     assert!(dropped.len() >= 4, "{dropped:?}");
 }
 
-/// Two instances with one number, each on an interface of its own.
+/// Two instances with the same VRID, each on its own interface.
 #[test]
 fn each_packet_names_its_interface() {
     let wire = Wire::new();
@@ -315,19 +316,20 @@ fn each_packet_names_its_interface() {
     assert_eq!(seen, [("eth1", 7), ("eth0", 1)]);
 }
 
-/// `use_vmac`: the advert carries the router's MAC address, and the machine below does not hear it.
+/// With `use_vmac`, the advert has the virtual router's MAC address, and the parent interface does
+/// not receive it.
 #[test]
 fn a_macvlan_sends_with_its_own_mac() {
     const MAC: &str = "00:00:5e:00:01:33";
     let wire = Wire::new();
     let vmac = format!("link add link eth0 name vrrp.51 address {MAC} type macvlan mode private");
     wire.one.ip(&vmac).expect("a macvlan");
-    // It gives itself a link-local address.
+    // The macvlan gets a link-local address when it comes up.
     wire.one.ip("link set vrrp.51 up").expect("up");
     await_carrier(&wire.one, "vrrp.51");
     let v6 = wire.one.enter(|| source_of("vrrp.51", Family::Inet6, &BTreeSet::new()));
     let below = wire.one.enter(|| source_of("eth0", Family::Inet6, &BTreeSet::new()));
-    // The last one is what it speaks from where it was given no address.
+    // The parent's link-local address is the source if the macvlan has no address of its own.
     let [v6, below] = [v6, below].map(|one| one.expect("a thread").expect("a link-local address"));
     let sources = [ip("10.78.0.1"), v6, below];
     let witness = Client::new(wire.two.namespace(), "eth0");
@@ -359,7 +361,7 @@ fn a_macvlan_sends_with_its_own_mac() {
     assert_eq!(sources, [ip("10.78.0.2"), ip("fe80::2")].into());
 }
 
-/// A machine may use IPsec for other things: those packets are not ours to judge.
+/// A machine may use IPsec for other traffic, and the receiver must ignore those packets.
 #[test]
 fn the_authentication_header_of_others_is_not_heard() {
     let wire = Wire::new();

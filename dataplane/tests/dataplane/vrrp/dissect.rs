@@ -1,4 +1,4 @@
-//! What tshark makes of every kind of advert: an authority that we did not write.
+//! Verifies every kind of advert with tshark, an independent implementation.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,7 +20,7 @@ pub(crate) fn is_advert(frame: &[u8]) -> bool {
     matches!(protocol, Some(&(PROTOCOL | PROTOCOL_AH)))
 }
 
-/// Writes frames as a capture file of libpcap's first format, for Ethernet.
+/// Writes Ethernet frames to a file in the classic pcap format.
 fn write_pcap(path: &Path, frames: &[Vec<u8>]) {
     let header = [0xa1b2_c3d4_u32, 2 << 16 | 4, 0, 0, 65_535, 1];
     let mut bytes: Vec<u8> = header.iter().flat_map(|word| word.to_be_bytes()).collect();
@@ -32,7 +32,7 @@ fn write_pcap(path: &Path, frames: &[Vec<u8>]) {
     fs::write(path, bytes).expect("room for a capture");
 }
 
-/// Sends each kind by the real sockets, and returns what was on the wire.
+/// Sends each kind of advert through real sockets, and returns the captured frames.
 fn frames(kinds: &[Kind]) -> Vec<Vec<u8>> {
     let wire = Wire::new();
     let witness = Client::new(wire.two.namespace(), "eth0");
@@ -48,13 +48,13 @@ fn frames(kinds: &[Kind]) -> Vec<Vec<u8>> {
     frames
 }
 
-/// One line for each packet: the fields, with a tab between.
+/// Runs tshark on the capture with the options `more`, and returns its output lines.
 fn tshark(path: &Path, more: &str) -> Vec<String> {
     let read = format!("-n -r {} -o ip.check_checksum:TRUE {more}", path.display());
     run("tshark", &read).lines().map(str::to_owned).collect()
 }
 
-/// What `tshark -T fields` prints of each, in this order.
+/// The options that make tshark print these fields for each packet.
 const FIELDS: &str = "-T fields -E separator=| -E occurrence=f -e vrrp.version -e vrrp.type \
                       -e vrrp.virt_rtr_id -e vrrp.prio -e vrrp.addr_count \
                       -e vrrp.checksum.status -e vrrp.adver_int -e vrrp.short_adver_int \
@@ -63,7 +63,7 @@ const FIELDS: &str = "-T fields -E separator=| -E occurrence=f -e vrrp.version -
                       -e ipv6.src -e ipv6.dst -e ipv6.hlim -e ipv6.tclass \
                       -e vrrp.ip_addr -e vrrp.ipv6_addr";
 
-/// The line that is right for this kind.
+/// The line that tshark should print for this kind of advert.
 fn fields(kind: &Kind) -> String {
     let Kind { advert, source, to, manner, .. } = kind;
     let none = String::new;
@@ -126,8 +126,8 @@ fn tshark_reads_every_kind_and_has_nothing_to_remark() {
     assert_eq!(lines, kinds.iter().map(fields).collect::<Vec<_>>());
 }
 
-/// They may be fragmented, so no two in a row share an identification: an authenticated one is
-/// not numbered by the kernel.
+/// Adverts may be fragmented, so consecutive adverts need different IP identifications. The kernel
+/// cannot assign them to authenticated adverts.
 #[test]
 fn every_datagram_has_a_number_of_its_own() {
     let kinds: Vec<_> = Kind::all().into_iter().filter(|kind| kind.to.is_ipv4()).collect();

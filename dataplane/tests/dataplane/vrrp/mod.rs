@@ -1,5 +1,5 @@
-//! Adverts between hosts: sent and heard by our own sockets, dissected by tshark, and believed by
-//! Debian's keepalived.
+//! Adverts between hosts: sent and received by our own sockets, dissected by tshark, and accepted
+//! by Debian's keepalived.
 
 mod between;
 mod dissect;
@@ -14,10 +14,10 @@ use leasehold_dataplane::vrrp::wire::{
 };
 use leasehold_lab::{Host, Lan};
 
-/// Longer than any of this takes on a busy machine.
+/// Longer than any step of these tests takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Two hosts on one wire.
+/// Two hosts on one LAN.
 struct Wire {
     _lan: Lan,
     one: Host,
@@ -25,7 +25,8 @@ struct Wire {
 }
 
 impl Wire {
-    /// `10.78.0.1` and `10.78.0.2`, with link-local addresses that are as short.
+    /// Creates the hosts `10.78.0.1` and `10.78.0.2`, with the link-local addresses `fe80::1` and
+    /// `fe80::2`.
     fn new() -> Self {
         let lan = Lan::new("vrrp", "10.78.0.0/24", None).expect("a bridge");
         let host = |name, nth| {
@@ -39,7 +40,7 @@ impl Wire {
     }
 }
 
-/// One kind of advert, with what is around it.
+/// One kind of advert, with its addresses and send options.
 #[derive(Clone, Debug)]
 struct Kind {
     name: &'static str,
@@ -50,7 +51,7 @@ struct Kind {
 }
 
 impl Kind {
-    /// From host one, for the VIP of its family.
+    /// An advert from the first host, for the VIP of the same family as `to`.
     fn new(name: &'static str, version: VrrpVersion, auth: Auth, to: IpAddr) -> Self {
         let vip = if to.is_ipv4() { "10.78.0.100" } else { "fe80::100" };
         let source = if to.is_ipv4() { "10.78.0.1" } else { "fe80::1" };
@@ -65,7 +66,7 @@ impl Kind {
         Self { name, advert, source: ip(source), to, manner: Manner::default() }
     }
 
-    /// Every kind that there is.
+    /// Every kind of advert that the tests cover.
     fn all() -> Vec<Self> {
         let secret = Auth::padded("secret");
         let (pass, ah) = (Auth::Pass(secret), Auth::Ah { key: secret, sequence: 1_700_000_000 });
@@ -96,7 +97,7 @@ impl Kind {
         all
     }
 
-    /// What the other side's instance expects.
+    /// What the receiving instance expects.
     fn expected(&self) -> Expected {
         let audience = if self.to.is_multicast() {
             Audience::Group(self.to)

@@ -1,5 +1,5 @@
-//! Debian's keepalived as the other router: it stays backup while we advertise, takes over when
-//! we stop, and we hear it as it hears us.
+//! Debian's keepalived as the other router. It stays backup while we advertise, and takes over when
+//! we stop. Each side accepts the other's adverts.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::{Kind, PATIENCE, Wire, block_in, ip};
 
-/// Its own priority.
+/// keepalived's priority.
 const THEIRS: u8 = 100;
 
 fn config(kind: &Kind) -> String {
@@ -48,7 +48,7 @@ fn config(kind: &Kind) -> String {
     )
 }
 
-/// One director's side of the conversation.
+/// The director that exchanges adverts with keepalived.
 struct Director<'a> {
     kind: &'a Kind,
     transmitter: Transmitter,
@@ -80,7 +80,7 @@ impl<'a> Director<'a> {
         self.transmitter.send("eth0", *source, &[*to], &advert, *manner).expect("sent");
     }
 
-    /// Advertises at the interval for an interval longer than a silent master is waited for.
+    /// Advertises for one interval longer than keepalived's master down interval.
     async fn hold(&mut self) {
         let period = Duration::from_millis(self.kind.advert.interval_ms.into());
         let until = Instant::now() + period + master_down(self.kind.advert.version, THEIRS, period);
@@ -91,7 +91,7 @@ impl<'a> Director<'a> {
         }
     }
 
-    /// The next advert of the neighbour, as an instance judges it.
+    /// Receives and validates keepalived's next advert.
     async fn hears(&mut self) -> Advert {
         let mut expected = self.kind.expected();
         if let Audience::Peers(peers) = &mut expected.audience {
@@ -116,7 +116,7 @@ impl<'a> Director<'a> {
     }
 }
 
-/// keepalived stays backup, takes over when we stop, is heard, and yields again.
+/// keepalived stays backup, takes over when we stop, sends a valid advert, and yields again.
 fn converse(kind: &Kind) {
     let wire = Wire::new();
     let theirs = Keepalived::start(&wire.two, &config(kind)).expect("keepalived");
@@ -139,7 +139,8 @@ fn converse(kind: &Kind) {
 
         let mark = theirs.process().mark();
         director.advertise(0);
-        // Less than the three intervals that it would wait for a master that says nothing.
+        // Take less than the three intervals that keepalived would wait without the advert of
+        // priority 0.
         let period = Duration::from_millis(kind.advert.interval_ms.into());
         line(mark, "Entering MASTER STATE", 3 * period);
         let heard = director.hears().await;

@@ -52,7 +52,7 @@ fn checks_that_begin_together_do_not_stay_together() {
     assert_eq!(second(7_000_000_000, Some(0)), seconds(6), "its beginning was chosen");
 }
 
-/// A machine that is booting, and a director whose own network is not there yet.
+/// This happens while a real server boots, or while the director's own network is not up yet.
 #[test]
 fn one_that_never_passed_is_asked_again_soon() {
     for answer in [Answer::Failed, Answer::Unknown] {

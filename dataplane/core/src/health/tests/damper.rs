@@ -1,4 +1,4 @@
-//! When a real server that comes and goes is held.
+//! When a flapping real server is held down.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn damper(flaps: u32) -> Damper {
     Damper::new(damping(flaps).expect("one"), true)
 }
 
-/// It falls, and is back half a second later.
+/// Takes the server down at second `at`, and up again half a second later.
 fn flap(one: &mut Damper, at: u64) {
     one.handle_state(false, seconds(at));
     one.handle_state(true, millis(at * 1000 + 500));
@@ -47,7 +47,7 @@ fn one_that_falls_while_it_is_held_is_held_anew() {
     assert_eq!(one.poll_timeout(), Some(seconds(32)));
     flap(&mut one, 31);
     assert_eq!(one.poll_timeout(), Some(seconds(61)));
-    // Its window is empty by then, and it is held all the same.
+    // The earlier falls have left the window by second 30, but a fall still restarts the hold.
     let mut short = Damper::new(Damping { window_ms: 5_000, ..damping(1).expect("one") }, true);
     flap(&mut short, 1);
     flap(&mut short, 2);

@@ -1,4 +1,4 @@
-//! A day of two hundred targets that come and go, each asked every second.
+//! Simulates one day of 200 flapping real servers, each probed every second.
 //!
 //! The reported events are compared with a simple reference model: counters and a list of all
 //! falls. Memory use must stay bounded.
@@ -20,13 +20,13 @@ struct Target {
     checker: Checker,
     answers: bool,
     turns_at: u64,
-    /// It stays as it is for a time between one second and twice this.
+    /// The mean time in nanoseconds for which the server stays healthy.
     steadiness: u64,
     up: bool,
     run: u32,
     falls: Vec<u64>,
     held_until: u64,
-    /// When it turned, and which way.
+    /// The expected events: the time and the new state of each change.
     turned: Vec<(u64, bool)>,
     told: Vec<(u64, bool)>,
 }
@@ -122,7 +122,7 @@ impl Day {
         health.handle_config(&config, &Findings::new(), &overrides, seconds(0));
         let reals = config.virtual_servers.iter().flat_map(|one| &one.real_servers);
         let targets = reals.map(|real| Target {
-            // All have passed once.
+            // Every check starts as if it had passed once.
             checker: Checker::continuing(
                 &real.checks[0],
                 false,
@@ -151,7 +151,8 @@ impl Day {
         day
     }
 
-    /// Looks at a virtual server, or at one of its real servers alone, and notes what is told.
+    /// Runs the reporter for a virtual server, or for one of its real servers, and records the
+    /// events.
     fn look(&mut self, number: usize, index: Option<usize>, now: u64) {
         let Self { config, health, overrides, reporter, targets, quorums } = self;
         let served = BTreeSet::new();

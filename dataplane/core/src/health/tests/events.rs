@@ -17,7 +17,7 @@ impl Told {
         Self { world: World::new(config), served, reporter: Reporter::default() }
     }
 
-    /// The lines since the last look.
+    /// The FIFO lines of the events since the last call.
     fn look(&mut self) -> Vec<String> {
         self.events().iter().map(ToString::to_string).collect()
     }

@@ -38,7 +38,7 @@ fn tcp() -> Check {
     Check::new(CheckKind::Tcp)
 }
 
-/// One director's view of one virtual server, and what it is told.
+/// One director's view of one virtual server, with its configuration and overrides.
 struct World {
     config: Config,
     health: Health,
@@ -72,7 +72,7 @@ impl World {
         self.find(index, Verdict::Down)
     }
 
-    /// Its checks pass, and ask for another weight.
+    /// Reports that the checks of real server `index` pass, with these effects on its weight.
     fn weigh(&mut self, index: usize, effects: &[Effect]) -> bool {
         let adjustment = Adjustment::of(effects.iter().copied());
         self.find(index, Finding { adjustment, ..Verdict::Up.into() })
@@ -101,7 +101,7 @@ impl World {
         self.health.has_quorum(self.server())
     }
 
-    /// The kernel's entries: the last number of the address, and the weight.
+    /// The kernel's entries, each as the last number of its address and its weight.
     fn table(&self) -> Vec<(u16, u32)> {
         let number = |one: &Server| match one.address {
             SocketAddr::V4(at) => u16::from(at.ip().octets()[3]),

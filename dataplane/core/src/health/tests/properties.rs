@@ -10,7 +10,7 @@ const REAL: [&str; 4] = ["10.1.0.1:80", "10.1.0.2:80", "10.1.0.3:80", "10.1.0.4:
 enum Step {
     Find(usize, Finding),
     Say(usize, Option<Override>),
-    /// Seconds go by.
+    /// Advances the clock by this many seconds.
     Wait(u64),
     /// Reloads the same configuration, without any check results.
     Begin,
@@ -211,7 +211,7 @@ proptest! {
             let told: Vec<_> = events.iter().map(|one| (one.subject, one.up)).collect();
             prop_assert_eq!(told, wanted, "{:?}", step);
 
-            // Looking at what changed alone tells the same.
+            // Reporting only the real server that changed must yield the same events.
             if let Some(index) = alone {
                 let served = BTreeSet::new();
                 let World { config, health, overrides, .. } = &world;

@@ -1,8 +1,8 @@
-//! Real servers that are added where others serve already.
+//! Real servers that are added while other real servers are already serving.
 
 use super::*;
 
-/// The first real server alone, with a check of each that follows.
+/// A virtual server with a single real server, which has a check.
 fn one() -> Config {
     let mut config = four();
     let real = &mut config.virtual_servers[0].real_servers;
@@ -12,7 +12,8 @@ fn one() -> Config {
 }
 
 impl World {
-    /// The first `count` of four, each with a check, and what the checks know of them.
+    /// Reconfigures the virtual server with the first `count` of four real servers, each with a
+    /// check.
     fn add(&mut self, count: usize) {
         let mut four = one();
         let all = super::four().virtual_servers[0].clone().real_servers.into_iter();
@@ -26,7 +27,7 @@ impl World {
         self.follow();
     }
 
-    /// The configuration as it is, and what the checks that go on say.
+    /// Applies the current configuration, keeping the verdicts of existing checks.
     fn follow(&mut self) {
         let server = self.server();
         let known = |real: &RealServer| match self.health.effective(server, real, &self.overrides) {
@@ -75,7 +76,7 @@ fn the_sorry_server_goes_on_until_a_new_one_has_passed() {
     assert_eq!(world.table(), [(3, 1)], "the last one is on trial still");
 }
 
-/// As with keepalived: at the first start, and where all that served have gone.
+/// As in keepalived. This happens at the first start, and when all serving real servers are gone.
 #[test]
 fn where_nobody_serves_new_ones_count_as_up() {
     let mut config = one();
@@ -150,7 +151,7 @@ fn without_a_check_there_is_nothing_to_pass() {
     assert_eq!(world.table(), [(1, 1), (2, 1)]);
 }
 
-/// The kernel may be given a configuration before the checks have heard of it.
+/// The kernel's table may be built from a configuration that `Health` has not received yet.
 #[test]
 fn what_the_checks_have_not_heard_of_is_on_trial_too() {
     let mut world = World::new(one());

@@ -110,7 +110,7 @@ fn alpha_of_one_check_is_enough() {
     assert_eq!(world.stands(0), Standing::Up);
 }
 
-/// Another check takes the place of one that passed, or alpha is asked for later.
+/// This happens when a passing check is replaced, or when `alpha` is configured later.
 #[test]
 fn one_that_was_up_has_proven_itself() {
     let mut config = four();
@@ -195,7 +195,8 @@ fn one_that_fails_leaves_or_stays_with_nothing() {
     assert_eq!(world.table(), [(1, 1), (2, 0)]);
 }
 
-/// keepalived replaces all real servers, and inhibits those that it would inhibit.
+/// As in keepalived, the sorry server replaces all real servers. Those with `inhibit_on_failure`
+/// stay at weight 0.
 #[test]
 fn the_sorry_server_takes_the_place_of_those_that_are_up() {
     let mut config = four();
@@ -233,7 +234,7 @@ fn a_sorry_server_that_is_inhibited_waits_with_nothing() {
     assert_eq!(world.table(), [(1, 1), (9, 0)]);
     world.down(0);
     assert_eq!(world.table(), [(9, 1)]);
-    // One that is a real server too has one entry.
+    // A sorry server that is also a real server has only one entry.
     config.virtual_servers[0].real_servers.push(RealServer::new(at("10.1.0.9:80")));
     let mut world = World::new(config);
     assert_eq!(world.table(), [(1, 1), (9, 1)]);

@@ -18,11 +18,11 @@ const OPCODE: u16 = 0x7800;
 const RECURSION_DESIRED: u16 = 0x0100;
 const RCODE: u16 = 0x000f;
 const CLASS_IN: u16 = 1;
-/// With its lengths and the root (RFC 1035, 2.3.4).
+/// The longest name in bytes, including the length bytes and the root label (RFC 1035, 2.3.4).
 const NAME_MAX: usize = 255;
 const LABEL_MAX: usize = 63;
 
-/// A name that can't be asked for, and why.
+/// Why a name cannot be encoded in a DNS query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error("a part between two dots of `{0}` is empty: write the root as a single dot")]
@@ -33,12 +33,12 @@ pub enum NameError {
     Long(String),
 }
 
-/// What a message says to a question.
+/// How a received message relates to a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// It answers, with this code; 0 is no error.
+    /// The message is the response, with this code. Code 0 means no error.
     Answer(Code),
-    /// It is about something else: the answer may still come.
+    /// The message is not the response, which may still arrive.
     Unrelated,
 }
 
@@ -63,13 +63,13 @@ impl std::fmt::Display for Code {
     }
 }
 
-/// What is asked, as it is on the wire behind the header.
+/// The question section of a query, in wire format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query(Vec<u8>);
 
 impl Query {
     /// # Errors
-    /// Where `name` is none that a name server can be asked for.
+    /// If `name` is not a valid DNS name.
     pub fn new(name: &str, record: RecordType) -> Result<Self, NameError> {
         let mut bytes = Vec::new();
         let labels = name.strip_suffix('.').unwrap_or(name);
@@ -91,7 +91,7 @@ impl Query {
         Ok(Self(bytes))
     }
 
-    /// The message that asks.
+    /// The complete query message, with this ID.
     #[must_use]
     pub fn message(&self, id: u16) -> Vec<u8> {
         let mut message = Vec::with_capacity(HEADER + self.0.len());
@@ -102,7 +102,7 @@ impl Query {
         message
     }
 
-    /// What `message` says to the question that was asked with `id`.
+    /// Decides whether `message` is the response to the query that was sent with `id`.
     ///
     /// A response repeats the question, ignoring case. An error response may omit it.
     #[must_use]
@@ -127,7 +127,7 @@ impl Query {
     }
 }
 
-/// As IANA has them.
+/// The record type's number, as assigned by IANA.
 fn number(record: RecordType) -> u16 {
     match record {
         RecordType::A => 1,
@@ -154,7 +154,7 @@ mod tests {
         Query::new("www.example.com", RecordType::A).expect("a name")
     }
 
-    /// The question, sent back with these flags.
+    /// A response that echoes the query, with these flags.
     fn reply(flags: u16) -> Vec<u8> {
         let mut message = question().message(ID);
         message[2..4].copy_from_slice(&flags.to_be_bytes());
@@ -196,7 +196,8 @@ mod tests {
         assert_eq!(error(&long), Some(NameError::LongLabel(long.clone())));
         let long = "x".repeat(256);
         assert_eq!(error(&long), Some(NameError::LongLabel(long.clone())));
-        // 4 * 64 bytes and the root are 257; with a shorter last part 255.
+        // Four full labels and the root take 4 * 64 + 1 = 257 bytes. A last label of 61 bytes gives
+        // 255.
         let name = [label.as_str(); 3].join(".");
         assert_eq!(error(&format!("{name}.{}", "x".repeat(61))), None);
         let long = format!("{name}.{}", "x".repeat(62));

@@ -11,7 +11,7 @@ use crate::vrrp::checksum::Sum;
 
 const HEADER: usize = 8;
 
-/// Enough that no two echoes under way are the same by chance.
+/// The nonce's length in bytes: enough that no two requests in flight match by chance.
 pub const NONCE: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// The types of a request and of its reply.
+    /// The ICMP types of an echo request and an echo reply.
     #[must_use]
     pub fn types(self) -> (u8, u8) {
         match self {
@@ -31,18 +31,18 @@ impl Family {
     }
 }
 
-/// One echo, which its reply must repeat.
+/// The fields of an echo request, which the reply must repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Echo {
     pub family: Family,
-    /// Absent: the kernel writes it, and gives the socket only replies to it.
+    /// `None`: the kernel chooses the identifier, and delivers only matching replies to the socket.
     pub identifier: Option<u16>,
     pub sequence: u16,
     pub nonce: [u8; NONCE],
 }
 
 impl Echo {
-    /// The request. The kernel puts its own checksum in ICMPv6's, where the addresses count.
+    /// Encodes the request. The kernel fills in the ICMPv6 checksum, which covers the addresses.
     #[must_use]
     pub fn request(&self) -> Vec<u8> {
         let mut bytes = vec![self.family.types().0, 0, 0, 0];
@@ -83,7 +83,7 @@ impl Echo {
     }
 }
 
-/// What a raw IPv4 socket delivers, less the IP header. None where it is too short to have one.
+/// Strips the IP header from a packet of a raw IPv4 socket. `None` if the header is incomplete.
 #[must_use]
 pub fn without_ip_header(packet: &[u8]) -> Option<&[u8]> {
     let words = packet.first()? & 0x0f;
@@ -134,7 +134,7 @@ mod tests {
             }
             let long = [good.as_slice(), &[0]].concat();
             assert!(!echo.is_answered_by(&long), "{family:?}: with something behind");
-            // The kernel looked at the identifier, where it chose it.
+            // If the kernel chose the identifier, the kernel has already checked it.
             let any = Echo { identifier: None, ..echo };
             assert!(any.is_answered_by(&good));
         }

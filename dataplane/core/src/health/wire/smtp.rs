@@ -1,26 +1,26 @@
-//! An SMTP server's replies (RFC 5321, 4.2): lines as they come, whatever packets cut them.
+//! An incremental parser for an SMTP server's replies (RFC 5321, 4.2).
 
 /// The longest line, with its CRLF (RFC 5321, 4.5.3.1.5).
 pub const LINE_MAX: usize = 512;
-/// A reply that goes on for longer is no reply.
+/// The most lines in a reply. A longer reply is rejected as malformed.
 pub const LINES_MAX: usize = 100;
 
-/// The reply that is being read. It holds at most one line.
+/// The parser of one reply. It buffers at most one line.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
     line: Vec<u8>,
     /// The status of the lines so far.
     status: Option<u16>,
     lines: usize,
-    /// The text of the first line: what a person is told.
+    /// The text of the first line, for error messages.
     text: String,
 }
 
-/// A whole reply.
+/// A complete reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub status: u16,
-    /// Its first line, without the end.
+    /// The first line, without its line ending.
     pub text: String,
 }
 
@@ -41,7 +41,7 @@ impl Reply {
     /// ignored, since no further command has been sent.
     ///
     /// # Errors
-    /// Where it can't become a reply any more.
+    /// If the bytes cannot be part of a valid reply.
     pub fn handle_bytes(&mut self, bytes: &[u8]) -> Result<Option<Answer>, Malformed> {
         for byte in bytes {
             if *byte == b'\n' {
@@ -58,7 +58,7 @@ impl Reply {
         Ok(None)
     }
 
-    /// What there is of a line that has not ended, for a person to see.
+    /// The incomplete line received so far, for error messages.
     #[must_use]
     pub fn unfinished(&self) -> Option<String> {
         (!self.line.is_empty()).then(|| shown(&self.line))
@@ -89,7 +89,7 @@ impl Reply {
     }
 }
 
-/// The status, and whether the line is its reply's last.
+/// Parses a line's status code, and whether it is the last line of the reply.
 fn head(line: &[u8]) -> Option<(u16, bool)> {
     let (digits, rest) = line.split_at_checked(3)?;
     let mut status = 0;

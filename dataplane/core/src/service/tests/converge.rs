@@ -1,10 +1,10 @@
-//! From whatever the kernel has, one pass leads to what is wanted, and touches nothing else.
+//! From any kernel state, one pass reaches the desired services and leaves other services alone.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// A few services over few addresses, so that two draws share some.
+/// A few services on few addresses, so that two random sets overlap.
 fn services() -> impl Strategy<Value = Vec<VirtualServer>> {
     let real = prop::collection::btree_map(1..5u8, 0..3u16, 0..4);
     let one = (real, prop::sample::select(&[Scheduler::Rr, Scheduler::Wlc, Scheduler::Sh][..]));

@@ -14,7 +14,7 @@ fn loaded() -> Kernel {
     kernel
 }
 
-/// What is sent at each instant, carried out.
+/// Runs one reconcile pass at second `now`, and returns the requests that it applied.
 fn pass(kernel: &mut Kernel, drains: &mut Drains, now: u64) -> Vec<Op> {
     let wanted = wanted(&["10.1.0.2:80"]);
     let ops = diff(&wanted, &kernel.services, &BTreeSet::new(), drains, seconds(now), DRAIN);

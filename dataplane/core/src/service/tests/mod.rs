@@ -1,4 +1,4 @@
-//! Services: what is wanted, what is sent, and what the kernel has after it.
+//! Service tests: the desired table, the requests, and the resulting kernel state.
 
 mod converge;
 mod drain;
@@ -32,12 +32,12 @@ fn table(config: &Config, held: &[u32]) -> Table {
     desired(config, &groups(), &open(held), &health, &Overrides::new())
 }
 
-/// Every service of the configuration, whoever serves it.
+/// Every service of the configuration, whichever director serves it.
 fn configured(config: &Config) -> BTreeSet<Key> {
     table(config, &[1, 2]).into_keys().collect()
 }
 
-/// A kernel that does what it is told, and refuses what a kernel would.
+/// A mock kernel that applies requests, and panics on any that a real kernel would refuse.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Kernel {
     services: BTreeMap<Key, Existing>,

@@ -1,4 +1,4 @@
-//! The ruleset that stands in for IPVS.
+//! The nftables ruleset that replaces IPVS.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ fn nat(real: &[(&str, u16)]) -> Table {
     table(&config(vec![one]), &[1])
 }
 
-/// How often each server's chain stands in the choice, in its order.
+/// The index of the real server that each round-robin number selects, in order.
 fn dealt(text: &str) -> Vec<String> {
     let choice = text.lines().find(|line| line.contains("numgen inc")).expect("a choice");
     choice.split("goto s0-").skip(1).map(|rest| rest[..1].to_owned()).collect()

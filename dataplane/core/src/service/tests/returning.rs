@@ -1,4 +1,4 @@
-//! Whose clients are sent elsewhere, and who decides it.
+//! When `expire_quiescent_template` is switched on, restored or left alone.
 
 use super::*;
 use crate::service::{Returning, Stickiness, returning};
@@ -17,7 +17,7 @@ fn the_setting_is_changed_for_services_of_ours_alone() {
         (&sticky, false, false, false, Returning::Choose),
         (&sticky, false, true, true, Returning::Leave),
         (&sticky, false, true, false, Returning::Leave),
-        // Somebody switched off what we switched on.
+        // We switched the sysctl on, and another program switched it off.
         (&sticky, false, false, true, Returning::Leave),
         // Another program has persistent services too.
         (&sticky, true, false, false, Returning::Shared),

@@ -1,4 +1,4 @@
-//! Who sends its connections.
+//! Which directors send IPVS connection sync.
 
 use leasehold_model::SyncDaemon;
 

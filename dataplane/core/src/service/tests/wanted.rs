@@ -1,11 +1,11 @@
-//! Only the holder has a service, and it has what is up.
+//! Only the holder has a service, and the service contains the real servers that are up.
 
 use leasehold_model::{Family, Fwmark, GroupEntry, SorryServer, VirtualServerGroup};
 
 use super::*;
 use crate::service::Verdict;
 
-/// The checks of its first real server say so.
+/// Reports `verdict` for the first real server of `server`.
 fn say(health: &mut Health, server: &VirtualServer, verdict: Verdict) {
     let real = &server.real_servers[0];
     health.handle_finding(server, real, verdict.into(), &Overrides::new(), seconds(1));

@@ -1,4 +1,4 @@
-//! Bytes that were worked out from the RFCs, and bytes that Debian's keepalived 2.2.7 sent.
+//! Golden packets: some computed from the RFCs, and some captured from Debian's keepalived 2.2.7.
 
 use super::super::VrrpVersion::{V2, V3};
 use super::super::{Advert, Auth, EncodeError, Envelope, Reading, decode, encode};
@@ -10,7 +10,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect()
 }
 
-/// Both directions: what we write is this, and this reads as what we wrote.
+/// Asserts that `advert` encodes to `hex`, and that `hex` decodes to `advert`.
 fn check(name: &str, advert: &Advert, envelope: &Envelope, hex: &str) {
     let golden = bytes(hex);
     assert_eq!(encode(advert, envelope).unwrap(), golden, "{name}");
@@ -81,11 +81,13 @@ fn bytes_of_keepalived() {
     );
 }
 
-/// By hand. RFC 3768, 5.3: 2101 + 6401 + 0001 + 0a00 + 0001 = 8f04, and ffff - 8f04 = 70fb.
-/// RFC 5798, 5.2, over IPv4: 3101 + 6401 + 0fff + 0a00 + 0001, with the pseudo-header
-/// 0a00 + 0002 + e000 + 0012 + 0070 + 000c, is 19992: 9993 with its carry, so the field is
-/// 666c; without it, as in RFC 9568, af02,
-/// so 50fd.
+/// The checksums are computed by hand.
+///
+/// Version 2 (RFC 3768, 5.3): 2101 + 6401 + 0001 + 0a00 + 0001 = 8f04, and ffff - 8f04 = 70fb.
+///
+/// Version 3 over IPv4 (RFC 5798, 5.2): 3101 + 6401 + 0fff + 0a00 + 0001 = af02. Without the
+/// pseudo-header (RFC 9568), the checksum is 50fd. The pseudo-header adds 0a00 + 0002 + e000 + 0012
+/// + 0070 + 000c, which gives 19992, or 9993 with the carry, so the checksum is 666c.
 #[test]
 fn bytes_by_hand() {
     let group = envelope("10.0.0.2", "224.0.0.18");

@@ -1,4 +1,4 @@
-//! One packet for each reason, and those that count.
+//! Validation of adverts: one packet for each drop reason, and packets that are accepted.
 
 use super::super::VrrpVersion::{V2, V3};
 use super::super::checksum::Sum;
@@ -20,12 +20,12 @@ fn reason(heard: &Heard) -> Option<Reason> {
     }
 }
 
-/// What an instance with the settings of `ours` makes of `theirs`.
+/// Validates `theirs` for an instance with the settings of `ours`, and returns the reason, if any.
 fn judged(ours: &Advert, theirs: &Advert) -> Option<Reason> {
     reason(&judge(&expected(ours, &group()), &sent(theirs, &group())))
 }
 
-/// The advert as `spoil` changed it, with its length and plain checksum put right.
+/// Encodes the advert, modifies it with `spoil`, and then fixes its length and checksum.
 fn changed(ours: &Advert, spoil: impl FnOnce(&mut Vec<u8>)) -> Received {
     let mut bytes = encode(ours, &group()).unwrap();
     spoil(&mut bytes);
@@ -34,7 +34,7 @@ fn changed(ours: &Advert, spoil: impl FnOnce(&mut Vec<u8>)) -> Received {
     arrived(mended(bytes, 20), &group())
 }
 
-/// With a checksum that leaves out the pseudo-header.
+/// Recomputes the VRRP checksum, without the pseudo-header.
 fn mended(mut bytes: Vec<u8>, start: usize) -> Vec<u8> {
     bytes[start + 6..start + 8].copy_from_slice(&[0, 0]);
     let checksum = Sum::default().add(&bytes[start..]).finish();
@@ -42,7 +42,7 @@ fn mended(mut bytes: Vec<u8>, start: usize) -> Vec<u8> {
     bytes
 }
 
-/// What an instance makes of it.
+/// Validates the advert after `spoil` has modified it, and returns the reason, if any.
 fn spoilt(ours: &Advert, spoil: impl FnOnce(&mut Vec<u8>)) -> Option<Reason> {
     reason(&judge(&expected(ours, &group()), &changed(ours, spoil)))
 }
@@ -62,7 +62,7 @@ fn what_no_instance_expects_is_no_advert_either() {
     // RFC 9568, 5.2.6: reserved bits are ignored.
     assert_eq!(read(&three, 24, 0xf0), Ok(three));
 
-    // Version 2 over IPv6: its bytes are sound, its family is not.
+    // A version 2 advert over IPv6 is well-formed, but version 2 supports only IPv4.
     let bytes = encode(&two, &group()).unwrap();
     let six = envelope("fe80::1", "ff02::12");
     let mut bytes = bytes[20..].to_vec();
@@ -71,7 +71,7 @@ fn what_no_instance_expects_is_no_advert_either() {
     let received = arrived(mended(bytes, 0), &six);
     assert_eq!(decode(&received, plain), Err(Malformed::BadVersion(2)));
 
-    // The IP header announces less than there is, whatever the rest says.
+    // The IP header's total length is less than the packet's length.
     let mut bytes = encode(&two, &group()).unwrap();
     bytes[3] -= 4;
     assert_eq!(Received::ipv4(bytes), Err(Malformed::TrailingBytes(4)));
@@ -162,7 +162,7 @@ fn checksum_compatibility() {
     let lenient = expected(&ours, &plain);
     assert_eq!(reason(&judge(&lenient, &sent(&ours, &plain))), None);
     assert_eq!(reason(&judge(&lenient, &sent(&ours, &group()))), None);
-    // IPv6 has one form only.
+    // IPv6 always requires the pseudo-header in the checksum.
     let six = Envelope { checksum_as_v2: true, ..envelope("fe80::1", "ff02::12") };
     let ours = advert(V3, Auth::None, &["fe80::100"]);
     let bytes = mended(encode(&ours, &six).unwrap(), 0);
@@ -192,7 +192,7 @@ fn authentication_by_password() {
     for (ours, theirs) in [(&plain, &pass), (&pass, &plain), (&plain, &ah), (&ah, &pass)] {
         assert_eq!(judged(ours, theirs), Some(Reason::AuthType), "{ours:?} {theirs:?}");
     }
-    // The type says AH, and no authentication header is there.
+    // The authentication type is AH, but the packet has no authentication header.
     assert_eq!(spoilt(&plain, |bytes| bytes[24] = 2), Some(Reason::AuthType));
 }
 
@@ -207,7 +207,7 @@ fn authentication_by_header() {
     {
         assert_eq!(judged(&ours, &with(KEY, sequence)), outcome, "{sequence}");
     }
-    // A second advert with the first one's number, once the first has been heard.
+    // A replayed advert repeats a sequence number that was already received.
     let mut heard = Sequence::default();
     heard.hear(10);
     let after = Expected {

@@ -14,7 +14,7 @@ fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-/// The advert of virtual router 51 for these addresses, every second.
+/// An advert of virtual router 51 for these addresses, with an interval of one second.
 fn advert(version: VrrpVersion, auth: Auth, addresses: &[&str]) -> Advert {
     let addresses = addresses.iter().map(|text| ip(text)).collect();
     Advert { version, vrid: 51, priority: 255, interval_ms: 1000, addresses, auth }
@@ -30,7 +30,7 @@ fn envelope(source: &str, destination: &str) -> Envelope {
     }
 }
 
-/// What the other side's socket yields.
+/// The packet as the receiver's socket would deliver it.
 fn arrived(bytes: Vec<u8>, envelope: &Envelope) -> Received {
     match (envelope.source, envelope.destination) {
         (IpAddr::V6(source), IpAddr::V6(destination)) => {

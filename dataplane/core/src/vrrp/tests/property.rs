@@ -18,7 +18,7 @@ fn auth() -> impl Strategy<Value = Auth> {
     ]
 }
 
-/// The destination: the group, or one host.
+/// An IPv4 destination: the multicast group, or a unicast address.
 fn v4_end() -> impl Strategy<Value = IpAddr> {
     prop_oneof![
         Just(GROUP4.into()),
@@ -84,7 +84,7 @@ fn reading(advert: &Advert, envelope: &Envelope) -> Reading {
     Reading { key, checksum_as_v2: envelope.checksum_as_v2 }
 }
 
-/// As a socket would yield these bytes, and as they would then be read.
+/// Decodes `bytes` as if a socket had received them.
 fn read(bytes: Vec<u8>, advert: &Advert, envelope: &Envelope) -> Result<Advert, Malformed> {
     let received = match (envelope.source, envelope.destination) {
         (IpAddr::V6(source), IpAddr::V6(destination)) => {
@@ -114,7 +114,7 @@ proptest! {
             let read = read(whole[..length].to_vec(), &advert, &envelope);
             prop_assert!(matches!(read, Err(Malformed::TooShort { .. })), "{length}: {read:?}");
         }
-        // A header that agrees with the cut does not help.
+        // The packet is still too short if the IP header's length matches the truncation.
         for length in 20..whole.len() {
             let mut cut = whole[..length].to_vec();
             if envelope.source.is_ipv4() {
@@ -131,8 +131,9 @@ proptest! {
     #[test]
     fn one_wrong_bit_is_refused_or_without_meaning((advert, envelope) in said()) {
         let whole = encode(&advert, &envelope).unwrap();
-        // Of the IP header VRRP reads the version, the lengths, the TTL, the protocol and both
-        // ends; where the checksum is plain the ends are checked by who hears it.
+        // In the IP header, VRRP reads the version, the lengths, the TTL, the protocol and both
+        // addresses. If the checksum omits the pseudo-header, only the receiving instance checks
+        // the addresses.
         let from = if envelope.source.is_ipv4() { 20 } else { 0 };
         for bit in 0..whole.len() * 8 {
             let mut wrong = whole.clone();
@@ -164,7 +165,7 @@ proptest! {
             wrong[bit / 8] ^= 0x80 >> (bit % 8);
             let mutable = matches!(bit / 8, 1 | 6 | 7 | 10 | 11) || (!group && bit / 8 == 8);
             let read = read(wrong, &advert, &envelope);
-            // A destination that becomes a group's makes the TTL count.
+            // If the flipped bit makes the destination multicast, the HMAC covers the TTL.
             prop_assert_eq!(read.is_ok(), mutable, "bit {}: {:?}", bit, read);
         }
     }

@@ -1,4 +1,4 @@
-//! One virtual router: what it says when, and what it makes of others.
+//! One virtual router: when it advertises, and how it reacts to other routers.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -56,7 +56,7 @@ fn commands(router: &mut Router) -> Vec<Command> {
     std::iter::from_fn(|| router.poll_command()).collect()
 }
 
-/// The instants, in milliseconds, at which it speaks until `end`.
+/// The times in milliseconds at which the router advertises, up to `end`.
 fn beats(router: &mut Router, end: u64) -> Vec<u128> {
     let mut beats = Vec::new();
     while let Some(due) = router.poll_timeout().filter(|due| *due <= at(end)) {
@@ -151,7 +151,7 @@ fn a_master_counts_until_it_is_down() {
     one.handle_standing(Standing::Another, at(0));
     one.handle_standing(Standing::Nobody, at(10));
     one.handle_packet(&advert(OTHER, 150), at(1000));
-    // Three adverts, and (256 - 100) / 256 seconds.
+    // The master down interval: three advert intervals, plus a skew of (256 - 100) / 256 s.
     assert!(one.foreign_master(at(1000 + 3609)).is_some());
     assert!(one.foreign_master(at(1000 + 3610)).is_none());
     one.handle_timeout(at(1000 + 3610));
@@ -208,7 +208,7 @@ fn a_program_of_this_machine_that_serves_the_addresses_is_yielded_to() {
     one.handle_standing(Standing::Nobody, at(10));
     one.handle_claimed(true, at(5000));
     assert!(one.listens(at(5000)), "what it sends is not heard here");
-    // Both took over at once.
+    // This director and the other program took over at the same time.
     one.handle_standing(Standing::Open, at(5100));
     commands(&mut one);
     one.handle_timeout(at(6100));

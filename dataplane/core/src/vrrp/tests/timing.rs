@@ -1,4 +1,4 @@
-//! The timers of the RFCs by their figures, and the numbers of the authentication header.
+//! VRRP timers compared with the RFCs' values, and AH sequence numbers.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn timers_of_the_rfcs() {
     assert_eq!(skew(V2, 100, second), Duration::from_nanos(609_375_000));
     assert_eq!(skew(V2, 100, 5 * second), Duration::from_nanos(609_375_000));
     assert_eq!(skew(V2, 255, second), Duration::from_nanos(3_906_250));
-    // RFC 9568, 6.1: the same share of the interval.
+    // RFC 9568, 6.1: (256 - priority) / 256 of the interval.
     assert_eq!(skew(V3, 100, tenth), Duration::from_nanos(60_937_500));
     assert_eq!(skew(V3, 0, second), second);
     // keepalived's well-known 3.6 s.
@@ -40,13 +40,13 @@ fn a_number_goes_on_above_the_clock_and_above_what_was_heard() {
 }
 
 proptest! {
-    /// Two directors that hear one another, restarts and clocks included.
+    /// Two directors send in random order, receive each other's adverts, and sometimes restart.
     #[test]
     fn numbers_rise_whoever_sends(steps in prop::collection::vec((any::<bool>(), any::<bool>(), 0_u64..50), 1..200)) {
         let mut directors = [Sequence::default(), Sequence::default()];
         let (mut last, mut clock) = (0, 1_000_000);
         for (who, restarts, passed) in steps {
-            // A director that was away comes back a while later: the clock is ahead by then.
+            // A restart takes time, so the clock has passed the last sequence number by then.
             clock += passed;
             let [one, two] = &mut directors;
             let (sender, other) = if who { (one, two) } else { (two, one) };
