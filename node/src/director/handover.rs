@@ -29,7 +29,8 @@ pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sende
                     tracing::info!(count, ?took, "connections were sent to the other directors");
                 }
                 Err(error) => tracing::warn!(
-                    "connections were not handed over, so the newest may be reset: {error}"
+                    "could not send connections to the other directors, so recent connections may \
+                     be reset: {error}"
                 ),
             }
         }

@@ -18,8 +18,9 @@ use leasehold_raft::state::State;
 use leasehold_raft::store;
 
 /// The note for the operator after a clean stop.
-pub(crate) const FENCE_STAYS: &str = "the VIPs stay fenced on this machine until another program \
-    binds and announces them, as keepalived does; `leasehold close --all` frees them at once";
+pub(crate) const FENCE_STAYS: &str = "the VIPs stay fenced on this machine until another \
+     program, such as keepalived, binds and announces them; run `leasehold close --all` to \
+     unblock them now";
 
 /// Unbinds the VIPs that an earlier start may have bound, according to this node's Raft log.
 pub(crate) async fn unbind(directory: &Directory) -> anyhow::Result<()> {
@@ -29,7 +30,7 @@ pub(crate) async fn unbind(directory: &Directory) -> anyhow::Result<()> {
     let state = store::last_state(&directory.store()).await?;
     let vips = bindable(&state, directory.settings().node);
     let stripped = leasehold_dataplane::strip(None, &vips).await;
-    stripped.map(drop).context("unbinding what an earlier start left")
+    stripped.map(drop).context("unbinding the VIPs left by a previous run")
 }
 
 /// Every address that `node` may have bound: the configured VIPs, and VIPs that were removed from
@@ -55,9 +56,9 @@ pub(crate) async fn strip_program(
         Ok(mut gate) => leasehold_dataplane::strip(Some(&mut gate), &BTreeSet::new())
             .await
             .map(drop)
-            .context("unbinding what is behind the fence"),
+            .context("unbinding the fenced VIPs"),
         Err(error) => {
-            complain(&format!("the fence of an earlier start is not whole: {error}"));
+            complain(&format!("the fence left by a previous run is incomplete: {error}"));
             Ok(())
         }
     }
@@ -90,7 +91,7 @@ pub(crate) async fn leave_fence_closed(pin_dir: &Path) -> anyhow::Result<()> {
     gate.close_all()?;
     let vips = gate.vips()?;
     if vips.is_empty() {
-        return Fence::remove(pin_dir).context("taking the fence down");
+        return Fence::remove(pin_dir).context("removing the fence");
     }
     Fence::mark_stopped(pin_dir)?;
     tracing::info!("{FENCE_STAYS}");
@@ -103,7 +104,7 @@ pub(crate) async fn remove_fence(pin_dir: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     refuse_if_bound(&Gate::adopt(pin_dir)?.vips()?).await?;
-    Fence::remove(pin_dir).context("taking the fence down")
+    Fence::remove(pin_dir).context("removing the fence")
 }
 
 /// Fails if a VIP is bound here. Another director may hold that VIP, so without the fence two
@@ -116,8 +117,8 @@ async fn refuse_if_bound(vips: &Fenced) -> anyhow::Result<()> {
         return Ok(());
     };
     bail!(
-        "{address} is bound to {interface}, and another director may serve it: its traffic stays \
-         blocked here; where no director does, `leasehold close --all` frees it"
+        "{address} is bound to {interface} and stays blocked, because another director may be \
+         serving it; if no director is, run `leasehold close --all` to unblock it"
     )
 }
 
@@ -133,9 +134,9 @@ pub(crate) async fn abandon(pin_dir: &Path) -> anyhow::Result<()> {
         let ours = gate.vips()?.into_keys().filter(|vip| !theirs(vip));
         let ours = ours.map(|vip| vip.address).collect();
         let stripped = leasehold_dataplane::strip(None, &ours).await;
-        stripped.context("unbinding what is behind the fence")?;
+        stripped.context("unbinding the fenced VIPs")?;
     }
-    Fence::remove(pin_dir).with_context(|| format!("taking {} down", pin_dir.display()))
+    Fence::remove(pin_dir).with_context(|| format!("removing the fence at {}", pin_dir.display()))
 }
 
 #[cfg(test)]

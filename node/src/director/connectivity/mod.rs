@@ -63,7 +63,10 @@ pub(crate) async fn run(inputs: Inputs) {
         Err(error) => {
             inputs.eligibility.send_modify(|own| (own.ways, own.other_clusters) = (None, None));
             inputs.clearance.send_replace(Clearance::unlimited());
-            return tracing::warn!(%error, "this director can't see whether clients reach it");
+            return tracing::warn!(
+                %error,
+                "can't open the sockets for connectivity checks, so the checks are disabled"
+            );
         }
     };
     let greeting = Hello {
@@ -315,7 +318,7 @@ impl ConnectivityThread {
         let state = self.inputs.state.borrow();
         let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
         let mut all = complaints(&self.ways, name);
-        all.extend(error.map(|error| format!("whether clients reach this director: {error}")));
+        all.extend(error.map(|error| format!("the connectivity check failed: {error}")));
         for one in all.difference(&self.said) {
             tracing::info!("{one}");
         }

@@ -22,7 +22,7 @@ fn open(data_dir: &Path) -> anyhow::Result<File> {
 pub(super) fn take(data_dir: &Path) -> anyhow::Result<Flock<File>> {
     Flock::lock(open(data_dir)?, FlockArg::LockExclusiveNonblock)
         .map_err(|(_, error)| error)
-        .context("guard: another guard is at work in this data directory")
+        .context("guard: another guard is already running for this data directory")
 }
 
 /// Waits for the previous daemon's guard to exit: its cleanup would undo what this daemon binds.
@@ -32,12 +32,12 @@ pub(crate) async fn wait_for_predecessor(data_dir: &Path) -> anyhow::Result<()> 
     match tokio::time::timeout(PREDECESSOR_WITHIN, lock).await {
         Ok(locked) => {
             let locked = locked?.map_err(|(_, error): (File, Errno)| error);
-            drop(locked.context("waiting for the guard of the daemon before")?);
+            drop(locked.context("waiting for the previous daemon's guard to exit")?);
             Ok(())
         }
         Err(_) => anyhow::bail!(
-            "the guard of the daemon before is still at work in {}: is that daemon stuck in the \
-             kernel (`ps` shows state D)?",
+            "the previous daemon's guard is still running for {}; check whether that daemon is \
+             stuck in the kernel (`ps` shows state D)",
             data_dir.display()
         ),
     }

@@ -64,13 +64,13 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     crate::support::log::name_node(&node.name);
     let services = services_journal(&identity)?;
     let mut gate = settings.pin_dir.as_deref().map(Gate::adopt).transpose()?;
-    let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon wants a process id")?;
+    let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon must be a process id")?;
     let handle = pidfd_open(daemon, PidfdFlags::empty());
     let mut watchdog = None;
     let charge = if getppid() == Some(daemon) {
-        let handle = handle.context("guard: a handle on the daemon")?;
+        let handle = handle.context("guard: opening a pidfd for the daemon")?;
         let armed = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
-        watchdog = armed.context("guard: the watchdog")?;
+        watchdog = armed.context("guard: arming the watchdog")?;
         match watch(settings.hung_after, &mut watchdog)? {
             End::Dismissed => {
                 disarm(watchdog);
@@ -132,14 +132,16 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
             Err(nix::errno::Errno::EINTR) => continue,
             Err(error) => bail!("guard: poll: {error}"),
         }
-        let read = stdin.read(&mut chunk).context("guard: reading beats")?;
+        let read = stdin.read(&mut chunk).context("guard: reading the daemon's heartbeats")?;
         if read == 0 {
             return Ok(End::Silent(charge));
         }
         buffer.extend_from_slice(&chunk[..read]);
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = buffer.drain(..=end).collect();
-            match serde_json::from_slice(&line).context("guard: a line of the daemon's")? {
+            match serde_json::from_slice(&line)
+                .context("guard: parsing a message from the daemon")?
+            {
                 Line::Beat => {}
                 Line::HungAfter(silence) => look = poll_timeout(silence)?,
                 Line::Vips(vips) => charge.vips = vips,
@@ -162,7 +164,7 @@ fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
         match poll(&mut fds, PollTimeout::NONE) {
             Ok(_) => return Ok(()),
             Err(nix::errno::Errno::EINTR) => {}
-            Err(error) => bail!("guard: waiting for the daemon's end: {error}"),
+            Err(error) => bail!("guard: waiting for the daemon to exit: {error}"),
         }
     }
 }
@@ -206,13 +208,20 @@ fn finish(
         };
         tracing::warn!(
             leases = charge.leases.held.len(),
-            "the daemon was gone or hung: finished it"
+            "the daemon died or hung, and the guard has cleaned up after it"
         );
         for (peer, outcome) in told {
             match outcome {
-                Ok(()) => tracing::info!(member = %peer, "told of the daemon's end"),
+                Ok(()) => tracing::info!(
+                    member = %peer,
+                    "notified a member that this node's daemon is dead"
+                ),
                 Err(error) => {
-                    tracing::warn!(member = %peer, %error, "could not be told of the daemon's end");
+                    tracing::warn!(
+                        member = %peer,
+                        %error,
+                        "could not notify a member that this node's daemon is dead"
+                    );
                 }
             }
         }

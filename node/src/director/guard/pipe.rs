@@ -44,11 +44,14 @@ struct Told {
 
 /// Starts the guard. Returns the pipe, for the lease thread, and the child process to wait for.
 pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardPipe, Child)> {
-    let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).context("guard: pipe")?;
-    fcntl(&write, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context("guard: pipe flags")?;
+    let (read, write) =
+        nix::unistd::pipe2(OFlag::O_CLOEXEC).context("guard: creating the heartbeat pipe")?;
+    fcntl(&write, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
+        .context("guard: making the heartbeat pipe non-blocking")?;
     // If the system limits pipes to a smaller size, long lines are written over several heartbeats.
     let _ = fcntl(&write, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES));
-    let program = std::env::current_exe().context("guard: this program's path")?;
+    let program =
+        std::env::current_exe().context("guard: finding the path of the leasehold binary")?;
     let mut command = Command::new(program);
     command.arg("guard").arg("--data-dir").arg(&settings.data_dir);
     command.arg("--daemon").arg(std::process::id().to_string());

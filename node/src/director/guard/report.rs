@@ -54,7 +54,7 @@ pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
     };
     let _ = tokio::time::timeout(LIMIT, all).await;
     for (_, peer) in &charge.leases.peers {
-        let silent = || Err(anyhow!("no answer within {LIMIT:?}"));
+        let silent = || Err(anyhow!("no reply within {LIMIT:?}"));
         if !told.iter().any(|(one, _)| *one == peer.name) {
             told.push((peer.name.clone(), silent()));
         }

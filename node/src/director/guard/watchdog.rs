@@ -46,14 +46,14 @@ pub(crate) fn prepare(path: &Path, need: Need, timing: &Timing) -> anyhow::Resul
     let shown = path.display();
     let (device, problem) = match set_timeout(path, limit) {
         Ok(timeout) if timeout <= limit => {
-            tracing::info!("{shown} resets this machine if it hangs for {timeout:?}");
+            tracing::info!("watchdog {shown} will reset this machine after a hang of {timeout:?}");
             return Ok(Some(path.to_owned()));
         }
         Ok(timeout) => (
             Some(path.to_owned()),
             format!(
-                "{shown} resets after {timeout:?}, and a lease can move after \
-                 {limit:?}: use the profile wan or lifetime, or a quicker watchdog"
+                "the timeout of {shown} is {timeout:?}, but a lease can move to another director \
+                 after {limit:?}; use the timing profile wan or lifetime, or a faster watchdog"
             ),
         ),
         Err(error) => (None, format!("{shown} can't be used: {error:#}")),
@@ -74,7 +74,7 @@ fn set_timeout(path: &Path, limit: Duration) -> anyhow::Result<Duration> {
     let mut candidates = shortest..=60;
     let seconds = candidates.find_map(|one| sys::set_watchdog_timeout(&watchdog.0, one).ok());
     watchdog.disarm();
-    seconds.map(Duration::from_secs).context("its driver takes no timeout of up to a minute")
+    seconds.map(Duration::from_secs).context("its driver accepts no timeout of 60 s or less")
 }
 
 /// An armed watchdog. Only [`disarm`](Self::disarm) stops it, so it stays armed if the guard fails
@@ -85,12 +85,14 @@ impl Watchdog {
     pub(super) fn arm(path: &Path) -> anyhow::Result<Self> {
         ensure!(
             !is_unstoppable(path)?,
-            "it can't be disarmed, so a stop would reset the machine: load its driver with nowayout=0"
+            "it can't be disarmed, so stopping the daemon would reset the machine; load its \
+             driver with nowayout=0"
         );
         let device = File::options().write(true).open(path);
-        device
-            .map(Self)
-            .context("does another program have it, such as systemd (RuntimeWatchdogSec)?")
+        device.map(Self).context(
+            "can't open it; check whether another program uses it, such as systemd \
+                 (RuntimeWatchdogSec)",
+        )
     }
 
     pub(super) fn feed(&mut self) {
@@ -107,7 +109,8 @@ impl Watchdog {
 /// Whether the watchdog can't be disarmed. Fails if `path` is not a watchdog, so that the guard
 /// never writes to another device.
 fn is_unstoppable(path: &Path) -> anyhow::Result<bool> {
-    let device = fs::metadata(path).context("load its driver, or softdog")?;
-    ensure!(device.file_type().is_char_device(), "it is no watchdog device");
+    let device = fs::metadata(path)
+        .context("the device is missing; load its driver or the softdog module")?;
+    ensure!(device.file_type().is_char_device(), "it is not a watchdog device");
     nowayout::is_set(Path::new("/sys"), (major(device.rdev()), minor(device.rdev())))
 }

@@ -285,12 +285,12 @@ impl One {
         let ((service, _), real, _) = &self.place;
         match (outcome, self.hindered) {
             (Outcome::Unknown(why), false) => {
-                tracing::warn!("a check of {real} of {service} can't be made: {why}");
+                tracing::warn!("can't run a health check of {real} for {service}: {why}");
                 self.hindered = true;
                 true
             }
             (Outcome::Passed(_) | Outcome::Failed(_), true) => {
-                tracing::info!("a check of {real} of {service} can be made again");
+                tracing::info!("the health check of {real} for {service} is running again");
                 self.hindered = false;
                 false
             }
@@ -326,10 +326,10 @@ impl One {
                 tracing::warn!("{real} of {service} is down: {why}");
             }
             Outcome::Failed(why) if self.log_all => {
-                tracing::warn!("a check of {real} of {service} failed: {why}");
+                tracing::warn!("a health check of {real} for {service} failed: {why}");
             }
             Outcome::Failed(why) | Outcome::Unknown(why) => {
-                tracing::debug!("a check of {real} of {service}: {why}");
+                tracing::debug!("health check of {real} for {service}: {why}");
             }
             Outcome::Passed(_) => {}
         }

@@ -26,17 +26,18 @@ pub(super) fn judge(check: &FileCheck, file: &TrackFile, number: i64) -> Outcome
         return if (number == 0) != reverse {
             Outcome::Passed(Effect::None)
         } else {
-            let wanted = if reverse { "another number" } else { "0" };
-            Outcome::Failed(format!("file {name} has {number}, and {wanted} is wanted"))
+            let wanted = if reverse { "a non-zero number" } else { "0" };
+            Outcome::Failed(format!("file {name} contains {number}, expected {wanted}"))
         };
     }
     let signed = if reverse { -weight } else { weight };
     let sum = number.saturating_mul(signed).min(i64::from(i32::MAX));
     match i32::try_from(sum) {
         Ok(more) if sum > FAULT => Outcome::Passed(Effect::Add(more)),
-        Ok(_) | Err(_) => {
-            Outcome::Failed(format!("file {name} has {number}, which times {signed} is too low"))
-        }
+        Ok(_) | Err(_) => Outcome::Failed(format!(
+            "file {name} contains {number}, which is too low when multiplied by weight \
+                 {signed}"
+        )),
     }
 }
 
@@ -70,7 +71,7 @@ mod tests {
     }
 
     fn failed(why: &str) -> Outcome {
-        Outcome::Failed(format!("file load has {why}"))
+        Outcome::Failed(format!("file load contains {why}"))
     }
 
     const NONE: (Option<i16>, bool) = (None, false);
@@ -80,11 +81,11 @@ mod tests {
         let well = Outcome::Passed(Effect::None);
         for weights in [((Some(0), false), NONE), (NONE, (Some(0), false))] {
             assert_eq!(outcome(weights.0, weights.1, 0), well);
-            assert_eq!(outcome(weights.0, weights.1, 1), failed("1, and 0 is wanted"));
-            assert_eq!(outcome(weights.0, weights.1, -1), failed("-1, and 0 is wanted"));
+            assert_eq!(outcome(weights.0, weights.1, 1), failed("1, expected 0"));
+            assert_eq!(outcome(weights.0, weights.1, -1), failed("-1, expected 0"));
         }
         for weights in [((Some(0), true), NONE), (NONE, (Some(0), true))] {
-            assert_eq!(outcome(weights.0, weights.1, 0), failed("0, and another number is wanted"));
+            assert_eq!(outcome(weights.0, weights.1, 0), failed("0, expected a non-zero number"));
             assert_eq!(outcome(weights.0, weights.1, 1), well);
             assert_eq!(outcome(weights.0, weights.1, -1), well);
         }
@@ -102,13 +103,16 @@ mod tests {
         assert_eq!(outcome(NONE, (Some(2), true), 5), more(-10), "the file's");
         assert_eq!(outcome((Some(3), false), (Some(2), true), 5), more(15), "the check's own");
         assert_eq!(outcome((None, true), (Some(2), false), 5), more(-10));
-        assert_eq!(outcome(NONE, NONE, -254), more(-254), "no fault, as it is to an instance");
+        assert_eq!(outcome(NONE, NONE, -254), more(-254), "-254 is a fault only for instances");
     }
 
     #[test]
     fn the_least_number_of_32_bits_is_down_and_the_greatest_is_as_far_as_it_goes() {
         let (most, least) = (i64::from(i32::MAX), i64::from(i32::MIN));
-        assert_eq!(outcome(NONE, NONE, least), failed("-2147483648, which times 1 is too low"));
+        assert_eq!(
+            outcome(NONE, NONE, least),
+            failed("-2147483648, which is too low when multiplied by weight 1")
+        );
         assert_eq!(outcome(NONE, NONE, least + 1), Outcome::Passed(Effect::Add(i32::MIN + 1)));
         assert_eq!(outcome((Some(2), false), NONE, most), Outcome::Passed(Effect::Add(i32::MAX)));
         assert!(matches!(outcome((Some(-2), false), NONE, most), Outcome::Failed(_)));

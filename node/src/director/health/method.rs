@@ -78,7 +78,9 @@ impl Method {
                 let number = numbers.get(&check.track_file).copied();
                 match file.as_deref().zip(number) {
                     Some((file, number)) => file::judge(check, file, number),
-                    None => Outcome::Unknown(format!("file {} was not read yet", check.track_file)),
+                    None => {
+                        Outcome::Unknown(format!("file {} has not been read yet", check.track_file))
+                    }
                 }
             }
         }

@@ -60,7 +60,9 @@ impl Program {
             self.left = None;
         }
         let Ok(permit) = timeout(job.timeout, self.running.acquire()).await else {
-            return Outcome::Unknown(format!("{RUN} programs run already, and none has ended"));
+            return Outcome::Unknown(format!(
+                "the limit of {RUN} running check programs is already reached"
+            ));
         };
         let Turn { ended, details, left } = run_check(job, &STARTING).await;
         drop(permit);

@@ -224,7 +224,8 @@ impl Thread {
 /// Raises the limit on open files. Returns how many sockets checks may use: a quarter of the limit.
 pub(crate) fn socket_limit() -> anyhow::Result<usize> {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).context("the limit of open files")?;
+    let (soft, hard) =
+        getrlimit(Resource::RLIMIT_NOFILE).context("reading the limit on open files")?;
     let limit = match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
         Ok(()) => hard,
         Err(_) => soft,

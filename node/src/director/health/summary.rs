@@ -78,7 +78,7 @@ pub(crate) fn summary(
                 continue;
             }
             let name = RealName::new(server, real.address);
-            let why = why(&name).unwrap_or_else(|| "no check of it has passed yet".to_owned());
+            let why = why(&name).unwrap_or_else(|| "no health check has passed yet".to_owned());
             named.insert(name, short(why));
         }
     }

@@ -59,7 +59,7 @@ async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
         let local = tokio::task::LocalSet::new();
         local.spawn_local(run(inputs));
         let limit = Duration::from_secs(20);
-        let told = local.run_until(timeout(limit, changes.pop())).await.expect("it is told");
+        let told = local.run_until(timeout(limit, changes.pop())).await.expect("a change is sent");
         assert_eq!(told.expect("a change").epoch, Epoch(11));
     }
 }

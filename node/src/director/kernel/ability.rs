@@ -166,9 +166,9 @@ impl KernelThread {
         };
         for address in vips.iter().filter(|one| !self.own_vips.contains(one)) {
             tracing::error!(
-                "{address} is a VIP, and this machine's own address too: it stays here, and answers \
-                 nobody while another director holds it; take it from the configuration, or from \
-                 this machine"
+                "{address} is both a VIP and this machine's own address, so its traffic is \
+                 blocked here while another director holds the VIP; remove it from the \
+                 configuration or from this machine"
             );
         }
         self.own_vips = vips.iter().copied().collect();
@@ -207,9 +207,11 @@ impl KernelThread {
                 continue;
             };
             match &outcome {
-                Ok(()) => tracing::info!("{name} can be served here"),
+                Ok(()) => tracing::info!("bind probe passed: this director can serve {name}"),
                 Err(why) if self.unable.why(&name) == Some(why) => {}
-                Err(why) => tracing::info!("{name} can't be served here yet: {why}"),
+                Err(why) => {
+                    tracing::info!("bind probe failed: this director can't serve {name} yet: {why}")
+                }
             }
             self.unable.handle_try(&name, &config, outcome, Instant::now());
         }

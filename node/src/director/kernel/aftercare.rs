@@ -57,7 +57,7 @@ impl Aftercare {
         for one in taken {
             if self.judged.insert(one.interface.clone()) {
                 for sysctl::Finding { name, is, should_be, why } in sysctl::check(&one.interface) {
-                    tracing::warn!("{name} is {is}, better {should_be}: {why}");
+                    tracing::warn!("{name} is {is}, but should be {should_be}: {why}");
                 }
             }
         }
@@ -81,15 +81,16 @@ impl Aftercare {
                 for (path, addresses) in others {
                     let path = path.display();
                     let why = format!(
-                        "the fence of another node, {path}, hangs here and drops {}; if that node \
-                         is no more: leasehold doctor --remove-fence {path}",
+                        "another node's fence ({path}) is attached on this machine and drops the \
+                         traffic of {}; if that node no longer exists, run `leasehold doctor \
+                         --remove-fence {path}`",
                         addresses.first().map(ToString::to_string).unwrap_or_default()
                     );
                     fenced.extend(addresses.into_iter().map(|one| (one, why.clone())));
                 }
                 drop(found.send(fenced));
             }
-            Err(error) => tracing::warn!(%error, "other fences could not be looked for"),
+            Err(error) => tracing::warn!(%error, "could not scan for other nodes' fences"),
         });
     }
 
@@ -111,8 +112,8 @@ impl Aftercare {
                     if desired.bindings.iter().any(|one| one.address == address) {
                         let rivals: Vec<_> = rivals.iter().map(ToString::to_string).collect();
                         tracing::error!(
-                            "{address} on {interface} is answered for by {} too, which is no \
-                             director: take it from that machine",
+                            "VIP {address} on {interface} is also in use by {}, outside the \
+                             cluster; remove the address there",
                             rivals.join(" and ")
                         );
                     }

@@ -36,7 +36,12 @@ impl Claims {
         if !vips.is_empty() {
             match kernel.addresses.read().await {
                 Ok(all) => bound = all,
-                Err(error) => tracing::warn!(%error, "whose the addresses are is not known"),
+                Err(error) => {
+                    tracing::warn!(
+                        %error,
+                        "could not check whether another program has bound a VIP"
+                    )
+                }
             }
         }
         bound.retain(|one| one.own && vips.contains(&one.address));
@@ -45,7 +50,7 @@ impl Claims {
         let news = free.clone().filter(|one| !self.free.contains(&one.address));
         let news = news.map(|one| (one.interface.as_str(), one.address));
         if let Err(error) = kernel.announcer.announce(news).await {
-            tracing::debug!(%error, "another program's addresses are not announced");
+            tracing::debug!(%error, "could not announce the VIPs that another program has bound");
         }
         self.free = free.map(|one| one.address).collect();
         let theirs: BTreeSet<Zoned> = bound.iter().map(Bound::vip).collect();

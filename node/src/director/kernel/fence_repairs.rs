@@ -15,7 +15,9 @@ impl KernelThread {
         // Attaching the fence to a new interface is normal, and is not reported as a repair.
         for name in &attached.lacking {
             if self.links.get(name).is_some_and(|link| self.guarded.contains(&link.index)) {
-                repairs.push(format!("the fence was taken off {name}: it is attached again"));
+                repairs.push(format!(
+                    "the fence was detached from {name}, and has been attached again"
+                ));
             }
         }
         self.is_attaching = attached.is_unfinished;
@@ -36,8 +38,8 @@ impl KernelThread {
             && !was_attaching
         {
             repairs.push(format!(
-                "the BPF program {program} ran before the fence on {interface}: the fence is first \
-                 again"
+                "the BPF program {program} was attached ahead of the fence on {interface}, so the \
+                 fence was moved back to first place"
             ));
         }
         for repair in repairs {

@@ -61,7 +61,10 @@ impl KernelThread {
             self.hold = Some(hold);
             return;
         }
-        tracing::error!("virtual servers are not in the kernel yet: their VIPs do not wait longer");
+        tracing::error!(
+            "timed out waiting for virtual servers to be programmed, so their VIPs are bound \
+             without them"
+        );
         self.reported_late.retain(|_, at| at.elapsed() < REPORTS_APART);
         let groups = desired.bindings.iter().filter(|one| new(one)).map(|one| one.group);
         let groups: BTreeSet<GroupId> =

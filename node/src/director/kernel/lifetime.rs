@@ -35,18 +35,18 @@ pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
         let least = least_ttl(timing);
         let name = timing.name().map(|name| format!(" (profile {name})")).unwrap_or_default();
         bail!(
-            "--fence address-lifetime ends an address up to {:?} before its lease, so with this \
-             cluster's timing{name} it needs a ttl of at least {least:?}, and that is {:?}: make \
-             the cluster with `leasehold init --profile lifetime`, or run `leasehold timing \
-             lifetime` before this director joins",
+            "--fence address-lifetime removes an address up to {:?} before its lease ends, so it \
+             needs a ttl of at least {least:?}, but this cluster's ttl is {:?}{name}; create the \
+             cluster with `leasehold init --profile lifetime`, or run `leasehold timing lifetime` \
+             before this director joins",
             timing.margin + LATE + ROUNDING,
             timing.ttl
         );
     }
     tracing::warn!(
-        "the fence is the addresses' lifetime: a freeze of this daemon at the wrong instant, or a \
-         suspend and resume of this machine, may let two directors answer for what remains of a \
-         lifetime; use a kernel with BPF where you can"
+        "fencing by address lifetime is weaker than the BPF fence: if this daemon freezes or this \
+         machine is suspended, two directors may serve the same VIP until the address expires; \
+         use a kernel with BPF if possible"
     );
     Ok(())
 }

@@ -107,8 +107,8 @@ mod tests {
         let told = |now: &BTreeMap<String, Link>| !unheard(&before, now).is_empty();
         assert!(!told(&before));
         assert!(told(&links(2, 9, true)), "another MAC address");
-        assert!(told(&links(3, 1, true)), "made anew");
-        assert!(!told(&links(2, 9, false)), "nobody hears it");
+        assert!(told(&links(3, 1, true)), "recreated");
+        assert!(!told(&links(2, 9, false)), "the link is down");
         assert!(!unheard(&links(2, 1, false), &before).is_empty());
     }
 

@@ -90,12 +90,16 @@ pub(crate) struct Inputs {
 /// Runs until the lease thread ends.
 pub(crate) async fn run(inputs: Inputs) {
     let thread = KernelThread::open(inputs);
-    let mut thread = thread.unwrap_or_else(|error| die(&format!("no netlink: {error}")));
+    let mut thread =
+        thread.unwrap_or_else(|error| die(&format!("can't open a netlink socket: {error}")));
     if let Err(error) = thread.run().await {
-        die(&format!("the kernel can't be driven: {error:#}"));
+        die(&format!("can't manage the kernel's addresses: {error:#}"));
     }
     if let Err(error) = thread.leave_in_transit().await {
-        tracing::warn!(%error, "the VIPs stay blocked here until `leasehold close --all`");
+        tracing::warn!(
+            %error,
+            "the VIPs stay blocked here; run `leasehold close --all` to unblock them"
+        );
     }
 }
 
@@ -378,7 +382,7 @@ impl KernelThread {
             }
             // The fence already reflects a newer desired state, which will trigger another pass.
             Err(DataplaneError::Unfenced { address, .. }) => {
-                tracing::debug!(%address, "not behind the fence any more");
+                tracing::debug!(%address, "not binding an address that was removed from the fence");
                 return Ok(());
             }
             Err(error) => {
@@ -416,7 +420,7 @@ impl KernelThread {
         bindings: &mut Vec<Binding>,
     ) -> anyhow::Result<()> {
         let missing = self.missing(bindings).await?;
-        tracing::error!(%error, missing = missing.len(), "addresses can't be served");
+        tracing::error!(%error, missing = missing.len(), "could not update the bound VIPs");
         let why = error.to_string();
         self.give_up(missing.iter().map(|one| (one, why.as_str())));
         if self.open.is_some() && missing.is_empty() {
@@ -431,7 +435,7 @@ impl KernelThread {
     async fn announce(&self, bindings: &[Binding]) {
         if let Err(error) = self.kernel.announce(bindings).await {
             // Announcements are repeated anyway.
-            tracing::warn!(%error, "announcement failed");
+            tracing::warn!(%error, "could not announce VIPs to the network");
         }
     }
 
@@ -447,14 +451,15 @@ fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
     let gone = report.bound.iter().filter(|one| before.contains(*one) && !changed(one));
     for Zoned { address, .. } in gone {
         let repair = format!(
-            "{address} was gone, with its interface or by another's hand: it is bound again"
+            "{address} was removed, by another program or with its interface, and has been bound \
+             again"
         );
         tracing::warn!("{repair}");
         reporter.report(|node| What::Repaired { node, repair });
     }
     for Zoned { address, .. } in &report.reordered {
         tracing::info!(
-            "{address} stood before this machine's own address, and stands behind it now"
+            "VIP {address} was rebound so that this machine's own address is listed first"
         );
     }
 }

@@ -29,8 +29,8 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
         let taken = macvlan.as_ref().filter(|one| machine.interfaces.contains(one.name.as_str()));
         let mut why = taken.map(|one| {
             format!(
-                "the interface {} is there already, and not made for a virtual MAC address: give \
-                 use_vmac another name",
+                "interface {} already exists and was not created by Leasehold; set use_vmac to \
+                 another name",
                 one.name
             )
         });
@@ -46,8 +46,8 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
                 && vip.address.is_ipv4()
             {
                 why = Some(format!(
-                    "{} is shared, and this director would answer ARP for it on {link}: set \
-                     net.ipv4.conf.all.arp_ignore and net.ipv4.conf.{link}.arp_ignore to 1",
+                    "{} is a shared VIP, but this director would reply to ARP for it on {link}; \
+                     set net.ipv4.conf.all.arp_ignore and net.ipv4.conf.{link}.arp_ignore to 1",
                     vip.address
                 ));
             }
@@ -57,8 +57,8 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
                     .or_insert_with(|| (machine.refuses_ipv6)(interface))
             {
                 why = Some(format!(
-                    "{} can't be bound: IPv6 is off on {interface} (net.ipv6.conf.{interface}.\
-                     disable_ipv6)",
+                    "{} can't be bound: IPv6 is disabled on {interface} \
+                     (net.ipv6.conf.{interface}.disable_ipv6)",
                     vip.address
                 ));
             }

@@ -77,7 +77,7 @@ impl KernelThread {
         }
         for (left, some) in by_lifetime {
             if let Err(error) = self.kernel.refresh(&some, left).await {
-                tracing::warn!(%error, "addresses were not refreshed");
+                tracing::warn!(%error, "could not renew the lifetimes of the bound VIPs");
             }
         }
     }

@@ -45,7 +45,10 @@ impl Router {
         match outcome {
             Ok(failed) => failed.into_iter().map(|(name, why)| (name, why.to_string())).collect(),
             Err(error) => {
-                tracing::error!(%error, "interfaces with a virtual MAC address are not looked after");
+                tracing::error!(
+                    %error,
+                    "could not update the interfaces for virtual MAC addresses"
+                );
                 BTreeMap::new()
             }
         }
@@ -101,7 +104,7 @@ impl Router {
 
     fn say(&mut self, error: &DataplaneError) {
         if self.said.insert(error.to_string()) {
-            tracing::error!("{error}; its VIPs are served without, and it is tried again");
+            tracing::error!("{error}; the VIPs are still served, and the change will be retried");
         }
     }
 }

@@ -19,7 +19,8 @@ impl KernelThread {
         self.look_at_arp(&desired.state);
         let is_refused = |one: &mut Binding| self.is_shared_on_wire(&desired.state, one);
         let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
-        let why = "a shared VIP must not answer on a link with neighbours";
+        let why = "a shared VIP must not be visible to ARP or neighbour discovery; bind it to lo \
+                   or a dummy interface";
         self.give_up(refused.iter().map(|one| (one, why)));
     }
 
@@ -48,7 +49,7 @@ impl KernelThread {
             return;
         }
         if sysctl::raise_arp_ignore() {
-            tracing::info!("net.ipv4.conf.all.arp_ignore is now 1, as a shared VIP needs");
+            tracing::info!("set net.ipv4.conf.all.arp_ignore to 1, which shared VIPs require");
         }
         let mut wires = self.links.iter().filter(|(_, link)| link.has_neighbours);
         let answering = wires.find(|(name, _)| sysctl::answers_for_others(name));

@@ -63,7 +63,11 @@ impl KernelThread {
         }
         let with_home = |vip| (vip, homes.get(&vip).copied().unwrap_or_default());
         if let Err(error) = self.kernel.set_transit(vips.into_iter().map(with_home)) {
-            tracing::warn!(%error, "clients behind this director may not reach the VIPs");
+            tracing::warn!(
+                %error,
+                "could not update the fence, so clients routed through this director may be \
+                 unable to reach the VIPs"
+            );
         }
     }
 

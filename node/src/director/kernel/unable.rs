@@ -203,7 +203,7 @@ mod tests {
         let mut waits = Vec::new();
         let mut now = begun;
         for _ in 0..9 {
-            let due = one.poll_timeout().expect("a try to come");
+            let due = one.poll_timeout().expect("a probe is scheduled");
             waits.push((due - now).as_secs());
             now = due;
             assert_eq!(one.due(now), ["web"]);
@@ -264,7 +264,7 @@ mod tests {
         one.handle_try("web", &config(1), refused(), begun);
         assert!(one.due(begun).is_empty());
         one.handle_change(|_| false, begun);
-        assert!(one.due(begun).is_empty(), "it has nothing to do with it");
+        assert!(one.due(begun).is_empty(), "the change does not affect the instance");
         one.handle_change(|_| true, begun);
         assert_eq!(one.due(begun), ["web"]);
         one.handle_try("web", &config(1), refused(), begun);
@@ -273,7 +273,7 @@ mod tests {
         one.handle_config(&config(2), begun);
         assert_eq!(one.due(begun), ["web"]);
         one.handle_config(&Config::default(), begun);
-        assert!(!complains(&one), "nobody asks for it");
+        assert!(!complains(&one), "the instance was removed");
     }
 
     #[test]
@@ -285,7 +285,7 @@ mod tests {
             one.handle_try("web", &config(1), Ok(()), now);
             one.handle_lease("web", &config(1), "EACCES", now);
             assert!(complains(&one));
-            let due = one.poll_timeout().expect("a try to come");
+            let due = one.poll_timeout().expect("a probe is scheduled");
             waits.push((due - now).as_secs());
             now = due;
         }
@@ -293,6 +293,6 @@ mod tests {
         one.handle_try("web", &config(1), Ok(()), now);
         one.handle_change(|_| true, now);
         one.handle_lease("web", &config(1), "EACCES", now);
-        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first), "another machine, so to speak");
+        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first), "the change resets the backoff");
     }
 }

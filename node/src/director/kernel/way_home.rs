@@ -41,7 +41,7 @@ impl WayHome {
         match self.missing(bindings, bound).await {
             Ok(routes) => self.routes = routes,
             // Keep the previous result.
-            Err(error) => tracing::debug!(%error, "whether routes are missing is not known"),
+            Err(error) => tracing::debug!(%error, "could not check for missing routes"),
         }
         self.looked = Some((bound.clone(), Instant::now()));
     }
@@ -67,8 +67,9 @@ impl WayHome {
             let route = home.route();
             if !self.routes.contains(&route) {
                 tracing::warn!(
-                    "{} has {}, and there is no route to {}/{} on it: clients there get no answer \
-                     from {}, so the route is put back while that is here; find out who removes it",
+                    "{} has address {} but no route to {}/{}, so VIP {} can't reply to clients in \
+                     that network; the route is restored while the VIP is bound here, but find \
+                     out what removes it",
                     home.interface,
                     home.own,
                     home.network.address,

@@ -62,7 +62,7 @@ pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
     if is_clean {
         machine.guard.goodbye();
     } else {
-        tracing::warn!("addresses may be bound still: leaving them to the guard");
+        tracing::warn!("some VIPs may still be bound, so the guard will unbind them");
     }
 }
 
@@ -121,7 +121,10 @@ impl Machine {
 /// Aborts the process, because a fence that can't be written can't be trusted. The fence then
 /// closes at its deadlines, and the guard releases this node's leases.
 fn fatal(error: &FenceError) -> ! {
-    tracing::error!(%error, "the fence can't be written: ending, so that the guard takes over");
+    tracing::error!(
+        %error,
+        "can't write to the fence; exiting so that the guard can release the leases"
+    );
     crate::support::log::flush();
     std::process::abort();
 }

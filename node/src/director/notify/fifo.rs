@@ -281,7 +281,11 @@ impl Fifo {
             }
         }
         if !self.backlog.is_empty() {
-            tracing::warn!("{}: {} lines were not told", self.settings.path, self.backlog.len());
+            tracing::warn!(
+                "{}: the pipe was closed with unwritten notifications ({} lost)",
+                self.settings.path,
+                self.backlog.len()
+            );
         }
         // Close the pipe, so that the reader script reaches the end of the file and exits.
         self.pipe = None;
@@ -314,7 +318,7 @@ impl Fifo {
             if self.dropped.is_power_of_two() {
                 tracing::warn!(
                     dropped = self.dropped,
-                    "{}: nobody reads it: the oldest lines are dropped",
+                    "{}: the pipe is not being read, so the oldest notifications are dropped",
                     self.settings.path
                 );
             }
@@ -331,7 +335,10 @@ impl Fifo {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) => {
                     Sink::Fifo.failed();
-                    tracing::error!("{}: {error}: opening it again", self.settings.path);
+                    tracing::error!(
+                        "can't write to {}: {error}; reopening the pipe",
+                        self.settings.path
+                    );
                     self.pipe = None;
                     self.open_at = Instant::now() + REOPEN_AFTER;
                     return;
@@ -357,7 +364,11 @@ impl Fifo {
             }
             Err(error) => {
                 Sink::Fifo.failed();
-                tracing::error!("{} {}: {error}", self.settings.which.name(), self.settings.path);
+                tracing::error!(
+                    "can't open {} {}: {error}",
+                    self.settings.which.name(),
+                    self.settings.path
+                );
                 self.open_at = Instant::now() + REOPEN_AFTER;
             }
         }
@@ -389,7 +400,7 @@ impl Fifo {
         }
         let pause = RESTART.delay(self.restarts);
         tracing::warn!(
-            "{}_script ended ({ended:?}): it is started anew in {:?}",
+            "{}_script ended ({ended:?}); restarting it in {:?}",
             self.settings.which.name(),
             pause
         );
@@ -441,15 +452,15 @@ fn open(path: &Path, owner: &RunAs) -> io::Result<OwnedFd> {
     let found = file.metadata()?;
     if !found.file_type().is_fifo() {
         return Err(io::Error::other(
-            "it is there, and is no named pipe: remove it, or name another",
+            "the path exists but is not a named pipe; remove it or choose another path",
         ));
     }
     let user = script::ids(owner).map_or(Uid::from_raw(0), |(user, _)| user);
     let strange = found.uid() != 0 && found.uid() != user.as_raw();
     if strange || found.mode() & 0o022 != 0 {
         return Err(io::Error::other(
-            "it is there, and others may write to it: remove it, or name one in a directory of \
-             root's",
+            "the pipe exists and other users can write to it; remove it or choose a path in a \
+             directory owned by root",
         ));
     }
     Ok(file.into())

@@ -48,13 +48,13 @@ impl Mail {
 
 #[derive(Debug, thiserror::Error)]
 enum MailError {
-    #[error("`{0}` is no mail address: {1}")]
+    #[error("`{0}` is not a valid mail address: {1}")]
     Address(String, lettre::address::AddressError),
-    #[error("the mail can't be written: {0}")]
+    #[error("the message is invalid: {0}")]
     Message(#[from] lettre::error::Error),
     #[error("{0}")]
     Smtp(#[from] lettre::transport::smtp::Error),
-    #[error("the relay did not take it within {0:?}")]
+    #[error("the SMTP server did not accept the mail within {0:?}")]
     Silent(Duration),
 }
 
@@ -101,7 +101,7 @@ impl Mailed {
             Ok(message) => message,
             Err(error) => {
                 Sink::Mail.failed();
-                tracing::error!("no mail `{subject}`: {error}");
+                tracing::error!("can't create the mail `{subject}`: {error}");
                 return None;
             }
         };
@@ -159,17 +159,21 @@ pub(super) async fn run(mails: Arc<Queue<Mail>>) {
     while let Some(mail) = mails.pop().await {
         for pause in RETRY.delays() {
             let Some(sent) = mails.in_time(deliver(&mail)).await else {
-                tracing::warn!("the mail `{}` is given up: no answer at the stop", mail.subject);
+                tracing::warn!(
+                    "the mail `{}` was not sent: the daemon is stopping and the SMTP server did \
+                     not reply in time",
+                    mail.subject
+                );
                 return;
             };
             let Err(error) = sent else { break };
             let refused = matches!(&error, MailError::Smtp(error) if error.is_permanent());
             if refused || mails.is_closed() || Instant::now() + pause > mail.until {
                 Sink::Mail.failed();
-                tracing::warn!("the mail `{}` is given up: {error}", mail.subject);
+                tracing::warn!("the mail `{}` was not sent: {error}", mail.subject);
                 break;
             }
-            tracing::debug!(%error, "mail `{}` is tried again in {pause:?}", mail.subject);
+            tracing::debug!(%error, "retrying the mail `{}` in {pause:?}", mail.subject);
             mails.rest(pause).await;
         }
     }

@@ -84,7 +84,9 @@ pub(crate) async fn run(mut inputs: Inputs) {
     teller.watch().await;
     let late = tokio::time::timeout(END_WITHIN, teller.finish()).await.is_err();
     if late {
-        tracing::warn!("what was not told {END_WITHIN:?} after the stop stays untold");
+        tracing::warn!(
+            "dropping the notifications that are still pending {END_WITHIN:?} after the stop"
+        );
     }
 }
 

@@ -48,7 +48,10 @@ impl<T> Queue<T> {
         // Log at growing intervals, so that a flood of entries does not flood the log too.
         if full && dropped.is_power_of_two() {
             let (what, capacity) = (self.what, self.capacity);
-            tracing::warn!(dropped, "more than {capacity} wait, the oldest {what} is dropped");
+            tracing::warn!(
+                dropped,
+                "the {what} queue is full ({capacity} entries); dropping the oldest"
+            );
         }
     }
 

@@ -139,7 +139,7 @@ impl Scripts {
         if self.dropped.is_power_of_two() {
             tracing::warn!(
                 dropped = self.dropped,
-                "{} for {}: more than {limit} wait, the oldest is not run",
+                "{} for {}: skipped, because more than {limit} scripts are queued",
                 oldest.word,
                 oldest.line,
             );
@@ -210,7 +210,7 @@ fn report(planned: &Planned, ended: &Ended) {
         Sink::Script.failed();
     }
     match ended {
-        Ended::Exited(0) => tracing::debug!("{word} for {line} is done"),
+        Ended::Exited(0) => tracing::debug!("{word} for {line} succeeded"),
         Ended::TimedOut => {
             let limit = job.timeout;
             tracing::warn!("{word} for {line} was killed: it took longer than {limit:?}");

@@ -40,7 +40,7 @@ pub(crate) struct ServerChangeSender(Arc<Queue<ServerChange>>);
 pub(crate) type ServerChanges = Arc<Queue<ServerChange>>;
 
 pub(crate) fn server_changes() -> (ServerChangeSender, ServerChanges) {
-    let queue = Queue::new("change of a real server", WAITING);
+    let queue = Queue::new("real server event", WAITING);
     (ServerChangeSender(queue.clone()), queue)
 }
 
@@ -125,7 +125,8 @@ impl ServerChange {
             cause,
             unix_ms: *unix_ms,
         };
-        let json = serde_json::to_string(&post).expect("words and numbers have a form in JSON");
+        let json =
+            serde_json::to_string(&post).expect("strings and numbers always serialise to JSON");
         let mut env = environment([
             ("EPOCH", epoch.0.to_string()),
             ("KIND", kind.to_owned()),

@@ -136,7 +136,7 @@ impl Change {
             cause,
             unix_ms: self.unix_ms,
         };
-        serde_json::to_string(&post).expect("words and numbers have a form in JSON")
+        serde_json::to_string(&post).expect("strings and numbers always serialise to JSON")
     }
 
     /// The mail for this transition, if any. Its subject is the same as keepalived's.

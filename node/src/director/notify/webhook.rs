@@ -26,17 +26,17 @@ const PAUSE: Duration = Duration::from_secs(1);
 enum PostError {
     #[error("{0}: {1}")]
     Url(String, &'static str),
-    #[error("no connection to {0}: {1}")]
+    #[error("can't connect to {0}: {1}")]
     Connect(String, std::io::Error),
-    #[error("no answer within {TIMEOUT:?}")]
+    #[error("no reply within {TIMEOUT:?}")]
     Silent,
-    #[error("no answer at the stop")]
+    #[error("the daemon is stopping and the server did not reply in time")]
     Stopping,
-    #[error("it answered {0}")]
+    #[error("the server replied with HTTP status {0}")]
     Status(u16),
     #[error(transparent)]
     Http(#[from] hyper::Error),
-    #[error("no such request can be made: {0}")]
+    #[error("can't build the HTTP request: {0}")]
     Request(#[from] hyper::http::Error),
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
     while let Some(news) = queue.pop().await {
         if let Err(error) = deliver(&target, &news, &queue).await {
             Sink::Webhook.failed();
-            tracing::warn!("webhook {url}: {error}: it is not told: {}", news.line);
+            tracing::warn!("webhook {url}: could not deliver `{}`: {error}", news.line);
             if matches!(error, PostError::Stopping) {
                 return;
             }
@@ -73,7 +73,7 @@ async fn deliver(target: &Target, news: &News, queue: &Queue<Arc<News>>) -> Resu
         tried += 1;
         match posted.unwrap_or(Err(PostError::Silent)) {
             Err(error) if tried < TRIES && !queue.is_closed() => {
-                tracing::debug!(%error, "a webhook is tried again");
+                tracing::debug!(%error, "retrying a webhook");
                 queue.rest(PAUSE).await;
             }
             outcome => return outcome,
@@ -104,11 +104,11 @@ async fn post(target: &Target, body: String) -> Result<(), PostError> {
 
 fn target(url: &str) -> Result<Target, PostError> {
     let bad = |why| PostError::Url(url.to_owned(), why);
-    let uri: Uri = url.parse().map_err(|_| bad("this is no URL"))?;
+    let uri: Uri = url.parse().map_err(|_| bad("not a valid URL"))?;
     if uri.scheme_str() != Some("http") {
-        return Err(bad("only http:// is spoken: name a local proxy that encrypts"));
+        return Err(bad("only http:// is supported; for https, use a local proxy"));
     }
-    let host = uri.host().ok_or_else(|| bad("a host is missing"))?;
+    let host = uri.host().ok_or_else(|| bad("the URL has no host"))?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     Ok(Target { address: format!("{host}:{}", uri.port_u16().unwrap_or(80)), path })
 }

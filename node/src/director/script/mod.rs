@@ -103,19 +103,22 @@ impl From<Ended> for Turn {
 /// Why a program can't be started, and what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
-    #[error("no user {0}: create it, or name another in `user` or `script_user`")]
+    #[error("user {0} does not exist; create it, or set another in `user` or `script_user`")]
     NoUser(String),
-    #[error("no group {0}: create it, or name another in `group` or `script_group`")]
+    #[error("group {0} does not exist; create it, or set another in `group` or `script_group`")]
     NoGroup(String),
     #[error("looking up {0}: {1}")]
     Lookup(String, nix::Error),
-    #[error("neither user keepalived_script nor nobody exists: create one, or set script_user")]
+    #[error(
+        "neither user keepalived_script nor user nobody exists; create one of them, or set \
+         script_user"
+    )]
     NoDefault,
-    #[error("no program {0} in {PATH}: install it, or give its whole path")]
+    #[error("program {0} was not found in {PATH}; install it, or give its full path")]
     NotFound(String),
     #[error("{0}: {1}")]
     Unsafe(String, Unsafe),
-    #[error("{0}: {1}: is it there, and may user {2} execute it?")]
+    #[error("{0}: {1}; check that the file exists and that user {2} may execute it")]
     Spawn(String, std::io::Error, Uid),
 }
 
@@ -219,11 +222,11 @@ async fn turn(
                     program.reap().await;
                 }
             };
-            let why = "not within its time: what keeps its file, or the look-up of its user?";
+            let why = "timed out; check for a hung file system or a slow user lookup";
             let ended = Ended::NotStarted(why.to_owned());
             return Turn { left: Some(Box::pin(left)), ..ended.into() };
         }
-        Some(Err(error)) => return Ended::NotStarted(format!("starting it: {error}")).into(),
+        Some(Err(error)) => return Ended::NotStarted(format!("internal error: {error}")).into(),
         Some(Ok(Err(error))) => return Ended::from(error).into(),
         Some(Ok(Ok(program))) => program,
     };
@@ -239,7 +242,9 @@ async fn turn(
             let details = if status.success() { String::new() } else { program.details() };
             Turn { details, ..ended(status).into() }
         }
-        Some(Err(error)) => Ended::NotStarted(format!("waiting for it: {error}")).into(),
+        Some(Err(error)) => {
+            Ended::NotStarted(format!("waiting for the process failed: {error}")).into()
+        }
         None => {
             let details = program.details();
             program.end().await;
@@ -255,7 +260,9 @@ fn ended(status: ExitStatus) -> Ended {
         (Some(code), _) => Ended::Exited(code),
         (None, Some(signal)) => Ended::Signalled(signal),
         // Unreachable: a process ends with either a status or a signal.
-        (None, None) => Ended::NotStarted(format!("it ended without a status: {status}")),
+        (None, None) => {
+            Ended::NotStarted(format!("the process ended without an exit status: {status}"))
+        }
     }
 }
 

@@ -13,26 +13,26 @@ const LINKS_MAX: usize = 40;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unsafe {
     #[error(
-        "root does not run what others can change: {} belongs to user {owner}; give it to root \
-         (chown root), or let the script run as another user (`user`, `script_user`)",
+        "unsafe to run as root: {} belongs to user {owner}; make root its owner (chown root), or \
+         run the script as another user (`user`, `script_user`)",
         path.display()
     )]
     Owner { path: PathBuf, owner: u32 },
     #[error(
-        "root does not run what others can change: {} is writable by {who}; take that away \
-         (chmod go-w), or let the script run as another user (`user`, `script_user`)",
+        "unsafe to run as root: {} is writable by {who}; remove that permission (chmod go-w), or \
+         run the script as another user (`user`, `script_user`)",
         path.display()
     )]
     Writable { path: PathBuf, who: &'static str },
     #[error(
-        "root does not run what others can change: {} is a hard link in a sticky directory; move \
-         it to a directory that only root can write to",
+        "unsafe to run as root: {} is a hard link in a sticky directory; move it to a directory \
+         that only root can write to",
         path.display()
     )]
     HardLink { path: PathBuf },
     #[error("{}: {error}", path.display())]
     Unreadable { path: PathBuf, error: io::Error },
-    #[error("more than {LINKS_MAX} symbolic links: name the program itself")]
+    #[error("the path has more than {LINKS_MAX} symbolic links; use the program's real path")]
     Links,
 }
 

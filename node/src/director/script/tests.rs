@@ -173,11 +173,11 @@ async fn what_does_not_start_says_why() {
     let why = said(run(job(&[&plain], LONG)).await);
     assert!(why.contains(&plain) && why.contains("ermission denied"), "{why}");
     let why = said(run(job(&["no-such-program"], LONG)).await);
-    assert!(why.contains("no program no-such-program"), "{why}");
+    assert!(why.contains("program no-such-program was not found"), "{why}");
     let mut stranger = shell("exit 0", LONG);
     stranger.run_as.user = Some("no-such-user".to_owned());
     let why = said(run(stranger).await);
-    assert!(why.contains("no user no-such-user"), "{why}");
+    assert!(why.contains("user no-such-user does not exist"), "{why}");
 }
 
 #[tokio::test]
@@ -278,7 +278,7 @@ fn a_script_without_a_user_runs_as_the_clusters() {
     assert_eq!(run_as(Some("u"), None, &alerts), (some("u"), None));
     assert_eq!(run_as(None, None, &Alerts::default()), (None, None));
     let (uid, _) = ids(&RunAs::default()).unwrap();
-    assert!(!uid.is_root(), "nobody chose root");
+    assert!(!uid.is_root(), "the default user must not be root");
 }
 
 #[tokio::test]
@@ -307,5 +307,5 @@ fn what_it_left_running_neither_waits_for_a_reader_nor_dies_for_want_of_one() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     assert_eq!(runtime().block_on(run(shell(&text, LONG))), Ended::Exited(1));
     fs::write(&go, "").unwrap();
-    assert_eq!(runtime().block_on(await_text(&done)), "1", "it was refused");
+    assert_eq!(runtime().block_on(await_text(&done)), "1", "the write failed without blocking");
 }

@@ -118,10 +118,13 @@ mod tests {
         one.handle_look(&state(1), &[WEB].into(), refused(), now);
         let elsewhere = [MAIL].into();
         one.handle_look(&state(1), &elsewhere, BTreeMap::new(), now + RETRY.longest);
-        assert!(complains(&one), "time ends none");
+        assert!(complains(&one), "time alone clears no failure");
 
         assert!(one.due(&elsewhere, now + RETRY.first / 2).is_empty());
-        assert!(one.due(&[WEB].into(), now + RETRY.first).is_empty(), "it is tried by clients");
+        assert!(
+            one.due(&[WEB].into(), now + RETRY.first).is_empty(),
+            "a served group needs no retry"
+        );
         let tried = now + RETRY.first;
         assert_eq!(one.due(&elsewhere, tried), [WEB].into());
         one.handle_look(&state(1), &[WEB, MAIL].into(), refused(), tried);

@@ -55,7 +55,7 @@ impl Forwarding {
                 let group = name.and_then(|name| state.groups.get(name));
                 if let (Some(obstacle), Some(group)) = (obstacle, group) {
                     groups.entry(*group).or_insert_with(|| {
-                        format!("{key}: {obstacle}, and NAT's answers have to be passed on")
+                        format!("{key}: NAT needs packet forwarding, but {obstacle}")
                     });
                 }
             }
@@ -83,7 +83,9 @@ pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault
         .collect();
     let lacks = places.into_iter().filter_map(|(interface, network)| {
         let chain = chains.iter().find(|one| one.concerns(Family::of(network.address)))?;
-        let why = format!("the firewall may drop NAT's answers: {chain} has the policy drop");
+        let why = format!(
+            "the firewall may drop the replies of NAT real servers: {chain} has the policy drop"
+        );
         Some(ConnectivityFault {
             firewall: true,
             ..ConnectivityFault::new(interface, network, false, why)
@@ -99,7 +101,7 @@ fn translates(server: &VirtualServer) -> bool {
 
 fn dropping_chains() -> Vec<firewall::Dropping> {
     firewall::forward_drops().unwrap_or_else(|error| {
-        tracing::debug!(%error, "whether a firewall drops what is forwarded is not known");
+        tracing::debug!(%error, "could not read the firewall's forward chains");
         Vec::new()
     })
 }
@@ -112,7 +114,7 @@ fn obstacles() -> BTreeMap<Family, String> {
         }
         // Rules are not evaluated, so only a chain with policy drop and no rules is sure to drop.
         let chain = chains.iter().find(|one| one.all && one.concerns(family))?;
-        Some((family, format!("the firewall drops all that is forwarded ({chain})")))
+        Some((family, format!("the firewall drops all forwarded packets ({chain})")))
     };
     [Family::Inet, Family::Inet6].into_iter().filter_map(obstacle).collect()
 }

@@ -96,7 +96,7 @@ impl Rehearsals {
         let some = samples.values().map(|key| (*key, table[key].clone())).collect();
         let mut failures = rehearse(self.config.global.dataplane, some)
             .inspect_err(
-                |error| tracing::info!(%error, "services can't be tried before they are held"),
+                |error| tracing::info!(%error, "can't test virtual servers before a takeover"),
             )
             .unwrap_or_default();
         self.results.extend(samples.into_iter().map(|(kind, key)| (kind, failures.remove(&key))));

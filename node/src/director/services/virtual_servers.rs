@@ -146,7 +146,11 @@ impl VirtualServers {
                 if wanted { self.journal.note_sync(true) } else { Ok(()) }
             });
             if let Err(error) = noted {
-                tracing::warn!(%error, "services can't be noted: a crash could leave some behind");
+                tracing::warn!(
+                    %error,
+                    "can't record the virtual servers on disk, so a crash may leave some in the \
+                     kernel"
+                );
             }
             self.carry_out(desired, &shared)
         };
@@ -257,7 +261,7 @@ impl VirtualServers {
                 failures
             }
             Err(error) => {
-                tracing::error!(%error, "services that are over can't be removed");
+                tracing::error!(%error, "can't remove obsolete virtual servers");
                 self.balancer = None;
                 return;
             }
@@ -270,7 +274,7 @@ impl VirtualServers {
         }
         let noted = self.table.keys().chain(left.keys()).copied().collect();
         if let Err(error) = self.journal.write(noted) {
-            tracing::debug!(%error, "the journal of services keeps what is gone");
+            tracing::debug!(%error, "can't update the list of virtual servers on disk");
         }
     }
 
@@ -281,7 +285,7 @@ impl VirtualServers {
         {
             match ipvs.stop_sync() {
                 Ok(()) => drop(self.journal.note_sync(false)),
-                Err(error) => tracing::warn!(%error, "connections are still copied"),
+                Err(error) => tracing::warn!(%error, "can't stop the IPVS connection sync daemon"),
             }
         }
         self.table.clear();

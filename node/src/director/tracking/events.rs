@@ -54,7 +54,10 @@ pub(super) struct Events {
 impl Events {
     pub(super) fn open() -> Self {
         let socket = listen().inspect_err(|error| {
-            tracing::info!(%error, "the kernel tells nothing of processes: looking every second");
+            tracing::info!(
+                %error,
+                "process events are unavailable; polling tracked processes every second"
+            );
         });
         Self { socket: socket.ok() }
     }
@@ -71,7 +74,10 @@ impl Events {
                 }
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => return Event::Lost,
                 Err(error) => {
-                    tracing::warn!(%error, "no more news of processes: looking every second");
+                    tracing::warn!(
+                        %error,
+                        "can't receive process events; polling tracked processes every second"
+                    );
                     self.socket = None;
                 }
             }

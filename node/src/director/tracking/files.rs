@@ -84,7 +84,7 @@ impl Watches {
             Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK).inspect_err(|error| {
                 tracing::warn!(
                     %error,
-                    "no inotify: tracked files are read once a second; raise \
+                    "inotify is unavailable, so tracked files are read once a second; raise \
                      fs.inotify.max_user_instances"
                 );
             });
@@ -156,7 +156,12 @@ fn initialise((name, file): (&String, &TrackFile)) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => {
-            tracing::warn!(file = %name, path = %file.file, %error, "it can't be initialised");
+            tracing::warn!(
+                file = %name,
+                path = %file.file,
+                %error,
+                "can't write the init_file value to a tracked file"
+            );
         }
     }
 }
@@ -180,7 +185,11 @@ fn read(path: &Path) -> Option<String> {
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => {
-            tracing::debug!(path = %path.display(), %error, "a tracked file keeps its number");
+            tracing::debug!(
+                path = %path.display(),
+                %error,
+                "can't read a tracked file; keeping its last value"
+            );
             return None;
         }
     }

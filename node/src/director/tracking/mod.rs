@@ -122,6 +122,8 @@ struct Tracker {
     files: Source<BTreeMap<String, TrackFile>>,
     processes: Source<BTreeMap<String, TrackProcess>>,
     quorums: BTreeMap<String, (TrackProcess, Quorum)>,
+    /// By tracked process: a description of its last count that was out of range.
+    bad_counts: BTreeMap<String, String>,
     /// Files for which `init_file` was handled already: it applies only once.
     initialised: BTreeSet<String>,
     facts: Facts,
@@ -203,6 +205,7 @@ impl Tracker {
         }
         // A count stays valid only if the definition of its tracked process is unchanged.
         self.quorums.retain(|name, (old, _)| processes.get(name) == Some(old));
+        self.bad_counts.retain(|name, _| self.quorums.contains_key(name));
         self.count();
         let task = self.processes.end();
         let mut names = processes::Names::new();
@@ -214,7 +217,7 @@ impl Tracker {
                 }
                 None => tracing::warn!(
                     process = %name,
-                    "`{}` names no process: an open quote, or nothing at all", process.process
+                    "the process name `{}` is empty or has an unclosed quote", process.process
                 ),
             }
         }
@@ -233,7 +236,7 @@ impl Tracker {
             }
             Observed::Files { task, readings } => {
                 if task == self.files.task {
-                    tracing::debug!(?readings, "the tracked files");
+                    tracing::debug!(?readings, "read the tracked files");
                     self.handle_files(readings);
                 }
             }
@@ -241,9 +244,11 @@ impl Tracker {
                 if task != self.processes.task {
                     return;
                 }
-                tracing::debug!(?counts, "the tracked processes");
+                tracing::debug!(?counts, "counted the tracked processes");
                 for (name, count) in counts {
                     if let Some(process) = self.processes.of.get(&name) {
+                        let why = describe_bad_count(count, process);
+                        self.bad_counts.extend(why.map(|why| (name.clone(), why)));
                         let fresh = || (process.clone(), Quorum::default());
                         let (_, quorum) = self.quorums.entry(name).or_insert_with(fresh);
                         quorum.handle_count(count, process, now);
@@ -280,14 +285,15 @@ impl Tracker {
     }
 
     fn count(&mut self) {
-        let condition = |quorum: &Quorum| match quorum.well() {
+        let why = |name: &String| self.bad_counts.get(name).cloned().unwrap_or_default();
+        let condition = |name: &String, quorum: &Quorum| match quorum.well() {
             None => Condition::Unknown,
             Some(true) => Condition::Well,
-            Some(false) => Condition::NotWell("has too few processes, or too many".to_owned()),
+            Some(false) => Condition::NotWell(why(name)),
         };
         let all = self.quorums.iter();
         self.facts.processes =
-            all.map(|(name, (_, quorum))| (name.clone(), condition(quorum))).collect();
+            all.map(|(name, (_, quorum))| (name.clone(), condition(name, quorum))).collect();
     }
 
     /// Surrenders instances with a fault at once, even if no other director can take them. Call it
@@ -308,7 +314,10 @@ impl Tracker {
                 // If the queue is full, the next round tries again.
                 && orders.try_send(Order::Surrender(one.group, Cause::Unserviceable)).is_ok()
             {
-                tracing::warn!(instance = %one.name, "giving it up");
+                tracing::warn!(
+                    instance = %one.name,
+                    "releasing the lease because of a tracking fault"
+                );
                 given_up.insert(one.group, one.epoch);
             }
         }
@@ -336,7 +345,7 @@ impl Tracker {
             let before = self.verdicts.get(name).and_then(|one| one.fault.as_ref());
             match (before, &verdict.fault) {
                 (None, Some(why)) => tracing::warn!(instance = %name, "fault: {why}"),
-                (Some(_), None) => tracing::info!(instance = %name, "no fault any more"),
+                (Some(_), None) => tracing::info!(instance = %name, "the fault has cleared"),
                 (None, None) | (Some(_), Some(_)) => {}
             }
         }
@@ -372,4 +381,17 @@ impl Tracker {
         });
         self.is_awaited &= complete.is_none();
     }
+}
+
+/// Describes a count that is out of range, worded to follow the name of the tracked process.
+fn describe_bad_count(count: u32, process: &TrackProcess) -> Option<String> {
+    let most = process.quorum_max.unwrap_or(u32::MAX);
+    let least = process.quorum.min(most);
+    if count < least {
+        return Some(format!(
+            "has too few copies running: found {count}, expected at least {least}"
+        ));
+    }
+    // Omit the count: it would change the report, and trigger a renewal, with every fork.
+    (count > most).then(|| format!("has too many copies running: expected at most {most}"))
 }

@@ -107,18 +107,18 @@ impl Scripts {
         }
         if let Ended::Unusable(_) = ended {
             if one.unusable.replace(ended.to_string()) != one.unusable {
-                tracing::error!(script = %name, "the script is ignored: it {ended}");
+                tracing::error!(script = %name, "the script is ignored because it {ended}");
             }
             return;
         }
         if one.unusable.take().is_some() {
-            tracing::info!(script = %name, "the script can be started, and counts again");
+            tracing::info!(script = %name, "the script starts again, and is no longer ignored");
         }
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
         if one.streak.handle_result(good, script.rise, script.fall) {
             if good {
-                tracing::info!(script = %name, "the script is well");
+                tracing::info!(script = %name, "the script succeeded");
             } else {
                 one.why = format!("{ended}{details}");
                 tracing::warn!(script = %name, "the script {}", one.why);

@@ -157,7 +157,7 @@ async fn a_fault_gives_up_what_is_held_once_and_not_before_anything_is_known() {
     assert!(world.orders.try_recv().is_err());
     world.follow_script("chk", "exit 1", 0);
     world.hold(Some(7));
-    let order = timeout(LONG, world.orders.recv()).await.expect("it is kept");
+    let order = timeout(LONG, world.orders.recv()).await.expect("the lease was not surrendered");
     let ours = matches!(order, Some(Order::Surrender(GroupId(1), Cause::Unserviceable)));
     assert!(ours, "{order:?}");
     // The fault was reported before the lease was surrendered.
@@ -167,7 +167,7 @@ async fn a_fault_gives_up_what_is_held_once_and_not_before_anything_is_known() {
     assert!(world.orders.try_recv().is_err(), "one order is enough");
     // The leader grants the lease again, despite the fault.
     world.hold(Some(8));
-    assert!(timeout(LONG, world.orders.recv()).await.is_ok(), "it is kept");
+    assert!(timeout(LONG, world.orders.recv()).await.is_ok(), "the lease was not surrendered");
 }
 
 #[tokio::test]
@@ -407,7 +407,8 @@ async fn processes_are_counted_as_they_come_and_go() {
     follow("two", program.0.display().to_string(), 2, 10);
     follow("long", format!("{} 601", program.0.display()), 1, 100);
     world.apply();
-    world.expect(0, Some("process one has too few")).await;
+    let fault = "process one has too few copies running: found 0, expected at least 1";
+    world.expect(0, Some(fault)).await;
     let first = program.start("600").await;
     world.expect(0, None).await;
     let second = program.start("601").await;

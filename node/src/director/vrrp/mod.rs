@@ -88,7 +88,7 @@ pub(crate) async fn run(inputs: Inputs) {
 
 /// Waits before a socket is opened again. Not fatal: leases do not depend on adverts.
 async fn pause(error: &VrrpError) {
-    tracing::warn!(%error, "adverts are neither sent nor heard");
+    tracing::warn!(%error, "can't send or receive VRRP adverts; retrying");
     tokio::time::sleep(OPEN_AGAIN_AFTER).await;
 }
 
@@ -193,7 +193,9 @@ impl VrrpThread {
                 self.joined.clear();
                 self.listen();
             }
-            Err(error) => tracing::warn!(%error, "adverts are not heard"),
+            Err(error) => {
+                tracing::warn!(%error, "can't reopen the socket for receiving VRRP adverts")
+            }
         }
     }
 
@@ -268,7 +270,7 @@ impl VrrpThread {
         }
         for (interface, group) in wanted.difference(&self.joined) {
             if let Err(error) = self.receiver.join(interface, *group) {
-                tracing::debug!(%error, "adverts are not heard yet");
+                tracing::debug!(%error, "can't join the VRRP multicast group yet");
             }
         }
         self.joined = wanted;
@@ -278,7 +280,7 @@ impl VrrpThread {
     /// Joins again on interfaces that were missing, or have been recreated.
     fn listen_again(&mut self) {
         for error in self.receiver.refresh() {
-            tracing::debug!(%error, "adverts are not heard yet");
+            tracing::debug!(%error, "can't join the VRRP multicast group yet");
         }
     }
 
@@ -384,7 +386,7 @@ impl VrrpThread {
         let lasting = master.filter(|it| now.since(it.since) >= interval);
         if let Some(master) = lasting.filter(|it| one.told != Some(it.source)) {
             tracing::error!(
-                "{}: {} sends adverts of virtual router {} with priority {}, and is no director",
+                "{}: router {}, outside the cluster, sends adverts for VRID {} with priority {}",
                 one.name,
                 master.source,
                 one.router.settings().expected.vrid,

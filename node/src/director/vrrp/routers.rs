@@ -171,11 +171,14 @@ impl Instance {
             return;
         }
         let Some(source) = self.spoken.source else {
-            return self.fail(format!("{} has no address to send from", self.spoken.interface));
+            return self
+                .fail(format!("{} has no address to send adverts from", self.spoken.interface));
         };
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let Some(sequence) = self.sequence.next(unix.as_secs()) else {
-            return self.fail("its authentication key is used up: choose another".to_owned());
+            return self.fail(
+                "the authentication sequence numbers are exhausted; change auth_pass".to_owned(),
+            );
         };
         let advert = self.spoken.advert(priority, sequence);
         let Spoken { interface, leaves_by, to, manner, .. } = &self.spoken;
@@ -194,7 +197,7 @@ impl Instance {
             }
             // The macvlan is created as the lease opens: the next advert will find it.
             Err(VrrpError::NoInterface { name }) if name != self.spoken.interface => {
-                tracing::debug!(name, "an advert is left out: its interface is not there");
+                tracing::debug!(name, "skipped an advert because its interface does not exist yet");
             }
             Err(error) => self.fail(error.to_string()),
         }
@@ -202,7 +205,7 @@ impl Instance {
 
     fn fail(&mut self, why: String) {
         if self.unsent.as_ref() != Some(&why) {
-            tracing::warn!("no advert is sent: {why}");
+            tracing::warn!("can't send VRRP adverts: {why}");
         }
         self.unsent = Some(why);
     }

@@ -17,23 +17,23 @@ pub(super) fn is_set(sysfs: &Path, (major, minor): (u64, u64)) -> anyhow::Result
     if (major, minor) != MISC_DEVICE {
         return is_set_in_core(&folder);
     }
-    ensure!(folder.exists(), "load its driver, or softdog");
+    ensure!(folder.exists(), "the device is missing; load its driver or the softdog module");
     let parent_of = |folder: &Path| folder.join("device").canonicalize().ok();
     let first = sysfs.join("class/watchdog/watchdog0");
     if first.exists() && parent_of(&first) == parent_of(&folder) {
         return is_set_in_core(&first);
     }
     read_flag(&sysfs.join("module/ipmi_watchdog/parameters/nowayout")).context(
-        "its driver does not tell if it can be disarmed: name a device of /sys/class/watchdog \
-         with --watchdog-device, or load softdog",
+        "its driver does not report whether it can be disarmed; set --watchdog-device to a device \
+         listed in /sys/class/watchdog, or load the softdog module",
     )
 }
 
 fn is_set_in_core(folder: &Path) -> anyhow::Result<bool> {
     let class = fs::read_link(folder.join("subsystem")).unwrap_or_default();
-    ensure!(class.ends_with("watchdog"), "it is no watchdog device");
+    ensure!(class.ends_with("watchdog"), "it is not a watchdog device");
     read_flag(&folder.join("nowayout"))
-        .context("without CONFIG_WATCHDOG_SYSFS, it is unknown if it can be disarmed")
+        .context("can't check whether it can be disarmed; the kernel needs CONFIG_WATCHDOG_SYSFS")
 }
 
 /// Reads a boolean: the watchdog core shows 0 or 1, and a module parameter shows N or Y.
@@ -125,6 +125,6 @@ mod tests {
         sysfs.core_watchdog("dev/char/245:1", "0");
         sysfs.device("dev/char/1:3", "mem");
         assert_eq!(sysfs.is_set((245, 1)), Ok(false));
-        assert_eq!(sysfs.is_set((1, 3)), Err("it is no watchdog device".to_owned()));
+        assert_eq!(sysfs.is_set((1, 3)), Err("it is not a watchdog device".to_owned()));
     }
 }

@@ -125,7 +125,7 @@ async fn what_can_not_be_started_says_nothing_of_the_real_server() {
     assert!(unknown(ask(&check("/bin/sh -c 'an open quote")).await).contains("quote"));
     let mut stranger = check("/bin/true");
     stranger.script.user = Some("no-such-user".to_owned());
-    assert!(unknown(ask(&stranger).await).contains("no user no-such-user"));
+    assert!(unknown(ask(&stranger).await).contains("user no-such-user does not exist"));
     if geteuid().is_root() {
         // Root does not run a world-writable program.
         let folder = tempfile::tempdir().unwrap();

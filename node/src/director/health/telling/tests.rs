@@ -133,7 +133,7 @@ async fn the_epoch_is_that_of_the_lease_that_serves_it_here() {
         |epoch| [line_of(RS, "UP", epoch, "its checks pass"), line_of(VS, "UP", epoch, quorum)];
     assert_eq!(world.told().await, up(11));
     assert!(world.hold(&[], 3));
-    assert!(world.told().await.is_empty(), "to give it up is no news without omega");
+    assert!(world.told().await.is_empty(), "a lost lease causes no event without omega");
     world.find(Verdict::Down);
     assert_eq!(world.told().await, down(0));
 }

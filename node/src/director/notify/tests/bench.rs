@@ -90,6 +90,6 @@ pub(super) fn lines_of(path: &Path) -> Lines<BufReader<Receiver>> {
 }
 
 pub(super) async fn next(lines: &mut Lines<BufReader<Receiver>>) -> String {
-    let line = timeout(LONG, lines.next_line()).await.expect("nothing was told");
+    let line = timeout(LONG, lines.next_line()).await.expect("no line was written");
     line.unwrap().expect("a pipe opened for writing too never ends")
 }

@@ -139,7 +139,7 @@ fn nothing_is_mailed_that_nobody_asked_for() {
         event.notify.smtp_alert = smtp_alert;
         event
     };
-    assert!(!composes(&asked, &says(Some(false))), "the instance's own word counts");
+    assert!(!composes(&asked, &says(Some(false))), "the instance's own setting wins");
     assert!(composes(&without(|one| one.smtp_alert = false), &says(Some(true))));
 }
 
@@ -151,7 +151,7 @@ fn no_state_is_mailed_twice_in_a_row() {
     let mut composes = |state| subject(&mut mailed, &change(state), &global).is_some();
     assert!(composes(State::Backup));
     assert!(!composes(State::Fault));
-    assert!(!composes(State::Backup), "nobody was told that it was anything else");
+    assert!(!composes(State::Backup), "BACKUP was the last state mailed");
     assert!(composes(State::Master));
 }
 
