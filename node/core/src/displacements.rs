@@ -38,8 +38,8 @@ impl Displacements {
             let message = self.contest.take().map(|(message, _)| message).unwrap_or_else(|| {
                 format!(
                     "the fence can't stay first on the {place}: the BPF program {program} keeps \
-                     getting ahead of it, so two directors may answer after a kill; make that \
-                     program attach last"
+                     attaching ahead of it, so two directors may serve a VIP if the daemon is \
+                     killed; configure that program to attach last"
                 )
             });
             self.contest = Some((message, until));

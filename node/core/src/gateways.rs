@@ -63,7 +63,7 @@ impl Gateways {
                     network,
                     true,
                     format!(
-                        "{names} {answer} on {interface}: look at its cable, switch port and VLAN"
+                        "{names} {answer} on {interface}; check the cable, switch port and VLAN"
                     ),
                 );
                 if !lacks.contains(&lack) {
@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(rounds(ROUNDS - 1, false, false), [""; 0]);
         assert_eq!(
             rounds(1, false, false),
-            ["the gateways 192.0.2.1 and 192.0.2.2 do not answer on lan0: look at its cable, \
+            ["the gateways 192.0.2.1 and 192.0.2.2 do not answer on lan0; check the cable, \
               switch port and VLAN"]
         );
         assert_eq!(rounds(ROUNDS - 1, true, false).len(), 1);

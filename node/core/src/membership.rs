@@ -129,11 +129,11 @@ impl Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Settle => "out of a change that was half done",
-            Self::Learn(_) => "to learn the log",
-            Self::Remove(_) => "to leave",
-            Self::Demote(_) => "to vote no longer",
-            Self::Promote(_) => "to vote",
+            Self::Settle => "out of an interrupted membership change",
+            Self::Learn(_) => "into the cluster as a learner",
+            Self::Remove(_) => "out of the cluster",
+            Self::Demote(_) => "out of the voter set",
+            Self::Promote(_) => "into the voter set",
         })
     }
 }

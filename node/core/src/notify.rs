@@ -179,7 +179,7 @@ impl Notifier {
                 continue;
             }
             let state = if told.tells_deletion { State::Deleted } else { State::Fault };
-            self.push(&key, state, &told, "it left the configuration");
+            self.push(&key, state, &told, "removed from the configuration");
         }
     }
 
@@ -189,7 +189,7 @@ impl Notifier {
             for (key, member) in keys {
                 if let Some(mut told) = self.told.remove(&key) {
                     told.priority = member.priority;
-                    self.push(&key, State::Stop, &told, "the daemon was told to stop");
+                    self.push(&key, State::Stop, &told, "the daemon is stopping");
                 }
                 self.stopped.insert(key);
             }
@@ -253,8 +253,8 @@ impl Notifier {
             told.epoch = target.epoch;
         }
         let cause = match step {
-            Standing::Backup if first => "this director began",
-            Standing::Backup => "the lease is not held here",
+            Standing::Backup if first => "initial state on this director",
+            Standing::Backup => "this director does not hold the lease",
             Standing::Master | Standing::Fault => &target.cause,
         };
         let told = told.clone();

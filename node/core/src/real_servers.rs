@@ -109,7 +109,7 @@ pub fn text(disagreements: &[Disagreement]) -> String {
         text += &format!("  {}: {one}\n", one.virtual_server);
     }
     if let Some(more) = disagreements.len().checked_sub(LINES_MAX).filter(|more| *more > 0) {
-        text += &format!("  and {more} more that directors see differently: --json names them\n");
+        text += &format!("  and {more} more that the directors disagree on; --json lists all\n");
     }
     text
 }
@@ -120,7 +120,7 @@ impl fmt::Display for Disagreement {
         let from: Vec<String> = self.down_for.iter().map(|one| one.director.clone()).collect();
         write!(
             f,
-            "real server {} is down for {} and up for {}: look at the path from {}",
+            "real server {} is down for {} and up for {}; check the path from {}",
             self.real_server,
             listed(&down),
             listed(&self.up_for),

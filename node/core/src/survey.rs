@@ -79,7 +79,7 @@ impl Survey {
         silent.or_else(|| {
             self.answers().find_map(|(from, one)| {
                 let (to, _) = one.round_trips_us.iter().find(|(_, time)| time.is_none())?;
-                Some(format!("{from} does not reach {to}"))
+                Some(format!("{from} can't reach {to}"))
             })
         })
     }
@@ -92,7 +92,7 @@ impl Survey {
         let leaves_lifetime =
             current.name() == Some(Profile::Lifetime) && profile != Profile::Lifetime;
         let gap = self.gap().filter(|_| is_shorter || leaves_lifetime);
-        let gap = gap.map(|gap| format!("{gap}, and this change needs every member up"));
+        let gap = gap.map(|gap| format!("{gap}, and this change requires all members to be up"));
         self.unfit(profile).or(gap)
     }
 

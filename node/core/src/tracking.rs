@@ -322,20 +322,20 @@ impl Judge<'_> {
             Some(number) => number,
             None if self.was_fit => return Ok(0),
             None => {
-                return Err(Objection::Pending(format!("file {name} was not read yet")));
+                return Err(Objection::Pending(format!("file {name} has not been read yet")));
             }
         };
         if weight == 0 {
             return match (number == 0, reverse) {
-                (false, false) => fault(format!("has {number}, not 0")),
-                (true, true) => fault("has 0".to_owned()),
+                (false, false) => fault(format!("contains {number} instead of 0")),
+                (true, true) => fault("contains 0 while reverse is set".to_owned()),
                 (true, false) | (false, true) => Ok(0),
             };
         }
         let signed = if reverse { -weight } else { weight };
         let sum = number.saturating_mul(signed);
         if sum <= FILE_FAULT {
-            return fault(format!("has {number}, which times {signed} is {sum}"));
+            return fault(format!("contains {number}, which at weight {signed} gives {sum}"));
         }
         Ok(sum.min(FILE_MAX))
     }

@@ -27,7 +27,7 @@ pub(crate) async fn commit(
     patience: Duration,
 ) -> Settled {
     match command.changes() {
-        many if many.len() > LOGGED_EACH => tracing::info!(changes = many.len(), "proposing"),
+        many if many.len() > LOGGED_EACH => tracing::info!(changes = many.len(), "proposing a batch"),
         few => few.iter().for_each(|change| log(&group.state().borrow(), change)),
     }
     let result = propose_in(&group, term, command, patience).await;

@@ -194,32 +194,32 @@ impl Governor {
                 self.tasks.spawn(async move { Event::Settled(proposal, settled.await) });
             }
             LeaderCommand::AskVoters { term } => {
-                tracing::info!(term, "this node leads");
+                tracing::info!(term, "this node is the leader");
                 let bound = takeover_bound(group, timing);
                 self.tasks.spawn(async move { Event::TakeoverBound(bound.await) });
             }
             // Keep the leadership during joint consensus: this leader must finish the change.
             LeaderCommand::Transfer { .. } if group.members().voter_sets.len() > 1 => {}
-            LeaderCommand::Transfer { to } => transfer(group, to, "it holds least"),
+            LeaderCommand::Transfer { to } => transfer(group, to, "it holds the fewest leases"),
             LeaderCommand::StepDown => {
                 if let Some(to) = group.successor() {
-                    transfer(group, to, "this node keeps being stalled");
+                    transfer(group, to, "this node has stalled repeatedly");
                 }
             }
             LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),
             LeaderCommand::Log(Notice::Lags { name, lag }) => tracing::warn!("{name}: {lag}"),
             LeaderCommand::Log(Notice::Stalled { late }) => {
-                tracing::warn!(?late, "this node was stalled: lease clocks restart");
+                tracing::warn!(?late, "this node was stalled; restarting the lease expiry timers");
             }
         }
     }
 }
 
 fn transfer(group: RaftNode, to: NodeId, why: &'static str) {
-    tracing::info!(to = %group.state().borrow().name_of(to), why, "handing leadership over");
+    tracing::info!(to = %group.state().borrow().name_of(to), why, "transferring the leadership");
     tokio::spawn(async move {
         if let Err(error) = group.transfer_leadership(to).await {
-            tracing::info!(%error, "leadership stays here");
+            tracing::info!(%error, "could not transfer the leadership");
         }
     });
 }

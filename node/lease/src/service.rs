@@ -37,7 +37,7 @@ impl Lease for LeaseService {
         let from = calling_node(request.extensions())?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
-            return Err(Status::permission_denied("a node renews its own leases only"));
+            return Err(Status::permission_denied("a node may renew only its own leases"));
         }
         self.raft.note_call(from, request.hears.iter().copied().map(NodeId).collect());
         let renewal = Renewal {
@@ -46,7 +46,7 @@ impl Lease for LeaseService {
             eligibility: parse(&request.eligibility)?,
         };
         let good = self.governor.renew(from, renewal).await;
-        let good = good.ok_or_else(|| Status::unavailable("this node does not lead"))?;
+        let good = good.ok_or_else(|| Status::unavailable("this node is not the leader"))?;
         Ok(Response::new(RenewResponse { good: good.into_iter().map(lease_name).collect() }))
     }
 
@@ -59,7 +59,7 @@ impl Lease for LeaseService {
         if matches!(&command, Command::Record { news } if !news.iter().all(News::is_presence))
             && self.governor.reports().has_full_disk()
         {
-            return Err(Status::invalid_argument("a disk is full: its reserve is for leases"));
+            return Err(Status::invalid_argument("a member's disk is full, so events are not recorded"));
         }
         // Releases go through the governor, which must stop confirming the lease as soon as one
         // arrives.
@@ -69,7 +69,7 @@ impl Lease for LeaseService {
                 Reply::Stale => (Outcome::Stale, 0),
                 Reply::Failed(why) => return Err(Status::unavailable(why)),
                 Reply::AskAgain | Reply::Confirmed(_) => {
-                    return Err(Status::unavailable("this node does not lead"));
+                    return Err(Status::unavailable("this node is not the leader"));
                 }
             }
         } else {
@@ -78,7 +78,7 @@ impl Lease for LeaseService {
             (proposed.outcome, proposed.index)
         };
         let outcome = serde_json::to_vec(&outcome)
-            .map_err(|error| Status::internal(format!("encoding the outcome: {error}")))?;
+            .map_err(|error| Status::internal(format!("could not encode the outcome: {error}")))?;
         Ok(Response::new(ProposeResponse { outcome, log_index }))
     }
 
@@ -110,10 +110,10 @@ impl Lease for LeaseService {
         let from = calling_node(request.extensions())?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
-            return Err(Status::permission_denied("a guard speaks for its own daemon only"));
+            return Err(Status::permission_denied("a guard may report only on its own daemon"));
         }
         let member = self.raft.state().borrow().name_of(from);
-        tracing::warn!(%member, leases = request.released.len(), "a guard ended its daemon");
+        tracing::warn!(%member, leases = request.released.len(), "a guard reports that its daemon is dead");
         let mut leadership = self.raft.leadership();
         let died = |leadership: &leasehold_raft::node::Leadership| {
             leadership.leader.is_some_and(|leader| leader != from)
@@ -122,7 +122,7 @@ impl Lease for LeaseService {
             let group = self.raft.clone();
             tokio::spawn(async move {
                 if let Err(error) = group.stand_for_election().await {
-                    tracing::info!(%error, "not elected in the dead leader's place");
+                    tracing::info!(%error, "not elected to replace the dead leader");
                 }
             });
         }
@@ -146,7 +146,7 @@ pub fn calling_node(extensions: &Extensions) -> Result<NodeId, Status> {
     match extensions.get::<Caller>() {
         Some(Caller::Node(node)) => Ok(*node),
         Some(Caller::Client(..) | Caller::Local) | None => {
-            Err(Status::permission_denied("only nodes may call this service"))
+            Err(Status::permission_denied("only cluster members may call this service"))
         }
     }
 }
@@ -168,5 +168,5 @@ pub(crate) fn pair(name: &LeaseName) -> (GroupId, Epoch) {
 
 fn parse<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
     serde_json::from_slice(bytes)
-        .map_err(|error| Status::invalid_argument(format!("not what this version speaks: {error}")))
+        .map_err(|error| Status::invalid_argument(format!("this version can't decode the request: {error}")))
 }

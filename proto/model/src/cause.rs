@@ -34,15 +34,15 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Created => "the instance was created",
-            Self::Expired => "the lease of the holder before expired",
-            Self::DaemonDied => "the daemon of the holder before died",
-            Self::Stopped => "the holder before was stopped",
+            Self::Expired => "the previous holder's lease expired",
+            Self::DaemonDied => "the previous holder's daemon died",
+            Self::Stopped => "the previous holder was stopped",
             Self::Moved => "moved by an operator",
-            Self::Drained => "the holder before was drained",
-            Self::Preempted => "a higher priority preempted the holder before",
-            Self::Balanced => "instances of equal priority are spread",
-            Self::Yielded => "the holder before yielded to a router from outside the cluster",
-            Self::Unserviceable => "the holder before could not serve it",
+            Self::Drained => "the previous holder was drained",
+            Self::Preempted => "preempted by a director with a higher priority",
+            Self::Balanced => "moved to balance the load between directors",
+            Self::Yielded => "the previous holder yielded to a router outside the cluster",
+            Self::Unserviceable => "the previous holder could not serve it",
         })
     }
 }

@@ -102,9 +102,10 @@ impl fmt::Display for Voters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (reached, voters) = (self.reached(), self.voters);
         match &self.silent[..] {
-            [] => write!(f, "{reached} of {voters} voters answer, and elect no leader"),
+            [] => write!(f, "{reached} of {voters} voters reachable, but no leader is elected"),
             silent => {
-                write!(f, "{reached} of {voters} voters, no answer from {}", silent.join(", "))
+                let silent = silent.join(", ");
+                write!(f, "{reached} of {voters} voters reachable, no answer from {silent}")
             }
         }
     }

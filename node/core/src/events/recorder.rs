@@ -220,7 +220,7 @@ impl EventRecorder {
             let why = match &moved.from {
                 Some(from) if moved.cause == Cause::Expired => {
                     let at = time_of_day(unix_ms.saturating_sub(ms(now.since(since))));
-                    Some(format!("{from} was last heard at {at}"))
+                    Some(format!("{from} was last seen at {at}"))
                 }
                 Some(_) if has_standing(moved.cause) => {
                     let slot = slots.iter().find(|one| one.group == group);

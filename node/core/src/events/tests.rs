@@ -102,8 +102,8 @@ fn an_expiry_is_silent_from_the_last_renewal_to_the_first() {
     bench.renew(1100, DS2);
     bench.expire();
     bench.renew(150, DS2);
-    let moved = "web moved from ds1 to ds2 (silent for up to 1.2 s): the lease expired; ds1 was last heard at 00:01:04 UTC";
-    assert_eq!(bench.lines(), ["ds1 is lost", moved]);
+    let moved = "web moved from ds1 to ds2 (down for up to 1.2 s): the lease expired; ds1 was last seen at 00:01:04 UTC";
+    assert_eq!(bench.lines(), ["ds1 is unreachable", moved]);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn a_silence_reaches_back_through_the_time_without_a_leader() {
     bench.expire();
     bench.chronicler.handle_takeover(1, at(30_000));
     bench.renew(500, DS2);
-    assert!(bench.lines()[0].contains("(silent for up to 30.5 s)"), "{:?}", bench.lines());
+    assert!(bench.lines()[0].contains("(down for up to 30.5 s)"), "{:?}", bench.lines());
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_handover_is_silent_from_the_release_even_if_the_leadership_moves() {
     bench.commit(Command::Release { group, epoch, next: Some(DS2), cause: Cause::Stopped });
     bench.ms += 7;
     bench.lead(None);
-    assert_eq!(bench.lines(), ["web moved from ds1 to ds2 (silent for 7 ms): ds1 was stopped"]);
+    assert_eq!(bench.lines(), ["web moved from ds1 to ds2 (down for 7 ms): ds1 was stopped"]);
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_member_that_has_just_started_is_not_missed() {
     bench.commit(Command::Started { node: DS2, incarnation: 2, format: FORMAT });
     assert_eq!(bench.lines(), [""; 0]);
     bench.renew(1100, DS1);
-    assert_eq!(bench.lines(), ["ds2 is lost"]);
+    assert_eq!(bench.lines(), ["ds2 is unreachable"]);
 }
 
 #[test]

@@ -35,10 +35,10 @@ pub fn tell(event: &Event) -> Told<'_> {
         What::Moved(moved) => (level(moved), of_move(moved, &event.account)),
         What::Lapsed { instances, node, closed_ms } => {
             let (names, closed) = (names(instances), length(*closed_ms));
-            (Level::Error, format!("{names}: {node} serves again, after {closed} without a lease"))
+            (Level::Error, format!("{names}: {node} resumed serving after {closed} without a lease"))
         }
         What::MemberLost { node, stopped: true } => (Level::Info, format!("{node} was stopped")),
-        What::MemberLost { node, stopped: false } => (Level::Warning, format!("{node} is lost")),
+        What::MemberLost { node, stopped: false } => (Level::Warning, format!("{node} is unreachable")),
         What::MemberBack { node } => (Level::Info, format!("{node} is back")),
         What::QuorumLost { node, reached, voters } => {
             (Level::Error, format!("{node} has no quorum: it reaches {reached} of {voters} voters"))
@@ -49,8 +49,8 @@ pub fn tell(event: &Event) -> Told<'_> {
         What::RealServer { node, virtual_server, real_server, up, reason } => {
             let subject = format!("real server {real_server} of {virtual_server}");
             match up {
-                true => (Level::Info, format!("{subject} is up for {node}")),
-                false => (Level::Warning, format!("{subject} is down for {node}: {reason}")),
+                true => (Level::Info, format!("{subject} is up as seen from {node}")),
+                false => (Level::Warning, format!("{subject} is down as seen from {node}: {reason}")),
             }
         }
         What::VirtualServer { node, virtual_server, up: true } => {
@@ -61,7 +61,7 @@ pub fn tell(event: &Event) -> Told<'_> {
         }
         What::Repaired { node, repair } => (Level::Warning, format!("{node}: {repair}")),
         What::Omitted { node, count } => {
-            (Level::Warning, format!("{node}: {count} more changes came too fast to be recorded"))
+            (Level::Warning, format!("{node}: events came too fast to record; {count} omitted"))
         }
         What::Asked { author, act } => {
             (Level::Info, of_act(author.as_deref().unwrap_or("an operator"), act))
@@ -106,33 +106,33 @@ fn level(moved: &Move) -> Level {
 fn of_move(moved: &Move, account: &Account) -> String {
     let names = names(&moved.instances);
     let mut text = match (&moved.from, &moved.to) {
-        (_, Some(to)) if moved.shared => return format!("{to} began to serve {names}"),
+        (_, Some(to)) if moved.shared => return format!("{to} started serving {names}"),
         (Some(from), None) if moved.last => {
             format!("{from} stopped serving {names}, and no director is left")
         }
         (Some(from), None) if moved.shared => format!("{from} stopped serving {names}"),
-        (Some(from), Some(to)) if from == to => format!("{names} went to {to} anew"),
+        (Some(from), Some(to)) if from == to => format!("{names} restarted on {to}"),
         (Some(from), Some(to)) => format!("{names} moved from {from} to {to}"),
-        (Some(from), None) => format!("{names} left {from}, with no successor"),
-        (None, Some(to)) => format!("{names} went to {to}"),
+        (Some(from), None) => format!("{names} stopped on {from}, and no director took over"),
+        (None, Some(to)) => format!("{names} started on {to}"),
         (None, None) => format!("{names} stayed without a holder"),
     };
     if let Some(silent_ms) = account.silent_ms {
         // An unreachable holder may have served until its lease expired, so this is an upper bound.
         let bound = if moved.cause == Cause::Expired { "up to " } else { "" };
-        text += &format!(" (silent for {bound}{})", length(silent_ms));
+        text += &format!(" (down for {bound}{})", length(silent_ms));
     }
-    let from = moved.from.as_deref().unwrap_or("the holder before");
+    let from = moved.from.as_deref().unwrap_or("the previous holder");
     let author = moved.author.as_deref().unwrap_or("an operator");
     let cause = match moved.cause {
         Cause::Created => "newly configured".to_owned(),
         Cause::Expired => "the lease expired".to_owned(),
         Cause::DaemonDied => format!("the daemon of {from} died"),
         Cause::Stopped => format!("{from} was stopped"),
-        Cause::Moved => format!("{author} asked for it"),
+        Cause::Moved => format!("requested by {author}"),
         Cause::Drained => format!("{author} drained {from}"),
         Cause::Preempted => "preempted".to_owned(),
-        Cause::Balanced => "to even out the load".to_owned(),
+        Cause::Balanced => "to balance the load".to_owned(),
         Cause::Yielded => "a router outside the cluster is master".to_owned(),
         Cause::Unserviceable => format!("{from} could not serve"),
     };
@@ -155,15 +155,15 @@ fn of_act(author: &str, act: &Act) -> String {
         Act::Demote { node } => format!("{author} demoted {node}"),
         Act::Remove { node } => format!("{author} removed {node} from the cluster"),
         Act::RealServer { virtual_server, real_server, word } => {
-            format!("{author} set real server {real_server} of {virtual_server}: {word}")
+            format!("{author} changed real server {real_server} of {virtual_server}: {word}")
         }
         Act::Silence { until_unix_ms, message } => {
             format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
         }
-        Act::EndSilence => format!("{author} ended the silence"),
+        Act::EndSilence => format!("{author} ended the silence of alerts"),
         Act::Timing { timing, auto: false } => format!("{author} set the timing to {timing}"),
         Act::Timing { timing, auto: true } => {
-            format!("{author} set the timing to {timing}, as measured")
+            format!("{author} set the timing to {timing}, based on measurements")
         }
     }
 }

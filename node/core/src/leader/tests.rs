@@ -47,7 +47,7 @@ fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
     assert_eq!(site.server(), Some(DS3));
     assert_eq!(site.transfers, [], "nor is it offered the leadership");
     let told = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
-    assert!(told.contains("not eligible: it does not follow the log"), "{told}");
+    assert!(told.contains("not eligible: it has stopped applying the log"), "{told}");
     site.director(DS2).delay = Duration::ZERO;
     site.run(10 * TTL);
     assert_eq!(site.server(), Some(DS2));

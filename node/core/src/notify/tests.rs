@@ -245,9 +245,9 @@ fn every_transition_says_why() {
     assert_eq!(
         causes,
         [
-            "BACKUP: this director began",
+            "BACKUP: initial state on this director",
             "MASTER: moved by an operator",
-            "BACKUP: the lease is not held here",
+            "BACKUP: this director does not hold the lease",
             "FAULT: interface eth0 is down or missing",
         ]
     );

@@ -215,8 +215,8 @@ impl Census {
             let list = if is_whole { &mut report.blocked } else { &mut report.partly_blocked };
             let ((interface, address), mac) = vips[0];
             let message = format!(
-                "another cluster serves {address} on {interface}, from {mac}: join that cluster \
-                 instead, or take the VIP out of one of the two configurations"
+                "another cluster serves {address} on {interface}, from {mac}; join that cluster \
+                 instead, or remove the VIP from one of the two configurations"
             );
             list.insert(name.to_owned(), message);
         }

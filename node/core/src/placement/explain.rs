@@ -105,7 +105,7 @@ struct Teller<'a> {
 impl Teller<'_> {
     fn name(&self, node: NodeId) -> String {
         let known = Director::find(self.board.directors, node);
-        known.map_or_else(|| format!("node {node}, no longer a member"), |one| one.name.to_owned())
+        known.map_or_else(|| format!("node {node} (removed)"), |one| one.name.to_owned())
     }
 
     fn holding(&self) -> Holding {
@@ -151,9 +151,10 @@ impl Teller<'_> {
             let name = self.name(one.node);
             let left = since(one).unwrap_or(self.now).after(AGREES_WITHIN).since(self.now);
             match (self.board.step(one.slot), one.serves, one.standing.eligible()) {
-                (Step::Join, ..) => Some(format!("{name} joins")),
+                (Step::Join, ..) => Some(format!("{name} starts serving it")),
                 (Step::Disagrees, ..) => Some(format!(
-                    "{name} joins when it finds the same real servers up as the others, or in {}",
+                    "{name} starts serving it when its health checks match those of a serving \
+                     director, or in {}",
                     span(ms(left))
                 )),
                 (Step::Leave { .. }, ..) => Some(format!("{name} stops serving it")),
@@ -171,17 +172,17 @@ impl Teller<'_> {
     /// may still be pending.
     fn next(&self, decision: Option<&Decision>, rival: Option<NodeId>) -> Vec<String> {
         match decision {
-            Some(Decision::Grant { to, .. }) => return vec![format!("{} gets it", self.name(*to))],
+            Some(Decision::Grant { to, .. }) => return vec![format!("{} takes over", self.name(*to))],
             Some(Decision::Handover { to, cause, .. }) => {
                 let why = match cause {
                     Cause::Moved => "an operator moved it there",
                     Cause::Drained => "the holder is drained",
                     Cause::Stopped => "the holder is stopping",
                     Cause::Unserviceable => "the holder can't serve it",
-                    Cause::Yielded => "the holder yields to a router from outside the cluster",
-                    Cause::Preempted => "its priority is higher",
-                    Cause::Balanced => "it holds less",
-                    Cause::Created | Cause::Expired | Cause::DaemonDied => "nobody holds it",
+                    Cause::Yielded => "the holder yields to a router outside the cluster",
+                    Cause::Preempted => "that director has a higher priority",
+                    Cause::Balanced => "that director holds fewer leases",
+                    Cause::Created | Cause::Expired | Cause::DaemonDied => "it has no holder",
                 };
                 return vec![format!("it moves to {}: {why}", self.name(*to))];
             }
@@ -193,12 +194,12 @@ impl Teller<'_> {
         if let Some(to) = self.slot.handover
             && self.board.eligible(self.index, to)
         {
-            return vec![format!("{} gets it when {} lets go", self.name(to), self.name(holder))];
+            return vec![format!("{} takes over when {} releases it", self.name(to), self.name(holder))];
         }
         if let Some(rival) = rival.map(|rival| self.name(rival)) {
             return vec![format!(
-                "it moves to {rival} if that is still the better director when both have checked \
-                 the new configuration"
+                "it moves to {rival} if {rival} still ranks above the holder after both have \
+                 checked the new configuration"
             )];
         }
         self.next_of_held(holder)
@@ -215,10 +216,10 @@ impl Teller<'_> {
             None if own.is_some() => {}
             Some(Unfit::Silent) | None => {
                 let then = other.map_or_else(
-                    || "and then nobody has it: no other director is eligible".to_owned(),
-                    |other| format!("and then {} gets it", self.name(other)),
+                    || "and then nobody takes over: no other director is eligible".to_owned(),
+                    |other| format!("and then {} takes over", self.name(other)),
                 );
-                return vec![format!("the lease of {name} runs out unless it is heard, {then}")];
+                return vec![format!("the lease expires unless {name} renews it, {then}")];
             }
         }
         let mut next = self.challenge(own.map(Standing::fitness).unwrap_or_default(), holder);
@@ -238,14 +239,14 @@ impl Teller<'_> {
         let tell = |(director, one): (&Director<'_>, &Standing)| {
             let (name, priority) = (director.name, one.effective);
             if pinned {
-                return format!("{name} has priority {priority}, but an operator moved it here");
+                return format!("{name} has priority {priority}, but the instance is pinned");
             }
             if !self.slot.preempt() {
-                return format!("{name} has priority {priority}, but the instance has no preempt");
+                return format!("{name} has priority {priority}, but preemption is off");
             }
             let since = self.placer.eligible_since(self.slot.group, director.node);
             let left = since.unwrap_or(self.now).after(delay).since(self.now);
-            format!("{name}, of priority {priority}, takes it in {}", span(ms(left)))
+            format!("{name} has priority {priority} and takes over in {}", span(ms(left)))
         };
         higher.map(tell).collect()
     }
@@ -273,16 +274,16 @@ impl fmt::Display for Explanation {
         let name = &self.instance;
         let ago = span(self.changed_ago_ms);
         match &self.holding {
-            Holding::Nobody => writeln!(f, "{name} is held by nobody, for {ago}")?,
+            Holding::Nobody => writeln!(f, "{name} has had no holder for {ago}")?,
             Holding::Over(last) => {
-                writeln!(f, "{name} is held by nobody: the lease of {last} is over")?;
+                writeln!(f, "{name} has no holder: the lease of {last} has expired")?;
             }
             Holding::By(holder) => writeln!(f, "{name} is held by {holder}, for {ago}")?,
             Holding::Moving { from, to } => {
                 writeln!(f, "{name} is moving from {from} to {to}")?;
             }
             Holding::Shared(holders) if holders.is_empty() => {
-                writeln!(f, "{name} is shared, and held by nobody")?;
+                writeln!(f, "{name} is shared, but no director serves it")?;
             }
             Holding::Shared(holders) => writeln!(f, "{name} is shared by {}", holders.join(", "))?,
         }
@@ -291,7 +292,7 @@ impl fmt::Display for Explanation {
             writeln!(f, "  why:  {}", self.cause)?;
         }
         if let Some(pin) = &self.pin {
-            writeln!(f, "  pin:  an operator moved it to {pin}; that outranks priorities")?;
+            writeln!(f, "  pin:  an operator moved it to {pin}, which overrides priorities")?;
         }
         let width = self.parts.iter().map(|part| part.name.chars().count()).max().unwrap_or(0);
         for part in &self.parts {
@@ -324,13 +325,13 @@ impl fmt::Display for Part {
             f.write_str(", holds it")?;
         }
         if let Some(foreign) = foreign {
-            write!(f, ", hears a router from outside the cluster: {foreign}")?;
+            write!(f, ", receives adverts from outside the cluster: {foreign}")?;
         }
         if bars.is_empty() {
             let since = self.eligible_ms.map(|since| format!(" for {}", span(since)));
             write!(f, ", eligible{}", since.unwrap_or_default())?;
             if let Some(why) = impaired {
-                write!(f, ", can't serve all of it: {why}")?;
+                write!(f, ", but impaired: {why}")?;
             }
         } else {
             let bars: Vec<String> = bars.iter().map(Bar::to_string).collect();

@@ -172,7 +172,7 @@ impl<'a> Reach<'a> {
                     if missed.is_empty() { "they do not hear it" } else { "it does not hear them" };
                 let others = self.list(&together);
                 let why = format!(
-                    "{others} hear each other on {name}, and {how}: look at its cable, switch port \
+                    "{others} hear each other on {name}, but {how}; check its cable, switch port \
                      and VLAN"
                 );
                 (Grade::CutOff, why)
@@ -180,7 +180,7 @@ impl<'a> Reach<'a> {
                 // Not `CutOff`: the director may be on a separate network, to which the VIP is
                 // routed.
                 let others = self.list(&together);
-                (Grade::Worse, format!("it has never heard {others} on {name}: check its VLAN"))
+                (Grade::Worse, format!("it has never heard from {others} on {name}; check its VLAN"))
             } else if missed.is_subset(&alone) {
                 Trouble::default()
             } else {
@@ -228,8 +228,8 @@ pub fn complaints(ways: &Connectivity, name: impl Fn(NodeId) -> String) -> BTree
         let alone = !hearing.lost.is_empty() && hearing.directors.is_empty();
         alone.then(|| {
             format!(
-                "it does not hear {lost} on {interface}: if they run, look at cable, switch port and \
-                 VLAN"
+                "it does not hear {lost} on {interface}; unless a director is stopped, check \
+                 the cable, switch port and VLAN"
             )
         })
     };

@@ -159,7 +159,7 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
                     && report.foreigners.get(*name).is_none_or(|one| one.listens)
             };
             let listening = slot.members.iter().find(listens);
-            bars.extend(listening.map(|_| Bar::Yields("it still listens for one".to_owned())));
+            bars.extend(listening.map(|_| Bar::Yields("still listening for their adverts".to_owned())));
             bars.extend(unable.into_iter().map(Bar::Unable));
             let in_use = report.other_clusters.iter().flat_map(|others| of(&others.blocked));
             bars.extend(in_use.map(Bar::Unable));
@@ -169,12 +169,12 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
                 .into_iter()
                 .next()
                 .or_else(|| report.fence_displaced.clone())
-                .or_else(|| untried.then(|| "it has not tried its addresses yet".to_owned()));
+                .or_else(|| untried.then(|| "it has not test-bound the VIPs yet".to_owned()));
             let in_use = report.other_clusters.iter().flat_map(|others| of(&others.partly_blocked));
             remark = in_use.chain(of(&report.remarks)).next();
             foreign = slot.members.iter().find_map(|(name, _)| {
                 let (address, priority) = report.foreigners.get(*name)?.master?;
-                Some(format!("{address} speaks for it with priority {priority}"))
+                Some(format!("{address} advertises priority {priority}"))
             });
         }
     }
@@ -238,18 +238,18 @@ impl fmt::Display for Bar {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Witness => f.write_str("a witness never holds a VIP"),
-            Self::Unheard => f.write_str("not heard for a whole ttl"),
+            Self::Unheard => f.write_str("the leader has not heard from it for a whole ttl"),
             Self::Drained => f.write_str("drained"),
             Self::Stopping => f.write_str("stopping"),
             Self::InterfaceDown(name) => write!(f, "interface {name} is down or missing"),
             Self::Neighbours(name) => write!(
                 f,
-                "{name} has neighbours, and on a link only one director may answer for a VIP: put \
-                 a shared VIP on lo or a dummy interface"
+                "{name} has neighbours on its link, where only one director may answer for a VIP; \
+                 put a shared VIP on lo or a dummy interface"
             ),
             Self::Fault(why) => write!(f, "fault: {why}"),
-            Self::Yields(why) => write!(f, "it yields to a router from outside: {why}"),
-            Self::Unable(why) => write!(f, "it could not serve it: {why}"),
+            Self::Yields(why) => write!(f, "it yields to routers outside the cluster: {why}"),
+            Self::Unable(why) => write!(f, "it can't serve the instance: {why}"),
             Self::Lags(why) => f.write_str(why),
             Self::NoWay(why) => write!(f, "clients do not reach it: {why}"),
         }
@@ -259,14 +259,14 @@ impl fmt::Display for Bar {
 impl fmt::Display for Lag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::None => "it follows the log",
-            Self::Probation => "it was lately too slow to take up a lease: check its load and disk",
+            Self::None => "it keeps up with the log",
+            Self::Probation => "it was recently too slow to take a lease; check its load and disk",
             Self::Starting => "it has not caught up with the log since it started",
             Self::Behind => "it is more than a ttl behind the log",
             Self::Stuck => {
-                "it does not follow the log: check the MTU on the way to it, and its disk"
+                "it has stopped applying the log; check its disk and the MTU on the path to it"
             }
-            Self::Unreached => "the leader can't reach it: does its firewall let the members in?",
+            Self::Unreached => "the leader can't reach it; check that its firewall admits the other members",
         })
     }
 }

@@ -422,7 +422,7 @@ fn one_that_can_not_serve_all_of_it_holds_it_only_where_nobody_does_better() {
     let [Decision::Handover { to: is, cause, .. }] = moved[..] else { panic!("{moved:?}") };
     assert_eq!((is, cause), (to, Cause::Unserviceable));
     world.carry_out(&moved);
-    assert!(world.explain().contains("can't serve all of it: no scheduler twos"));
+    assert!(world.explain().contains("but impaired: no scheduler twos"));
     world.groups[0].instance.preempt = true;
     assert_eq!(world.place(), Placement::default(), "ds1's priority is no reason to go back");
     world.report(2).impaired.insert("web".to_owned(), "no scheduler twos".to_owned());
@@ -461,11 +461,11 @@ fn an_explanation_names_every_member_and_what_comes_next() {
         world.explain(),
         "\
 web is held by ds2, for 3 min
-  why:  the lease of the holder before expired
+  why:  the previous holder's lease expired
   ds1  priority 100, eligible for 10 s
   ds2  priority 70 (90-20 by tracking), holds it, eligible for 10 s
   ds3  priority 80, not eligible: interface eth0 is down or missing
-  next: ds1, of priority 100, takes it in 20 s
+  next: ds1 has priority 100 and takes over in 20 s
   next: if ds2 fails, ds1 takes over
 "
     );
@@ -483,9 +483,9 @@ fn an_explanation_says_that_nobody_can() {
         "\
 web is held by ds1, for 3 min
   why:  the instance was created
-  ds1  priority 100, holds it, not eligible: not heard for a whole ttl
+  ds1  priority 100, holds it, not eligible: the leader has not heard from it for a whole ttl
   ds2  priority 90, not eligible: drained
-  next: the lease of ds1 runs out unless it is heard, and then nobody has it: no other director \
+  next: the lease expires unless ds1 renews it, and then nobody takes over: no other director \
 is eligible
 "
     );

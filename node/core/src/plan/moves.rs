@@ -15,7 +15,7 @@ use crate::tracking::foresee;
 pub(super) const ROUNDS: usize = 64;
 
 /// The text for the holders of a shared instance, when they are not listed by name.
-const SHARERS: &str = "its directors";
+const SHARERS: &str = "the sharing directors";
 
 /// The leader's view of the cluster, from which the prediction starts.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +104,7 @@ fn shared(
     };
     let to = names(&|slot| rests.get(&slot.group)?.holder);
     let (from, told) = match (was_shared, slots.first()?.owner) {
-        (true, Some(_)) => (names(&|slot| slot.holder), "every fit director serves it"),
+        (true, Some(_)) => (names(&|slot| slot.holder), "every eligible director serves it"),
         (true, None) => (Some(SHARERS.to_owned()), "it is no longer shared"),
         (false, _) => {
             let holder = outlook.held.get(instance);
@@ -187,13 +187,13 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: 
         return format!("no director can hold it: {}", all.join("; "));
     };
     let Some((cause, at)) = rest.decided else {
-        return format!("it goes with {}", slot.name);
+        return format!("it follows the lease of {}", slot.name);
     };
     let to = Director::name_of(directors, to);
     let told = match cause {
         Cause::Created => "it is new".to_owned(),
         Cause::Preempted => format!("{to} has the higher priority"),
-        Cause::Balanced => "instances of equal priority are spread".to_owned(),
+        Cause::Balanced => "to balance the load between directors".to_owned(),
         Cause::Moved => format!("an operator moved it to {to}"),
         Cause::Expired
         | Cause::DaemonDied
@@ -202,7 +202,7 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: 
         | Cause::Yielded
         | Cause::Unserviceable => from
             .and_then(bars)
-            .unwrap_or_else(|| "it is free, and this director serves it best".to_owned()),
+            .unwrap_or_else(|| format!("it is free, and {to} is the best eligible director")),
     };
     match at.since(BootNanos(0)).as_millis() {
         0 => told,
@@ -238,7 +238,7 @@ fn vips(
             } else {
                 to.map(|node| Director::name_of(outlook.directors, node))
             },
-            why: format!("from {old} to {new}, once {holder} {has} let go of it"),
+            why: format!("moves from instance {old} to {new} once {holder} {has} released it"),
             from: Some(holder),
         });
     }

@@ -38,7 +38,7 @@ virtual_ipaddress = [\"192.0.2.3/24\"]
 fn text(before: &str, after: &str) -> String {
     let changes = changes(&read(before), &read(after));
     let text = Plan { changes, ..Plan::default() }.to_string();
-    text.replace("nothing would move, as directors report themselves now\n", "")
+    text.replace("nothing would move, based on the directors' current state\n", "")
 }
 
 #[test]
@@ -235,7 +235,8 @@ fn a_vip_that_changes_its_instance_waits_for_its_old_holder() {
         + &MAIL.replace("[\"192.0.2.3/24\"]", "[\"192.0.2.3/24\", \"192.0.2.2/24\"]");
     let held = [("web", 1), ("mail", 2)];
     let told = site.moves(&before, &read(&after), &held, &[("web", 1), ("mail", 2)]);
-    assert_eq!(told, ["VIP 192.0.2.2: ds1 -> ds2 (from web to mail, once ds1 has let go of it)"]);
+    let why = "moves from instance web to mail once ds1 has released it";
+    assert_eq!(told, [format!("VIP 192.0.2.2: ds1 -> ds2 ({why})")]);
 }
 
 #[test]
@@ -246,7 +247,7 @@ fn an_instance_that_joins_a_sync_group_goes_where_the_group_is() {
     let after = read(&(WEB.to_owned() + MAIL + group));
     let held = [("web", 1), ("mail", 2)];
     let told = site.moves(&before, &after, &held, &[("both", 2)]);
-    assert_eq!(told, ["web: ds1 -> ds2 (it goes with both)"]);
+    assert_eq!(told, ["web: ds1 -> ds2 (it follows the lease of both)"]);
 }
 
 #[test]
@@ -284,7 +285,7 @@ fn what_is_not_foreseen_to_its_end_says_so() {
     assert!(!few.to_string().contains("and more"));
     assert!(!serde_json::to_string(&few).unwrap().contains("more_moves"));
     assert!(many.moves.len() < 100 && many.more_moves, "{}", many.moves.len());
-    let end = "\n  ... and more: 64 rounds of placement are looked ahead\n";
+    let end = "\n  ... and more: the prediction stops after 64 placement rounds\n";
     assert!(many.to_string().ends_with(end), "{many}");
     assert!(serde_json::to_string(&many).unwrap().ends_with(r#"],"more_moves":true}"#));
 }

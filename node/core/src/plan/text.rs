@@ -14,12 +14,12 @@ impl fmt::Display for Plan {
             return writeln!(f, "nothing would change");
         }
         if self.moves.is_empty() && !self.more_moves {
-            return writeln!(f, "nothing would move, as directors report themselves now");
+            return writeln!(f, "nothing would move, based on the directors' current state");
         }
-        writeln!(f, "would move, as directors report themselves now:")?;
+        writeln!(f, "would move, based on the directors' current state:")?;
         self.moves.iter().try_for_each(|one| writeln!(f, "  {one}"))?;
         if self.more_moves {
-            writeln!(f, "  ... and more: {ROUNDS} rounds of placement are looked ahead")?;
+            writeln!(f, "  ... and more: the prediction stops after {ROUNDS} placement rounds")?;
         }
         Ok(())
     }

@@ -66,7 +66,7 @@ fn a_disagreement_is_told_with_the_holder_and_where_to_look() {
     assert_eq!(
         said,
         "  192.168.1.100:80: real server 10.0.0.9:80 is down for ds1 (holder) and up for ds2 and \
-         ds3: look at the path from ds1 (ds1: no route)\n"
+         ds3; check the path from ds1 (ds1: no route)\n"
     );
     let said = explained(
         &config,
@@ -74,8 +74,8 @@ fn a_disagreement_is_told_with_the_holder_and_where_to_look() {
     );
     assert_eq!(
         said,
-        "  192.168.1.100:80: real server 10.0.0.9:80 is down for ds2 and ds3 and up for ds1: \
-         look at the path from ds2 and ds3 (ds2: no route)\n"
+        "  192.168.1.100:80: real server 10.0.0.9:80 is down for ds2 and ds3 and up for ds1; \
+         check the path from ds2 and ds3 (ds2: no route)\n"
     );
 }
 
@@ -125,6 +125,6 @@ fn many_disagreements_do_not_fill_the_screen() {
     let all = down(&names.iter().collect::<Vec<_>>(), 0);
     let said = explained(&config, &[("ds1", all), ("ds2", down(&[], 0))]);
     assert_eq!(said.lines().count(), 11);
-    let last = "  and 20 more that directors see differently: --json names them\n";
+    let last = "  and 20 more that the directors disagree on; --json lists all\n";
     assert!(said.ends_with(last), "{said}");
 }

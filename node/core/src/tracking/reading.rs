@@ -38,10 +38,10 @@ pub fn oddity(text: &str) -> Option<String> {
     let line = text.lines().next()?;
     let digits = line.strip_prefix(['-', '+']).unwrap_or(line);
     if !digits.starts_with(|one: char| one.is_ascii_digit()) {
-        return Some(format!("{line:?} is no number, and counts as 0"));
+        return Some(format!("{line:?} is not a number, and counts as 0"));
     }
     let far = number(text).is_none();
-    far.then(|| format!("{line:?} is beyond 32 bits, and the number before it counts"))
+    far.then(|| format!("{line:?} does not fit in 32 bits, so the previous value is kept"))
 }
 
 /// Matches running processes against a `vrrp_track_process`.

@@ -453,7 +453,7 @@ fn a_text_that_is_no_number_is_not_passed_over_in_silence() {
     for plain in ["", "\n", "0", "-7\n", " +010", "0x10", "12 of 14"] {
         assert_eq!(oddity(plain), None, "{plain:?}");
     }
-    assert_eq!(oddity("abc\ndef").as_deref(), Some("\"abc\" is no number, and counts as 0"));
+    assert_eq!(oddity("abc\ndef").as_deref(), Some("\"abc\" is not a number, and counts as 0"));
     assert!(oddity("- 7").is_some() && oddity("99999999999").is_some());
 }
 

@@ -128,7 +128,7 @@ fn a_director_joins_when_it_agrees_on_the_real_servers_or_has_waited() {
         site.run(TTL);
         site.drain(DS1, false);
         assert_eq!(site.servers(), [DS2, DS3]);
-        assert!(site.told().contains("ds1 joins when it finds the same"), "{}", site.told());
+        assert!(site.told().contains("ds1 starts serving it when its health checks match"), "{}", site.told());
         if agrees {
             site.finds_down(DS1, Some("10.0.0.1:80"));
         } else {

@@ -41,8 +41,8 @@ fn a_holder_that_hears_no_other_hands_over_whatever_preempt_and_pins_say() {
     world.groups[0].instance.preempt = false;
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
     let told = world.explain();
-    let why = "clients do not reach it: ds2 and ds3 hear each other on eth0, and it does not hear \
-               them: look at its cable, switch port and VLAN";
+    let why = "clients do not reach it: ds2 and ds3 hear each other on eth0, but it does not hear \
+               them; check its cable, switch port and VLAN";
     assert!(told.contains(why), "{told}");
     for (node, others) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
         hears(&mut world, node, &others, &[]);
@@ -55,7 +55,7 @@ fn one_that_is_not_heard_is_cut_off_too_and_so_is_one_that_has_just_started() {
     let mut world = cut();
     hears(&mut world, 1, &[2, 3], &[]);
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
-    assert!(world.explain().contains("and they do not hear it"), "{}", world.explain());
+    assert!(world.explain().contains("but they do not hear it"), "{}", world.explain());
     ways(&mut world, 1).hearing.clear();
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
