@@ -2,7 +2,7 @@
 //! with the destination address.
 //!
 //! ```text
-//! | to: 20 bytes | protocol | 0 0 | ARP or IPv6 |
+//! | destination: 20 bytes | protocol | 0 0 | ARP or IPv6 |
 //! ```
 
 use std::net::{IpAddr, Ipv6Addr};

@@ -15,8 +15,9 @@
 //!
 //! Servers removed from the configuration are reported down. With `omega`, only the director that
 //! serves a virtual server reports it, and reports it down when it stops serving it
-//! (`clear_services`). keepalived does that only on exit, but leases end more often: so here it is
-//! reported up again when it is served again, and a quorum already lost is not reported twice.
+//! (`clear_services`). keepalived does that only on exit, but leases end more often. So here the
+//! virtual server is reported up again when it is served again, and a quorum that is already lost
+//! is not reported twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

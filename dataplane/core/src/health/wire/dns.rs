@@ -5,7 +5,7 @@
 //! ```text
 //!  0       2       4         6         8         10        12
 //! +-------+-------+---------+---------+---------+---------+--------------------------+
-//! | id    | flags | QDCOUNT | ANCOUNT | NSCOUNT | ARCOUNT | name, type, class: ask   |
+//! | id    | flags | QDCOUNT | ANCOUNT | NSCOUNT | ARCOUNT | name, type, class        |
 //! +-------+-------+---------+---------+---------+---------+--------------------------+
 //! flags: QR 8000, opcode 7800, AA 0400, TC 0200, RD 0100, RA 0080, RCODE 000f
 //! ```

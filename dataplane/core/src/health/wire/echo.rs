@@ -3,7 +3,7 @@
 //! ```text
 //!  0      1      2          4            6          8
 //! +------+------+----------+------------+----------+--------------------------------+
-//! | type | code | checksum | identifier | sequence | a number nobody else can guess |
+//! | type | code | checksum | identifier | sequence | random nonce                   |
 //! +------+------+----------+------------+----------+--------------------------------+
 //! ```
 
