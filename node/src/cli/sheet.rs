@@ -1,9 +1,13 @@
 //! Formats output as tables of 80 columns and lines of text. On a terminal, it adds colours and
 //! wraps the text. Otherwise each sentence stays on one line, for `grep`.
 
-use std::io::IsTerminal;
+use crate::support::out;
 
+/// The width of a table.
 const COLUMNS: usize = 80;
+
+/// Wrapped text gets at least this many columns, even on a very narrow terminal.
+const MIN_TEXT_WIDTH: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tone {
@@ -20,7 +24,8 @@ pub(super) type Cell = (Tone, String);
 pub(super) struct Sheet {
     pub(super) text: String,
     has_colour: bool,
-    wraps: bool,
+    /// The width at which text wraps; `None` if it does not wrap.
+    columns: Option<usize>,
 }
 
 pub(super) fn plain(text: impl Into<String>) -> Cell {
@@ -33,10 +38,15 @@ pub(super) fn heading<const N: usize>(titles: [&str; N]) -> [Cell; N] {
 
 impl Sheet {
     pub(super) fn for_stdout() -> Self {
-        let is_terminal = std::io::stdout().is_terminal();
+        let columns = out::terminal_columns();
         let no_colour = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
             || std::env::var_os("TERM").is_some_and(|value| value == "dumb");
-        Self { text: String::new(), has_colour: is_terminal && !no_colour, wraps: is_terminal }
+        Self { text: String::new(), has_colour: columns.is_some() && !no_colour, columns }
+    }
+
+    /// A sheet without colours that wraps at `columns`.
+    pub(super) fn with_width(columns: usize) -> Self {
+        Self { columns: Some(columns), ..Self::default() }
     }
 
     /// Adds an empty line, except at the start or after another empty line.
@@ -50,14 +60,36 @@ impl Sheet {
         self.after("", tone, text);
     }
 
-    /// Adds `margin` followed by `text`. Continuation lines are indented by the width of `margin`.
+    /// Like [`hanging`](Self::hanging), with a dim margin.
     pub(super) fn after(&mut self, margin: &str, tone: Tone, text: &str) {
-        let max_width = if self.wraps { COLUMNS - width(margin) } else { usize::MAX };
+        self.hanging((Tone::Dim, margin), (tone, text));
+    }
+
+    /// Adds `margin` followed by `text`. The text wraps between words, and its continuation lines
+    /// are indented by the width of `margin`.
+    pub(super) fn hanging(&mut self, margin: (Tone, &str), text: (Tone, &str)) {
+        let ((margin_tone, margin), (tone, text)) = (margin, text);
+        let max_width = self.columns.map_or(usize::MAX, |columns| {
+            columns.saturating_sub(width(margin)).max(MIN_TEXT_WIDTH)
+        });
         let blank = " ".repeat(width(margin));
         for (nth, line) in wrapped(text, max_width).into_iter().enumerate() {
-            self.paint(Tone::Dim, if nth == 0 { margin } else { &blank });
+            self.paint(margin_tone, if nth == 0 { margin } else { &blank });
             self.paint(tone, &line);
             self.text.push('\n');
+        }
+    }
+
+    /// Adds each line of `text`. The first word of an indented line is its label, and continuation
+    /// lines start to the right of the label.
+    pub(super) fn labelled_lines(&mut self, text: &str) {
+        for line in text.lines() {
+            let body = match line.strip_prefix(' ') {
+                Some(rest) => rest.trim_start().trim_start_matches(|c| c != ' ').trim_start(),
+                None => line,
+            };
+            let label = &line[..line.len() - body.len()];
+            self.hanging((Tone::Plain, label), (Tone::Plain, body));
         }
     }
 
@@ -124,9 +156,9 @@ mod tests {
     #[test]
     fn a_terminal_gets_colours_and_80_columns_and_a_pipe_whole_sentences() {
         let long = "word ".repeat(30) + "\x1b[2J";
-        let text = |is_terminal| {
-            let mut sheet =
-                Sheet { has_colour: is_terminal, wraps: is_terminal, ..Sheet::default() };
+        let text = |is_terminal: bool| {
+            let columns = is_terminal.then_some(COLUMNS);
+            let mut sheet = Sheet { has_colour: is_terminal, columns, ..Sheet::default() };
             sheet.table(&[
                 [(Tone::Bad, "down".to_owned()), plain(&long)],
                 [plain("up"), plain("é")],
@@ -139,5 +171,26 @@ mod tests {
         assert!(shown.starts_with("\x1b[1;31mdown\x1b[0m\n"), "{shown:?}");
         let bare = shown.replace("\x1b[2m", "").replace("\x1b[0m", "");
         assert!(bare.lines().all(|line| width(line) <= COLUMNS), "{bare}");
+    }
+
+    #[test]
+    fn labelled_lines_wrap_beside_the_label_and_are_unchanged_in_a_pipe() {
+        let text = "VI_1 is held by ds1\n  why:  its priority is higher than that of ds2\n";
+        let mut piped = Sheet::default();
+        piped.labelled_lines(text);
+        assert_eq!(piped.text, text);
+        let mut narrow = Sheet::with_width(30);
+        narrow.labelled_lines(text);
+        assert_eq!(
+            narrow.text,
+            "VI_1 is held by ds1\n  why:  its priority is higher\n        than that of ds2\n"
+        );
+    }
+
+    #[test]
+    fn a_margin_may_be_wider_than_the_terminal() {
+        let mut sheet = Sheet::with_width(4);
+        sheet.after("12:00:00  ", Tone::Plain, "ds1 is up");
+        assert_eq!(sheet.text, "12:00:00  ds1 is up\n");
     }
 }

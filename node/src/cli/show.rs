@@ -88,7 +88,12 @@ pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
     let answer = target
         .call(async |mut client| waiting("asking the leader", client.explain(request)).await)?
         .into_inner();
-    out::data(if args.json { &answer.json } else { &answer.text })
+    if args.json {
+        return out::data(&answer.json);
+    }
+    let mut sheet = Sheet::for_stdout();
+    sheet.labelled_lines(&answer.text);
+    out::data(&sheet.text)
 }
 
 fn fetch(target: &Target) -> anyhow::Result<Value> {

@@ -28,10 +28,20 @@ pub(crate) fn done(message: &str, json: bool) -> anyhow::Result<()> {
 
 /// The height of the terminal; `None` if stdout is not a terminal.
 pub(crate) fn terminal_rows() -> Option<usize> {
+    terminal_size().map(|(rows, _)| rows)
+}
+
+/// The width of the terminal; `None` if stdout is not a terminal.
+pub(crate) fn terminal_columns() -> Option<usize> {
+    terminal_size().map(|(_, columns)| columns)
+}
+
+fn terminal_size() -> Option<(usize, usize)> {
     let stdout = std::io::stdout();
-    let rows = rustix::termios::tcgetwinsize(&stdout).ok().filter(|_| stdout.is_terminal())?.ws_row;
+    let size = rustix::termios::tcgetwinsize(&stdout).ok().filter(|_| stdout.is_terminal())?;
     // A serial console reports a size of 0.
-    Some(if rows == 0 { 24 } else { rows.into() })
+    let or = |count: u16, default| if count == 0 { default } else { usize::from(count) };
+    Some((or(size.ws_row, 24), or(size.ws_col, 80)))
 }
 
 /// Redraws the terminal with as many lines of `text` as fit without scrolling.

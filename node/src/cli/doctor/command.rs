@@ -10,6 +10,7 @@ use leasehold_raft::identity::Identity;
 use crate::cli::args::Doctor;
 use crate::cli::client::Target;
 use crate::cli::doctor::{self, Finding, Told};
+use crate::cli::sheet::Sheet;
 use crate::support::out;
 use crate::support::paths::{PINS, pin_dir};
 
@@ -40,8 +41,11 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
     if args.json {
         out::data(&serde_json::to_string(&found)?)?;
     } else {
-        let lines: Vec<_> = found.iter().map(ToString::to_string).collect();
-        out::data(&lines.join("\n"))?;
+        let mut sheet = Sheet::for_stdout();
+        for finding in &found {
+            finding.add_to(&mut sheet);
+        }
+        out::data(&sheet.text)?;
     }
     match found.iter().filter(|finding| finding.is_failure()).collect::<Vec<&Finding>>().as_slice()
     {

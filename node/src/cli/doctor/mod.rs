@@ -10,7 +10,6 @@ mod neighbours;
 mod timing;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -21,6 +20,7 @@ use leasehold_raft::identity::{Identity, Settings};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::sheet::{Sheet, Tone};
 use crate::support::paths::pin_dir;
 
 /// The severity of a finding.
@@ -66,16 +66,15 @@ impl Finding {
     pub(crate) fn text(&self) -> &str {
         &self.finding
     }
-}
 
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = match self.verdict {
-            Verdict::Ok => "ok",
-            Verdict::Warning => "warning",
-            Verdict::Failure => "FAILURE",
+    fn add_to(&self, sheet: &mut Sheet) {
+        let (tone, verdict) = match self.verdict {
+            Verdict::Ok => (Tone::Plain, "ok"),
+            Verdict::Warning => (Tone::Warning, "warning"),
+            Verdict::Failure => (Tone::Bad, "FAILURE"),
         };
-        write!(f, "{verdict:<8} {:<9} {}", self.check, self.finding)
+        let margin = format!("{verdict:<8} {:<9} ", self.check);
+        sheet.hanging((tone, &margin), (Tone::Plain, &self.finding));
     }
 }
 
@@ -184,4 +183,21 @@ fn ways(status: &Value) -> Vec<Finding> {
         )];
     }
     lacks.iter().filter_map(Value::as_str).map(|fault| Finding::warning("clients", fault)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_wraps_on_a_terminal_and_is_one_line_in_a_pipe() {
+        let text = |mut sheet: Sheet| {
+            Finding::warning("clock", "no NTP client was found on this machine").add_to(&mut sheet);
+            sheet.text
+        };
+        let piped = "warning  clock     no NTP client was found on this machine\n";
+        assert_eq!(text(Sheet::default()), piped);
+        let wrapped = piped.replace(" on ", &format!("\n{:19}on ", ""));
+        assert_eq!(text(Sheet::with_width(43)), wrapped);
+    }
 }
