@@ -14,6 +14,7 @@ mod edit;
 mod events;
 mod examples;
 mod found;
+mod help;
 mod include;
 mod ipvs;
 mod leave;
@@ -40,7 +41,7 @@ use crate::support::out;
 use args::{Arguments, Command};
 
 pub(crate) fn main() -> ExitCode {
-    let matches = examples::add_to_help(Arguments::command()).get_matches();
+    let matches = help::group_commands(examples::add_to_help(Arguments::command())).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match dispatch(arguments) {
         Ok(()) => ExitCode::SUCCESS,

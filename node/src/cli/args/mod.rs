@@ -32,7 +32,7 @@ const GLOBAL: &str = "Global options";
     name = "leasehold",
     bin_name = "leasehold",
     version,
-    max_term_width = 100,
+    max_term_width = super::help::MAX_WIDTH,
     propagate_version = true
 )]
 pub(super) struct Arguments {
