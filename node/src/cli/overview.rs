@@ -89,7 +89,11 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
     let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", ""])];
     for node in each(&status["nodes"]) {
         let absent = &node["absent"];
-        let state = if absent["stopped"] == true { "stopped" } else { word(&node["state"]) };
+        let state = match word(&node["state"]) {
+            _ if absent["stopped"] == true => "stopped",
+            "silent" => "unreachable",
+            state => state,
+        };
         let since = absent["since_unix_ms"].as_u64().map(|at| format!("since {}", time_of_day(at)));
         rows.push([
             plain(word(&node["name"])),
@@ -105,22 +109,38 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
 }
 
 fn instances(sheet: &mut Sheet, status: &Value) {
-    let mut rows = vec![heading(["INSTANCE", "HOLDER", "EPOCH", "STATE", "LEFT", "VIPS"])];
+    let mut rows = vec![heading(["INSTANCE", "HOLDER", "EPOCH", "STATE", "LEASE", "VIPS"])];
     for instance in each(&status["instances"]) {
-        let left = instance["lease_ms_left"].as_u64();
-        let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
+        let (state, lease) = state_and_lease(instance);
         let holders = each(&instance["holders"]).map(|holder| word(holder).to_owned());
         let holders = holders.reduce(|all, holder| format!("{all},{holder}"));
         rows.push([
             plain(word(&instance["name"])),
             plain(holders.unwrap_or_else(|| word(&instance["holder"]).to_owned())),
             plain(instance["epoch"].to_string()),
-            toned(if is_stale { "unserved" } else { word(&instance["state"]) }),
-            plain(left.map_or_else(|| "-".to_owned(), |left| format!("{left} ms"))),
+            toned(state),
+            plain(lease),
             plain(each(&instance["vips"]).map(word).collect::<Vec<_>>().join(" ")),
         ]);
     }
     sheet.table(&rows);
+}
+
+/// An instance's STATE and LEASE columns. The JSON state is `held` on the holder and `assigned` on
+/// other members, because only the holder knows the time left. Both are shown as `served`.
+fn state_and_lease(instance: &Value) -> (&str, String) {
+    let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
+    let state = match word(&instance["state"]) {
+        _ if is_stale => "unserved",
+        "held" | "assigned" => "served",
+        state => state,
+    };
+    let lease = match instance["lease_ms_left"].as_u64() {
+        Some(left) => format!("{left} ms left"),
+        None if state == "served" => "remote".to_owned(),
+        None => "-".to_owned(),
+    };
+    (state, lease)
 }
 
 /// Lists tracking problems. Instances with the same problem on the same director share one line.
@@ -162,32 +182,30 @@ fn adverts(sheet: &mut Sheet, status: &Value) {
 pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<Item = &'a Value>) {
     let mut rows = vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "NOTE"])];
     let count = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
-    let bare = |name: String, state: &str| {
-        [plain(name), plain(""), plain(""), toned(state), plain(""), plain("")]
+    let bare = |name: String, state: &str, note: &str| {
+        [plain(name), plain(""), plain(""), toned(state), plain(""), plain(note)]
     };
     for server in servers {
         let name = format!("{} {}", word(&server["name"]), word(&server["scheduler"]));
-        rows.push(bare(name, if server["quorum"] == true { "up" } else { "no quorum" }));
+        rows.push(if server["quorum"] == true {
+            bare(name, "up", "")
+        } else {
+            bare(name, "degraded", "too few real servers")
+        });
         for real in each(&server["real_servers"]) {
             rows.push([
                 plain(format!("  -> {}", word(&real["address"]))),
                 plain(word(&real["forward"])),
                 plain(count(&real["weight"])),
-                // For a real server, `held` means that damping keeps it down.
-                if real["state"] == "held" {
-                    (Tone::Warning, "held".to_owned())
-                } else {
-                    toned(word(&real["state"]))
-                },
+                toned(word(&real["state"])),
                 plain(format!("{}/{}", count(&real["active"]), count(&real["inactive"]))),
                 plain(note(real)),
             ]);
         }
         if let Some(sorry) = server["sorry_server"]["address"].as_str() {
-            let state = if server["sorry_server"]["serves"] == true { "serves" } else { "waits" };
-            let mut row = bare(format!("  -> {sorry}"), state);
-            row[5] = plain("(sorry server)");
-            rows.push(row);
+            let is_serving = server["sorry_server"]["serves"] == true;
+            let state = if is_serving { "serving" } else { "standby" };
+            rows.push(bare(format!("  -> {sorry}"), state, "(sorry server)"));
         }
     }
     if rows.len() > 1 {
@@ -213,9 +231,9 @@ fn note(real: &Value) -> String {
 
 fn toned(state: &str) -> Cell {
     let tone = match state {
-        "up" | "held" | "assigned" => Tone::Good,
-        "silent" | "down" | "unassigned" | "unserved" | "no quorum" => Tone::Bad,
-        "unknown" | "waits" => Tone::Plain,
+        "up" | "served" => Tone::Good,
+        "unreachable" | "down" | "unassigned" | "unserved" | "degraded" => Tone::Bad,
+        "unknown" | "standby" => Tone::Plain,
         _ => Tone::Warning,
     };
     (tone, state.to_owned())
@@ -287,5 +305,35 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
   -> 10.0.0.9:53          DR   1       up     0/-        override: drain
 "
         );
+    }
+
+    #[test]
+    fn a_healthy_instance_is_served_on_every_member() {
+        let cases = [
+            (json!({"state": "held", "lease_ms_left": 812}), "served", "812 ms left"),
+            (json!({"holder": "ds1", "state": "assigned"}), "served", "remote"),
+            (json!({"holder": "ds1", "state": "assigned", "unserved": "why"}), "unserved", "-"),
+            (json!({"state": "unassigned", "unserved": "why"}), "unassigned", "-"),
+        ];
+        for (instance, state, lease) in cases {
+            assert_eq!(state_and_lease(&instance), (state, lease.to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_member_that_does_not_respond_is_unreachable() {
+        let mut sheet = Sheet::default();
+        nodes(&mut sheet, &json!({"nodes": [{"name": "ds2", "state": "silent"}]}));
+        assert!(sheet.text.contains("unreachable"), "{}", sheet.text);
+    }
+
+    #[test]
+    fn a_virtual_server_with_too_few_real_servers_is_degraded() {
+        let server = json!({"name": "192.168.1.100:80", "scheduler": "rr", "quorum": false});
+        let mut sheet = Sheet::default();
+        virtual_servers(&mut sheet, [&server]);
+        let text = sheet.text;
+        assert!(text.contains("degraded") && text.contains("too few real servers"), "{text}");
+        assert!(!text.contains("quorum"), "{text}");
     }
 }
