@@ -8,6 +8,7 @@ use hyper_util::rt::TokioIo;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::identity::{ClientCertificate, Directory};
 use tokio::net::UnixStream;
+use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
@@ -17,6 +18,8 @@ use crate::member::dial::cause;
 
 #[derive(Clone)]
 pub(super) struct Target {
+    /// For calls that change the cluster: the command that shows whether the change was applied.
+    verify_with: Option<&'static str>,
     patience: Duration,
     data_dir: PathBuf,
     connect: Option<(String, PathBuf)>,
@@ -24,7 +27,7 @@ pub(super) struct Target {
 
 /// An error status that a call to the daemon returned.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", words(.0))]
+#[error("{}", .0.message())]
 pub(super) struct Answer(pub(super) tonic::Status);
 
 /// The request timeout: longer than any wait in the daemon.
@@ -40,7 +43,12 @@ const ALIVE_WITHIN: Duration = Duration::from_secs(20);
 impl From<&Arguments> for Target {
     fn from(arguments: &Arguments) -> Self {
         let connect = arguments.connect.clone().zip(arguments.certificate.clone());
-        Self { data_dir: arguments.data_dir.clone(), connect, patience: ANSWER_WITHIN }
+        Self {
+            data_dir: arguments.data_dir.clone(),
+            connect,
+            patience: ANSWER_WITHIN,
+            verify_with: None,
+        }
     }
 }
 
@@ -48,6 +56,17 @@ impl Target {
     /// The same target with a longer timeout, for calls that may replicate a large configuration.
     pub(super) fn patient(&self) -> Self {
         Self { patience: LONGEST_CALL, ..self.clone() }
+    }
+
+    /// The same target, for a call that changes the cluster. If the outcome is unknown, the error
+    /// refers the operator to the subcommand `verify_with`.
+    pub(super) fn changing(&self, verify_with: &'static str) -> Self {
+        Self { verify_with: Some(verify_with), ..self.clone() }
+    }
+
+    /// The same target, for a call that creates a revision unless it is a dry run.
+    pub(super) fn revising(&self, dry_run: bool) -> Self {
+        if dry_run { self.clone() } else { self.changing("history") }
     }
 
     /// Connects to the daemon, and runs `work` with the client.
@@ -61,7 +80,10 @@ impl Target {
             let client = client
                 .max_decoding_message_size(ANSWER_LIMIT)
                 .max_encoding_message_size(MESSAGE_LIMIT);
-            work(client).await.map_err(|status| Answer(status).into())
+            work(client).await.map_err(|status| {
+                let message = with_advice(&status, self.verify_with);
+                Answer(tonic::Status::new(status.code(), message)).into()
+            })
         })
     }
 
@@ -105,19 +127,74 @@ impl Target {
     }
 }
 
-/// The message for a failed call. A status with a source is a transport error, whose own message is
-/// uninformative.
-fn words(status: &tonic::Status) -> String {
-    match std::error::Error::source(status) {
-        None => status.message().to_owned(),
-        Some(source) => format!(
-            "the daemon did not reply ({}): it exited, is cut off or has too many clients; a \
-             change may have been applied, so check before you try again",
+/// The message for a failed call: the daemon's reason, whether anything changed, and the remedy.
+/// A part that the daemon's message already has, as with older daemons, is not repeated.
+fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
+    let verify = |command: &str| format!("check with `leasehold {command}` before you try again");
+    // A status with a source is a transport error, whose own message is uninformative.
+    if let Some(source) = std::error::Error::source(status) {
+        let reason = format!(
+            "the daemon did not reply ({}): it exited, is cut off or has too many clients",
             cause(source)
-        ),
+        );
+        let Some(command) = verify_with else { return reason };
+        return format!("{reason}; the change may have been applied, so {}", verify(command));
     }
+    let mut message = status.message().to_owned();
+    let mentions = |parts: &[&str]| parts.iter().any(|part| status.message().contains(part));
+    let has_remedy = mentions(&["`leasehold ", "try again", "retry"]);
+    // A stopping daemon also replies `Unavailable`, possibly after it has committed the change.
+    // Only the lack of a leader proves that nothing changed.
+    if status.code() == Code::Unavailable && mentions(&["lead", "quorum", "majority"]) {
+        if verify_with.is_some() && !mentions(&["nothing"]) {
+            message += "; nothing was changed";
+        }
+        if !has_remedy {
+            message += "; check with `leasehold status` that a majority of the voters is up";
+        }
+    } else if let Some(command) = verify_with
+        && status.code() == Code::DeadlineExceeded
+        && mentions(&["unknown", "not known"])
+        && !has_remedy
+    {
+        message += &format!("; {}", verify(command));
+    }
+    message
 }
 
 fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error {
     anyhow!("{address} does not answer as a node of this certificate's cluster: {}", cause(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NO_LEADER: &str = "no leader accepted the change within 2s";
+    const REMEDY: &str = "check with `leasehold status` that a majority of the voters is up";
+
+    #[test]
+    fn a_refusal_has_its_reason_effect_and_remedy_once() {
+        let status = tonic::Status::unavailable(NO_LEADER);
+        let full = format!("{NO_LEADER}; nothing was changed; {REMEDY}");
+        assert_eq!(with_advice(&status, Some("history")), full);
+        assert_eq!(with_advice(&status, None), format!("{NO_LEADER}; {REMEDY}"));
+        assert_eq!(with_advice(&tonic::Status::unavailable(&full), Some("history")), full);
+    }
+
+    #[test]
+    fn a_change_that_may_have_been_applied_is_never_reported_as_not_applied() {
+        let advice = |status| with_advice(&status, Some("history"));
+        let stopping = "this node is stopping";
+        assert_eq!(advice(tonic::Status::unavailable(stopping)), stopping);
+        let verify = "check with `leasehold history` before you try again";
+        let unknown = "the outcome is unknown: the leader changed";
+        assert_eq!(
+            advice(tonic::Status::deadline_exceeded(unknown)),
+            format!("{unknown}; {verify}")
+        );
+        let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
+        let broken = advice(tonic::Status::from_error(Box::new(reset)));
+        assert!(broken.ends_with(&format!("may have been applied, so {verify}")), "{broken}");
+    }
 }

@@ -78,6 +78,7 @@ pub(super) fn submit(
 ) -> anyhow::Result<ApplyResponse> {
     let request = ApplyRequest { config: serde_json::to_vec(config)?, ..request };
     let target = if is_small(config) { target } else { &target.patient() };
+    let target = target.revising(request.dry_run);
     let answer = target.call(async |mut node| during(node.clone(), node.apply(request)).await)?;
     Ok(answer.into_inner())
 }

@@ -105,7 +105,8 @@ pub(super) fn edit<K: Kind>(target: &Target, args: &Said<K>) -> anyhow::Result<(
     if let Err(why) = read(&request) {
         misused(&K::NAME, why.message());
     }
-    let answer = match target.call(async |mut client| client.edit(request.clone()).await) {
+    let editing = target.revising(args.dry_run);
+    let answer = match editing.call(async |mut client| client.edit(request.clone()).await) {
         Err(error) if code(&error) == Some(Code::Unimplemented) => edit_here(target, &request),
         answer => answer.map(tonic::Response::into_inner),
     };

@@ -104,6 +104,7 @@ fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
 
 /// Drains and removes this node. VIPs that no other director can hold go out of service.
 fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
+    let target = target.changing("status");
     let request = DrainRequest { node: name.to_owned(), drain: true };
     if let Err(error) = target.call(async |mut client| client.drain(request).await) {
         out::note(&format!("{error:#}"));

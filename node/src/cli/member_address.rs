@@ -28,7 +28,7 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
         address: address.to_owned(),
         author: String::new(),
     };
-    match target.call(async |mut client| client.change_member(request).await) {
+    match target.changing("status").call(async |mut client| client.change_member(request).await) {
         Ok(answer) => Ok(answer.into_inner().message),
         Err(refusal) if refusal.is::<Answer>() => Err(refusal),
         Err(error) if target.is_remote() => Err(error),

@@ -105,6 +105,7 @@ pub(super) fn ask(
     output: Output,
     call: impl AsyncFnOnce(ControlClient<Channel>) -> Result<Response<Done>, Status>,
 ) -> anyhow::Result<()> {
+    let target = target.changing("status");
     let answer = target.call(async |client| waiting(doing, call(client)).await)?;
     out::done(&answer.into_inner().message, output.json)
 }

@@ -156,6 +156,7 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
     let request = RollbackRequest { revision, if_revision, dry_run, message, author, allow_empty };
     let answer = target
         .patient()
+        .revising(dry_run)
         .call(async |mut client| during(client.clone(), client.rollback(request)).await)?
         .into_inner();
     applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
