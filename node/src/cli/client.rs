@@ -13,6 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use super::args::Arguments;
+use super::interrupt;
 use crate::api::grpc::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 use crate::member::dial::cause;
 
@@ -75,7 +76,7 @@ impl Target {
         work: impl AsyncFnOnce(ControlClient<Channel>) -> Result<T, tonic::Status>,
     ) -> anyhow::Result<T> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
+        let call = async {
             let client = ControlClient::new(self.channel().await?);
             let client = client
                 .max_decoding_message_size(ANSWER_LIMIT)
@@ -84,7 +85,11 @@ impl Target {
                 let message = with_advice(&status, self.verify_with);
                 Answer(tonic::Status::new(status.code(), message)).into()
             })
-        })
+        };
+        match self.verify_with {
+            Some(command) => runtime.block_on(interrupt::warn_during(command, call)),
+            None => runtime.block_on(call),
+        }
     }
 
     pub(super) fn data_dir(&self) -> &PathBuf {

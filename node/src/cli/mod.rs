@@ -16,6 +16,7 @@ mod examples;
 mod found;
 mod help;
 mod include;
+mod interrupt;
 mod ipvs;
 mod leave;
 mod manual;
