@@ -61,7 +61,7 @@ fn main() {
     };
     let regex = CheckKind::Http(http(HttpVersion::Http11, Url { regex: Some(pattern), ..url() }));
     let summed = CheckKind::Http(http(HttpVersion::Http11, Url { digest: Some(digest), ..url() }));
-    println!("| check | side by side | us of CPU each | a core's second | ms from ask to answer |");
+    println!("| check | concurrency | us of CPU each | checks per core-second | ms of latency |");
     println!("| --- | --- | --- | --- | --- |");
     for (what, kind, real, share) in [
         ("TCP", CheckKind::Tcp, at[0], 1),
@@ -93,7 +93,7 @@ fn row(what: &str, check: &Check, real: SocketAddr, checks: usize, side_by_side:
         let (cpu, begun) = (cpu_time(), Instant::now());
         join_all(probers.iter().map(|prober| async {
             for _ in 0..rounds {
-                prober.ask().await.expect("it is well");
+                prober.ask().await.expect("the check passes");
             }
         }))
         .await;

@@ -48,8 +48,8 @@ fn deadlines(vip: IpAddr, rounds: usize) {
     }
     println!("{vip}: {rounds} rounds open for {OPEN:?}");
     show("deadline written, map write", &mut write);
-    show("first answer after the write", &mut first);
-    show("last answer after the deadline (negative: before)", &mut last);
+    show("first reply after the write", &mut first);
+    show("last reply after the deadline (negative: before)", &mut last);
 }
 
 struct Round {
@@ -120,10 +120,10 @@ fn takeover(count: usize) {
         let mut fence = Fence::open(&pin_dir).unwrap();
         fence.attach_all().unwrap();
         let mut kernel = Kernel::open(Some(fence)).unwrap();
-        clock.lap("load the fence and hang it");
+        clock.lap("load and attach the fence");
         let mut gate = Gate::adopt(&pin_dir).unwrap();
         gate.set_vips(&vips.iter().map(|vip| (*vip, GROUP)).collect()).unwrap();
-        clock.lap("put the VIPs behind it");
+        clock.lap("add the VIPs to the fence");
         kernel.reconcile(&bindings, &BTreeSet::new(), LIFETIME).await.unwrap();
         clock.lap("take: bind and read back");
         kernel.refresh(&bindings, LIFETIME).await.unwrap();
@@ -152,7 +152,7 @@ fn takeover(count: usize) {
         clock.lap("announce");
         let (heard, missed) = listener.join().unwrap();
         println!(
-            "  the last announcement was heard {:?} after the opening, {missed} were not heard",
+            "  the last announcement arrived {:?} after opening the fence, {missed} were lost",
             heard.duration_since(opened)
         );
         clock.0 = Instant::now();

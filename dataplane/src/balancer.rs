@@ -17,9 +17,9 @@ use crate::{Journal, returning, sloppy};
 pub enum BalancerError {
     #[error(transparent)]
     Ipvs(#[from] kernel::Error),
-    #[error("{0} is still served by IPVS, and can't be removed: {1}")]
+    #[error("cannot remove service {0} from IPVS: {1}")]
     Left(Key, String),
-    #[error("the journal of services: {0}")]
+    #[error("cannot access the record of programmed services: {0}")]
     Journal(#[source] std::io::Error),
     #[error(transparent)]
     Nftables(#[from] NftError),
@@ -80,17 +80,17 @@ pub fn clear(journal: &Path) -> Result<(), BalancerError> {
     };
     clear_nftables();
     for (key, why) in &left {
-        tracing::warn!("{key} can't be removed: {why}");
+        tracing::warn!("cannot remove service {key}: {why}");
     }
     if let Some(error) = &unstopped {
-        tracing::warn!(%error, "connections are still copied");
+        tracing::warn!(%error, "cannot stop the IPVS sync daemon");
     }
     returning::follow(&Table::new(), false, &mut journal);
     sloppy::give_back(&mut journal);
     let noted = journal.write(left.into_keys().collect());
     let noted = noted.and_then(|()| journal.note_sync(unstopped.is_some()));
     if let Err(error) = noted {
-        tracing::warn!(%error, "the journal of services keeps what is gone");
+        tracing::warn!(%error, "cannot update the record of programmed services");
     }
     Ok(())
 }
@@ -104,7 +104,10 @@ fn clear_nftables() {
         Err(error) => Err(error),
     };
     if let Err(error) = cleared {
-        tracing::warn!(%error, "the nftables table inet leasehold may be left: delete it by hand");
+        tracing::warn!(
+            %error,
+            "cannot remove the nftables table; run `nft delete table inet leasehold`"
+        );
     }
 }
 

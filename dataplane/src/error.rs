@@ -12,10 +12,10 @@ pub enum DataplaneError {
     #[error(transparent)]
     Fence(#[from] FenceError),
 
-    #[error("cannot reach the kernel by netlink: {0}; run as root with CAP_NET_ADMIN")]
+    #[error("cannot open a socket to the kernel: {0}; run as root with CAP_NET_ADMIN")]
     Netlink(#[source] io::Error),
 
-    #[error("there is no interface {name}; create it or name another for the VIP")]
+    #[error("there is no interface {name}; create it, or configure another interface for the VIP")]
     NoInterface { name: String },
 
     #[error("cannot read the kernel's {what}: {source}")]
@@ -27,37 +27,37 @@ pub enum DataplaneError {
     #[error("cannot unbind {address} from {interface}: {source}")]
     Unbind { address: IpAddr, interface: String, source: rtnetlink::Error },
 
-    #[error(
-        "{address} of group {group} is not behind the fence; give the fence its VIPs before any \
-         is bound"
-    )]
+    #[error("cannot bind {address} of group {group}: the VIP has not been added to the fence yet")]
     Unfenced { address: IpAddr, group: GroupId },
 
     #[error(
-        "{} was bound and is not there: {first} first; something else on this machine removes \
-         addresses", count(*.missing)
+        "{} disappeared after being bound (first: {first}); check whether another program on this \
+         machine removes addresses", count(*.missing)
     )]
     NotBound { missing: usize, first: IpAddr },
 
     #[error("cannot {what} {words}: {source}")]
     Route { what: &'static str, words: String, source: rtnetlink::Error },
 
-    #[error("cannot make or delete the macvlan {name}: {source}; is the name another's?")]
+    #[error(
+        "cannot create or delete the macvlan {name}: {source}; check whether another interface \
+         has this name"
+    )]
     Macvlan { name: String, source: rtnetlink::Error },
 
-    #[error("cannot set what {name} needs in /proc/sys/net: {source}")]
+    #[error("cannot set the sysctls for {name} in /proc/sys/net: {source}")]
     Settings { name: String, source: io::Error },
 
-    #[error("cannot announce on {interface}: {source}")]
+    #[error("cannot send ARP or neighbour discovery packets on {interface}: {source}")]
     Announce { interface: String, source: io::Error },
 
     #[error(
-        "{unsent} of {wanted} announcements on {interface} were not taken: the fence is closed, or \
-         the device's queue stays full; announce again"
+        "{unsent} of {wanted} announcements on {interface} could not be sent: the fence is \
+         closed, or the transmit queue is full"
     )]
     Unsent { interface: String, unsent: usize, wanted: usize },
 }
 
 fn count(addresses: usize) -> String {
-    if addresses == 1 { "an address".to_owned() } else { format!("{addresses} addresses") }
+    if addresses == 1 { "1 address".to_owned() } else { format!("{addresses} addresses") }
 }

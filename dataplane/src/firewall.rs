@@ -68,7 +68,7 @@ impl fmt::Display for Dropping {
             Some(Family::Inet) => "ip",
             Some(Family::Inet6) => "ip6",
         };
-        write!(f, "chain {} of nftables' table {family} {}", self.chain, self.table)
+        write!(f, "chain {} of nftables table {family} {}", self.chain, self.table)
     }
 }
 
@@ -78,10 +78,9 @@ impl fmt::Display for Dropping {
 /// If the dump fails. A kernel without nftables yields an empty list.
 pub fn forward_drops() -> io::Result<Vec<Dropping>> {
     let is_whole = |read: &io::Result<_>| !matches!(read, Err(error) if error.kind() == io::ErrorKind::Interrupted);
-    (0..TRIES)
-        .map(|_| dump())
-        .find(is_whole)
-        .unwrap_or_else(|| Err(io::Error::other("the rules keep changing")))
+    (0..TRIES).map(|_| dump()).find(is_whole).unwrap_or_else(|| {
+        Err(io::Error::other("the nftables rules kept changing while they were read"))
+    })
 }
 
 fn dump() -> io::Result<Vec<Dropping>> {

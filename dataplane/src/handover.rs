@@ -42,7 +42,7 @@ pub struct Leaving {
 pub enum HandoverError {
     #[error("IPVS has {0} connections, and only {MOST} can be read in time")]
     TooMany(u64),
-    #[error("they could not all be read in time")]
+    #[error("reading the connection table took too long")]
     Late,
     #[error(transparent)]
     Ipvs(#[from] leasehold_ipvs::Error),

@@ -167,7 +167,7 @@ impl Ipvs {
     fn try_timeouts(&mut self, wanted: Option<LvsTimeouts>) {
         let why = self.set_timeouts(wanted).err().map(|error| error.to_string());
         if let Some(why) = why.as_ref().filter(|why| self.untimed.as_ref() != Some(*why)) {
-            tracing::error!("lvs_timeouts: {why}");
+            tracing::error!("cannot set lvs_timeouts: {why}");
         }
         self.untimed = why;
     }

@@ -64,12 +64,17 @@ impl Journal {
             Ok(bytes) => {
                 journal.dirty = !journal.take(&String::from_utf8_lossy(&bytes));
                 if journal.dirty {
-                    tracing::warn!("{name}: lines of it are no services: what they said is lost");
+                    tracing::warn!(
+                        "ignoring invalid lines in the record of programmed services, {name}"
+                    );
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!("{name}: {error}: which services are ours is not known");
+                tracing::warn!(
+                    "cannot read {name}: {error}; services from an earlier run may stay in the \
+                     kernel"
+                );
                 journal.dirty = true;
             }
         }

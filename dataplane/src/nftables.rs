@@ -19,11 +19,13 @@ const TABLE: &str = "leasehold";
 /// Why nftables can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum NftError {
-    #[error("this kernel has no IPVS, and the program nft is missing: apt-get install nftables")]
+    #[error(
+        "this kernel has no IPVS, and the program nft is missing; run `apt-get install nftables`"
+    )]
     Missing,
-    #[error("running nft: {0}")]
+    #[error("cannot run nft: {0}")]
     Run(#[source] io::Error),
-    #[error("nft refused: {0}")]
+    #[error("nft failed: {0}")]
     Refused(String),
 }
 
@@ -71,7 +73,7 @@ impl Nftables {
             }
         }
         // nftables tracks connections by address, not by real server, so there are no counts.
-        let unsynced = wishes.sync.map(|_| "nftables copies no connections".to_owned());
+        let unsynced = wishes.sync.map(|_| "nftables does not support connection sync".to_owned());
         Ok(Done { failures, unsynced, before: BTreeMap::new(), others_persist: false })
     }
 
@@ -113,7 +115,7 @@ impl Nftables {
                 let at = Instant::now();
                 for (key, why) in found {
                     if let Some(service) = table.remove(&key) {
-                        let why = format!("nft refuses it: {why}");
+                        let why = format!("nft refused the service: {why}");
                         self.refused.insert(key, Refused { service, why, at });
                     }
                 }
@@ -161,6 +163,6 @@ fn nft(arguments: &[&str], input: &str) -> Result<String, NftError> {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let first = stderr.lines().find(|line| !line.trim().is_empty()).unwrap_or("it did not say why");
+    let first = stderr.lines().find(|line| !line.trim().is_empty()).unwrap_or("no error message");
     Err(NftError::Refused(first.trim().to_owned()))
 }

@@ -50,7 +50,10 @@ fn ask(
     addresses: &[IpAddr],
     until: Instant,
 ) -> io::Result<Answers> {
-    let own = link.addr().map(Mac).ok_or_else(|| io::Error::other("no hardware address"))?;
+    let own = link
+        .addr()
+        .map(Mac)
+        .ok_or_else(|| io::Error::other("the interface has no hardware address"))?;
     let socket = open(link)?;
     for address in addresses {
         let probe = match (*address, source) {

@@ -23,24 +23,30 @@ const LIMIT: Duration = Duration::from_secs(60);
 pub enum RealServerError {
     #[error("{0}: {1}")]
     State(String, #[source] io::Error),
-    #[error("{0}: {1}: move it away, and undo by hand what it says was done")]
+    #[error(
+        "the state file {0} is invalid: {1}; move the file away, and manually undo the changes \
+         that it lists"
+    )]
     Unreadable(String, #[source] serde_json::Error),
-    #[error("{0} is on {1} already: take it off there first (ip addr del {0} dev {1})")]
+    #[error("{0} is already on {1}; remove it first with `ip addr del {0} dev {1}`")]
     Elsewhere(IpAddr, String),
-    #[error("this kernel has no {0}: it takes the module {1}")]
+    #[error("there is no interface {0}; install the kernel module {1}")]
     NoTunnel(String, String),
     #[error(
-        "the default route {0:?} could not be given back as it is (several ways, or kept by \
-         another program): make it a plain one first"
+        "the default route {0:?} cannot be restored later, because it has several next hops or \
+         another program manages it; replace it with a simple route first"
     )]
     Route(String),
-    #[error("{0} has the gateway {1}: this machine has one default route (down --vip {0} first)")]
+    #[error(
+        "{0} already uses the gateway {1}, and this machine can have only one gateway; run \
+         `leasehold realserver down --vip {0}` first"
+    )]
     Gateway(IpAddr, IpAddr),
-    #[error("{0}: it is not undone: is another program at it?")]
+    #[error("`{0}` did not undo the change; check whether another program manages this setting")]
     NotUndone(String),
     #[error("{0}: {1}")]
     Command(String, String),
-    #[error("{0} is missing: apt-get install {1}")]
+    #[error("the program {0} is missing; run `apt-get install {1}`")]
     Program(&'static str, &'static str),
 }
 
@@ -239,7 +245,8 @@ fn undo(done: &Done) -> Result<Vec<String>> {
         Thing::Module { .. } => return Ok(Vec::new()),
         Thing::Sysctl { name, value } => {
             let is = read_sysctl(name);
-            let told = format!("# {name} is {is} and was set to {value}: left as it is");
+            let told =
+                format!("# not restoring {name}: it has since been changed from {value} to {is}");
             if is != *value {
                 let is_gone = is == done.before || !sysctl_path(name).exists();
                 return Ok(if is_gone { Vec::new() } else { vec![told] });
@@ -257,7 +264,7 @@ fn undo(done: &Done) -> Result<Vec<String>> {
             return Ok(Vec::new());
         }
         if is_theirs {
-            return Ok(vec![format!("# {interface} has other addresses: left up")]);
+            return Ok(vec![format!("# leaving {interface} up: it has other addresses")]);
         }
     }
     if observe(&done.thing)?.is_some() {
@@ -284,7 +291,9 @@ fn give_back(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
     let mut told = Vec::new();
     if !routes.iter().any(|route| is_ours(&route)) && !routes.iter().all(was_there) {
         let routes = routes.join("; ");
-        return Ok(vec![format!("# {routes}: it does not lead to {gateway}: left as it is")]);
+        return Ok(vec![format!(
+            "# leaving the default route unchanged, because it does not use {gateway}: {routes}"
+        )]);
     }
     let back = before.lines().filter(|route| !routes.iter().any(|is| is == route));
     let family = if gateway.is_ipv4() { "-4" } else { "-6" };

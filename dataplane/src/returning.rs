@@ -21,7 +21,9 @@ pub fn follow(table: &Table, others: bool, journal: &mut Journal) -> Option<Stri
     let is_on = SETTING.is_on().ok()?;
     let done = match returning(table, others, is_on, journal.chooses_anew()) {
         Returning::Leave => return None,
-        Returning::Shared => Err(io::Error::other("persistent services of others are here, too")),
+        Returning::Shared => {
+            Err(io::Error::other("another program also has persistent IPVS services"))
+        }
         Returning::Choose => {
             // Record the change first: an unrecorded change would never be undone.
             let done = journal.note_choosing_anew(true).and_then(|()| SETTING.set(true));
@@ -35,7 +37,7 @@ pub fn follow(table: &Table, others: bool, journal: &mut Journal) -> Option<Stri
     };
     let why = done.err()?;
     Some(format!(
-        "{SETTING} stays as it is: {why}; while it is 0, clients with persistence keep coming to a \
-         real server that is drained: write 1 to it if that suits all services of this machine"
+        "{SETTING} was not changed: {why}; while it is 0, persistent clients keep using drained \
+         real servers; set it to 1 if that suits all services on this machine"
     ))
 }

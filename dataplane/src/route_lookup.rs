@@ -31,7 +31,7 @@ pub async fn way(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>, Dat
         {
             return Ok(None);
         }
-        Err(source) => return Err(DataplaneError::Read { what: "way to clients", source }),
+        Err(source) => return Err(DataplaneError::Read { what: "route to clients", source }),
     };
     Ok(found.first().map(|one| RouteLookup {
         prefix: one.header.destination_prefix_length,

@@ -35,7 +35,7 @@ pub(crate) fn run(command: &mut Command, input: &str, limit: Duration) -> io::Re
         }
     };
     let late = |error: io::Error| {
-        let why = format!("it did not end within {limit:?} and was killed");
+        let why = format!("the program did not exit within {limit:?} and was killed");
         let is_late = error.kind() == io::ErrorKind::TimedOut;
         if is_late { io::Error::new(io::ErrorKind::TimedOut, why) } else { error }
     };
@@ -118,7 +118,7 @@ mod tests {
         let begun = Instant::now();
         let hung = run(Command::new("sh").args(["-c", &script]), "", Duration::from_secs(1));
         let why = hung.expect_err("it never ends");
-        assert_eq!(why.to_string(), "it did not end within 1s and was killed");
+        assert_eq!(why.to_string(), "the program did not exit within 1s and was killed");
         assert!(begun.elapsed() < LONG);
         let pid = std::fs::read_to_string(path).expect("it was run");
         let process = Path::new("/proc").join(pid.trim());

@@ -20,13 +20,13 @@ use crate::{Balancer, BalancerError, DesiredServices, Failures};
 /// If this process may not create a network namespace, as in many containers.
 pub fn rehearse(choice: Dataplane, mut table: Table) -> io::Result<Failures> {
     // The namespace ends with the thread.
-    let thread = std::thread::Builder::new().name("rehearsal".to_owned()).spawn(move || {
+    let thread = std::thread::Builder::new().name("service-probe".to_owned()).spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET)?;
         let outcome = program(choice, &mut table);
         Ok(outcome
             .unwrap_or_else(|error| table.keys().map(|key| (*key, error.to_string())).collect()))
     })?;
-    thread.join().map_err(|_| io::Error::other("the rehearsal panicked"))?
+    thread.join().map_err(|_| io::Error::other("the service probe panicked"))?
 }
 
 fn program(choice: Dataplane, table: &mut Table) -> Result<Failures, BalancerError> {

@@ -22,7 +22,7 @@ pub fn switch_on(journal: &mut Journal) -> io::Result<()> {
     let noted = journal.note_sloppy(true);
     // A full disk must not break connections: the record stays in memory, and is written later.
     if let Err(error) = noted {
-        tracing::warn!(%error, "sloppy_tcp can't be noted: a crash would leave it on");
+        tracing::warn!(%error, "cannot record setting sloppy_tcp, so a crash would leave it on");
     }
     SETTING.set(true)
 }
@@ -32,6 +32,6 @@ pub fn give_back(journal: &mut Journal) {
     if journal.is_sloppy()
         && let Err(error) = SETTING.set(false).and_then(|()| journal.note_sloppy(false))
     {
-        tracing::debug!(%error, "sloppy_tcp stays on");
+        tracing::debug!(%error, "cannot switch sloppy_tcp off");
     }
 }

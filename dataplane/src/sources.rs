@@ -34,7 +34,9 @@ impl Sources {
                 bind(&socket, (own, 0).into())?
             }
             SourceChoice::OnlyVip { elsewhere: None } => {
-                let why = format!("this machine has no address but a VIP to reach {to} from");
+                let why = format!(
+                    "cannot connect to {to}: this machine has no source address other than VIPs"
+                );
                 return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, why));
             }
         }

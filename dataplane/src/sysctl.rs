@@ -49,17 +49,17 @@ const RULES: [Rule; 3] = [
     Rule {
         name: "promote_secondaries",
         good: &["1"],
-        why: "a VIP that goes must not take the other addresses of its subnet with it",
+        why: "otherwise removing a VIP can also remove the other addresses of its subnet",
     },
     Rule {
         name: ARP_IGNORE,
         good: &["1", "2"],
-        why: "an interface must not answer for a VIP that lives on another",
+        why: "otherwise the interface replies to ARP requests for VIPs of other interfaces",
     },
     Rule {
         name: "arp_announce",
         good: &["1", "2"],
-        why: "a question for a neighbour should not come from a VIP that may move",
+        why: "otherwise ARP requests can use a VIP as their source, and the VIP may move",
     },
 ];
 

@@ -3,9 +3,9 @@
 //!
 //! `cargo run -p leasehold-dataplane-core --example fuzz_vrrp -- SECONDS SEED [DIRECTORY]`
 
-#![allow(clippy::print_stdout, reason = "its report is its product")]
+#![allow(clippy::print_stdout, reason = "the fuzzer prints its report")]
 #![allow(clippy::disallowed_methods, reason = "it runs for a given time, unlike the core")]
-#![allow(clippy::disallowed_types, reason = "the clock is how long it runs, and decides nothing")]
+#![allow(clippy::disallowed_types, reason = "the clock only limits the run time")]
 
 #[path = "../tests/vrrp/fuzzing.rs"]
 mod fuzzing;
@@ -64,7 +64,7 @@ fn main() {
         packets += BATCH;
     }
     println!("{packets} packets in {seconds} s, seed {seed}: no panic");
-    println!("{} of {} inputs of the pool are new", pool.len() - begun, pool.len());
+    println!("{} of {} corpus inputs are new", pool.len() - begun, pool.len());
     for (name, count) in counts {
         println!("{count:12} {name}");
     }
@@ -89,6 +89,6 @@ fn keep(
     let furthest = if outcomes.contains(&None) { None } else { outcomes.last().copied().flatten() };
     let path = directory.join(format!("{}-{seed}_{nth}.bin", name(furthest)));
     if let Err(error) = fs::create_dir_all(directory).and_then(|()| fs::write(&path, input)) {
-        println!("cannot keep {}: {error}", path.display());
+        println!("cannot save {}: {error}", path.display());
     }
 }

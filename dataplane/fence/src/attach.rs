@@ -202,7 +202,7 @@ impl Programs {
         self.object
             .program_mut(side.program(interface))
             .and_then(|program| program.try_into().ok())
-            .expect("`load` has seen this program")
+            .expect("`load` has loaded this program")
     }
 }
 

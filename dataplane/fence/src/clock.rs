@@ -12,7 +12,8 @@ use crate::FenceError;
 pub fn boot_now_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME)
         .expect("every kernel that can load the fence has CLOCK_BOOTTIME");
-    u64::try_from(Duration::from(now).as_nanos()).expect("five centuries of uptime fit")
+    u64::try_from(Duration::from(now).as_nanos())
+        .expect("a u64 of nanoseconds holds five centuries of uptime")
 }
 
 /// Fails in a time namespace whose `CLOCK_BOOTTIME` differs from the clock that BPF programs read.

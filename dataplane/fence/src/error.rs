@@ -16,29 +16,29 @@ const WITHOUT_BPF: &str =
 #[derive(Debug, thiserror::Error)]
 pub enum FenceError {
     #[error(
-        "there is no BPF file system on {}; mount one in the host's own mount namespace, so that \
-         it outlives this process: `mount -t bpf bpf /sys/fs/bpf` (systemd does at boot; \
-         `ip netns exec` hides it, `nsenter --net` does not)", path.display()
+        "there is no BPF file system on {}; run `mount -t bpf bpf /sys/fs/bpf` in the host's \
+         mount namespace, and use `nsenter --net` instead of `ip netns exec`, which hides the \
+         mount", path.display()
     )]
     NotMounted { path: PathBuf },
 
     #[error(
-        "/sys/fs/bpf was mounted in this container or mount namespace, so the fence would end with \
-         it, and two directors would answer after a kill; mount the host's instead: \
-         `-v /sys/fs/bpf:/sys/fs/bpf`, or a hostPath volume"
+        "/sys/fs/bpf was mounted in this container or mount namespace, so killing the container \
+         would remove the fence, and two directors could serve the same VIP; mount the host's \
+         /sys/fs/bpf with `-v /sys/fs/bpf:/sys/fs/bpf` or a hostPath volume"
     )]
     PrivateMount,
 
     #[error(
-        "this process is in a time namespace of its own, whose CLOCK_BOOTTIME is not the kernel's: \
-         deadlines would mean another instant; start it without the offset"
+        "this process runs in a time namespace with a CLOCK_BOOTTIME offset, so the fence's \
+         deadlines would be wrong; start it without the offset"
     )]
     TimeNamespace,
 
     #[error(
-        "{interface} has an `ingress` qdisc, which leaves no place for what goes out; replace it: \
-         `tc qdisc del dev {interface} ingress && tc qdisc add dev {interface} clsact`, then add \
-         its filters again"
+        "{interface} has an `ingress` qdisc, so the fence cannot filter outgoing packets; run `tc \
+         qdisc del dev {interface} ingress && tc qdisc add dev {interface} clsact`, then add its \
+         filters again"
     )]
     IngressQdisc { interface: String },
 
@@ -47,15 +47,18 @@ pub enum FenceError {
     )]
     NotBpffs { path: PathBuf },
 
-    #[error("the name of {} has a dot, which the BPF file system refuses; rename it", path.display())]
+    #[error(
+        "the name of {} contains a dot, which the BPF file system does not allow; rename it",
+        path.display()
+    )]
     DottedName { path: PathBuf },
 
     #[error("the kernel refused the fence: {0}; {WITHOUT_BPF}")]
     Load(#[source] Box<dyn std::error::Error + Send + Sync>),
 
     #[error(
-        "{} is no map of the fence ({reason}); end whatever uses it, remove its directory and \
-         start again", path.display()
+        "{} is not a map of the fence ({reason}); stop the program that uses it, remove its \
+         directory, and start again", path.display()
     )]
     Foreign { path: PathBuf, reason: String },
 
@@ -66,7 +69,7 @@ pub enum FenceError {
     Attach { interface: String, source: Box<dyn std::error::Error + Send + Sync> },
 
     #[error(
-        "the fence has room for {} VIPs and {wanted} were asked for; configure fewer",
+        "the fence supports at most {} VIPs, but {wanted} are configured; configure fewer VIPs",
         crate::layout::MAX_VIPS
     )]
     TooManyVips { wanted: usize },
@@ -80,7 +83,7 @@ pub enum FenceError {
     #[error("cannot list the interfaces of this network namespace: {0}")]
     Interfaces(#[source] nix::Error),
 
-    #[error("cannot ask the kernel for the filters of {interface}: {source}")]
+    #[error("cannot list the tc filters of {interface}: {source}")]
     Filters { interface: String, source: io::Error },
 }
 

@@ -91,7 +91,7 @@ fn dump(
             return Ok(());
         }
     }
-    Err(io::Error::other("the kernel's answer has no end"))
+    Err(io::Error::other("the kernel's netlink dump did not end"))
 }
 
 fn message(request: u16, ifindex: u32, parent: u32) -> Vec<u8> {
@@ -114,7 +114,7 @@ fn parse(mut rest: &[u8], each: &mut impl FnMut(u16, &[u8]) -> io::Result<()>) -
     while rest.len() >= HEADER {
         let len = u32_at(rest, 0)? as usize;
         if len < HEADER || len > rest.len() {
-            return Err(io::Error::other("a netlink message is cut short"));
+            return Err(io::Error::other("a netlink message is truncated"));
         }
         let body = &rest[HEADER..len];
         match u16_at(rest, 4)? {
@@ -169,12 +169,12 @@ fn attribute(mut rest: &[u8], wanted: u16) -> Option<&[u8]> {
 
 fn u32_at(bytes: &[u8], at: usize) -> io::Result<u32> {
     let four = bytes.get(at..at + 4).and_then(|four| four.try_into().ok());
-    four.map(u32::from_ne_bytes).ok_or_else(|| io::Error::other("a netlink message is cut short"))
+    four.map(u32::from_ne_bytes).ok_or_else(|| io::Error::other("a netlink message is truncated"))
 }
 
 fn u16_at(bytes: &[u8], at: usize) -> io::Result<u16> {
     let two = bytes.get(at..at + 2).and_then(|two| two.try_into().ok());
-    two.map(u16::from_ne_bytes).ok_or_else(|| io::Error::other("a netlink message is cut short"))
+    two.map(u16::from_ne_bytes).ok_or_else(|| io::Error::other("a netlink message is truncated"))
 }
 
 #[cfg(test)]

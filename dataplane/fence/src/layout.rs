@@ -114,7 +114,9 @@ impl Shape {
         if is == wanted {
             return Ok(());
         }
-        Err(foreign(format!("type, key, value, entries are {is:?} and should be {wanted:?}")))
+        Err(foreign(format!(
+            "its type, key size, value size and capacity are {is:?}, but should be {wanted:?}"
+        )))
     }
 }
 

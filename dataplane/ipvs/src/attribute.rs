@@ -84,7 +84,7 @@ pub(crate) fn read(bytes: &[u8]) -> impl Iterator<Item = Result<Attribute<'_>, E
         }
         let (Some(length), Some(kind)) = (u16_at(rest, 0), u16_at(rest, 2)) else {
             rest = &[];
-            return Some(Err(Error::Malformed("an attribute is cut short")));
+            return Some(Err(Error::Malformed("an attribute is truncated")));
         };
         let length = usize::from(length);
         let Some(value) = rest.get(HEADER..length) else {
@@ -135,4 +135,4 @@ impl Attribute<'_> {
     }
 }
 
-const SHORT: Error = Error::Malformed("an attribute is shorter than its type");
+const SHORT: Error = Error::Malformed("an attribute is too short for its type");

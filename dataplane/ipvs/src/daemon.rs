@@ -122,7 +122,7 @@ impl SyncDaemon {
         daemon.state = match state {
             Some(1) => SyncState::Master,
             Some(2) => SyncState::Backup,
-            Some(_) | None => return Err(Error::Malformed("a sync daemon has no known state")),
+            Some(_) | None => return Err(Error::Malformed("a sync daemon has an unknown state")),
         };
         Ok(daemon)
     }

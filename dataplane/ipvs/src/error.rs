@@ -8,17 +8,16 @@ use crate::Request;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(
-        "this kernel has no IPVS: load the module ip_vs, or boot a kernel that has it \
-         (CONFIG_IP_VS)"
+        "this kernel has no IPVS; load the module ip_vs, or boot a kernel built with CONFIG_IP_VS"
     )]
     NoIpvs,
-    #[error("no netlink socket: {0}")]
+    #[error("netlink socket error: {0}")]
     Socket(#[source] io::Error),
     #[error("the kernel does not answer within {0} seconds")]
     Silent(u64),
-    #[error("the kernel's answer makes no sense: {0}")]
+    #[error("the kernel's reply is malformed: {0}")]
     Malformed(&'static str),
-    #[error("{0:?} is no service: write it as ipvsadm does, -t 192.0.2.1:80 or -f 1")]
+    #[error("invalid service {0:?}; use ipvsadm's syntax, such as -t 192.0.2.1:80 or -f 1")]
     NoService(String),
     #[error("{0}")]
     Refused(#[source] io::Error),
@@ -66,28 +65,29 @@ fn hint(request: &Request, why: &io::Error) -> &'static str {
     };
     let Some(number) = why.raw_os_error() else { return "" };
     match (request, number) {
-        (_, errno::EPERM) => "it needs CAP_NET_ADMIN",
+        (_, errno::EPERM) => "CAP_NET_ADMIN is required",
         (AddService(_) | SetService(_), errno::ENOENT) => {
-            "this kernel has no such scheduler or persistence engine: load its module, ip_vs_NAME"
+            "this kernel has no such scheduler or persistence engine; load its module, ip_vs_NAME"
         }
-        (AddService(_), errno::EEXIST) => "there is one already",
+        (AddService(_), errno::EEXIST) => "the service already exists",
         (AddService(_) | SetService(_), errno::EINVAL) => {
-            "the kernel does not take this combination; a scheduler may know one family only"
+            "the kernel does not support these settings; the scheduler may support only IPv4 or \
+             IPv6"
         }
-        (AddDestination(..), errno::EEXIST) => "the service has it already",
+        (AddDestination(..), errno::EEXIST) => "the service already has this real server",
         (AddDestination(..) | SetDestination(..), errno::EINVAL) => {
-            "its address must be a unicast one; of another family than its service's, it takes a \
-             tunnel, and no synchronised connections"
+            "the real server needs a unicast address; mixing IPv4 and IPv6 requires tunnelling, \
+             and does not work with connection sync"
         }
         (AddDestination(..) | SetDestination(..), errno::ERANGE) => {
-            "the lower limit must not be above the upper one"
+            "the lower connection limit must not exceed the upper limit"
         }
         (SetDestination(..) | DeleteDestination(..), errno::ENOENT) => {
-            "the service has no such destination"
+            "the service has no such real server"
         }
         (StartSync(_), errno::ENODEV) => "there is no such interface",
-        (StartSync(_), errno::EEXIST) => "one runs already",
-        (StopSync(_), errno::ESRCH) => "none runs",
+        (StartSync(_), errno::EEXIST) => "the sync daemon is already running",
+        (StopSync(_), errno::ESRCH) => "the sync daemon is not running",
         (
             SetService(_)
             | DeleteService(_)

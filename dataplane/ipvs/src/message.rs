@@ -77,7 +77,7 @@ pub(crate) fn read(bytes: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Err
 }
 
 fn read_one(bytes: &[u8]) -> Result<(Message<'_>, usize), Error> {
-    const CUT: Error = Error::Malformed("a message is cut short");
+    const CUT: Error = Error::Malformed("a message is truncated");
     let length = usize::try_from(u32_at(bytes, 0).ok_or(CUT)?).map_err(|_| CUT)?;
     let kind = u16_at(bytes, 4).ok_or(CUT)?;
     let sequence = u32_at(bytes, 8).ok_or(CUT)?;

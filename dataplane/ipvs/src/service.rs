@@ -178,7 +178,7 @@ pub(crate) fn address_bytes(address: IpAddr) -> [u8; 16] {
 }
 
 pub(crate) fn address(family: Family, bytes: &[u8]) -> Result<IpAddr, Error> {
-    let short = Error::Malformed("an address is cut short");
+    let short = Error::Malformed("an address is truncated");
     match family {
         Family::V4 => {
             let bytes: [u8; 4] = bytes.get(..4).and_then(|b| b.try_into().ok()).ok_or(short)?;

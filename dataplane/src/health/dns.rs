@@ -20,9 +20,9 @@ const MESSAGE_MAX: usize = 512;
 /// What is wrong with a name server's response, or with the query.
 #[derive(Debug, thiserror::Error)]
 pub enum DnsError {
-    #[error("{0} answered {1} to a question for {2} of {3}")]
+    #[error("{0} returned {1} for the {2} query of `{3}`")]
     Code(SocketAddr, Code, String, String),
-    #[error("nothing can be asked with this name: {0}")]
+    #[error("invalid DNS query: {0}")]
     Name(NameError),
 }
 

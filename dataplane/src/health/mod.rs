@@ -31,13 +31,13 @@ pub use udp::UdpError;
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
     /// The probe failed locally: no verdict about the real server.
-    #[error("{0} could not be asked, which says nothing of it: {1}")]
+    #[error("cannot check {0} because of a local error: {1}")]
     Unknown(SocketAddr, io::Error),
-    #[error("no connection to {0}: {1}")]
+    #[error("cannot connect to {0}: {1}")]
     Connect(SocketAddr, io::Error),
-    #[error("no answer of {0} within {1:?}")]
+    #[error("no response from {0} within {1:?}")]
     Silent(SocketAddr, Duration),
-    #[error("no TLS with {0}: {1}")]
+    #[error("TLS connection to {0} failed: {1}")]
     Tls(SocketAddr, TlsFault),
     #[error(transparent)]
     Http(#[from] http::HttpError),

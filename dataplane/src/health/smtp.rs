@@ -48,15 +48,15 @@ impl fmt::Display for Step {
 /// What is wrong with a mail server, and at which step of the session.
 #[derive(Debug, thiserror::Error)]
 pub enum SmtpError {
-    #[error("{0}: its {1} is `{2}`, and {3} is wanted")]
+    #[error("{0}: the {1} is `{2}`, but status {3} was expected")]
     Status(SocketAddr, Step, String, u16),
-    #[error("{0}: its {1} is {2}")]
+    #[error("{0}: invalid {1}: {2}")]
     Malformed(SocketAddr, Step, Malformed),
-    #[error("{0}: no whole {1} within {2:?}{3}")]
+    #[error("{0}: no complete {1} within {2:?}{3}")]
     Silent(SocketAddr, Step, Duration, Said),
-    #[error("{0}: it closed the connection before its {1} was whole{2}")]
+    #[error("{0}: the server closed the connection before the {1} was complete{2}")]
     Closed(SocketAddr, Step, Said),
-    #[error("{0}: no {1}: {2}")]
+    #[error("{0}: cannot read the {1}: {2}")]
     Broken(SocketAddr, Step, io::Error),
 }
 
@@ -67,7 +67,7 @@ pub struct Said(Option<String>);
 impl fmt::Display for Said {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Some(said) => write!(to, ", only `{said}`"),
+            Some(said) => write!(to, " (received `{said}`)"),
             None => Ok(()),
         }
     }

@@ -33,17 +33,17 @@ use super::{CheckError, Target, is_local, tcp};
 /// Why the TLS handshake failed, or the certificate was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFault {
-    #[error("its certificate expired {0} s ago")]
+    #[error("the certificate expired {0} s ago")]
     Expired(u64),
-    #[error("its certificate is valid only in {0} s")]
+    #[error("the certificate is not valid yet: it becomes valid in {0} s")]
     NotYetValid(u64),
-    #[error("its certificate is not for {0}")]
+    #[error("the certificate is not valid for {0}")]
     WrongName(String),
-    #[error("its certificate is by an unknown issuer")]
+    #[error("the certificate is signed by an unknown issuer")]
     UnknownIssuer,
-    #[error("it speaks no HTTP/2 over TLS")]
+    #[error("the server does not support HTTP/2 over TLS")]
     NoHttp2,
-    #[error("the connection broke: {0}")]
+    #[error("the connection was interrupted: {0}")]
     Broken(io::Error),
     #[error("the handshake failed: {0}")]
     Handshake(&'static str),
@@ -193,7 +193,10 @@ fn shared(key: &Key) -> io::Result<Arc<ClientConfig>> {
 }
 
 fn made(key: &Key) -> io::Result<ClientConfig> {
-    #[expect(deprecated, reason = "it lacks post-quantum algorithms only; the others build C")]
+    #[expect(
+        deprecated,
+        reason = "ring lacks only post-quantum algorithms; other providers compile C"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
@@ -235,7 +238,8 @@ fn system() -> io::Result<RootCertStore> {
     if roots.is_empty() {
         let why = found.errors.first().map_or_else(String::new, |error| format!(": {error}"));
         return Err(io::Error::other(format!(
-            "this machine trusts no authority{why}; install ca-certificates, or name a file"
+            "no CA certificates found on this machine{why}; install ca-certificates, or configure \
+             a CA file"
         )));
     }
     Ok(roots)
@@ -243,16 +247,16 @@ fn system() -> io::Result<RootCertStore> {
 
 fn file(path: &str) -> io::Result<RootCertStore> {
     let unread = |error: rustls::pki_types::pem::Error| {
-        io::Error::other(format!("{path}: no authority to trust can be read from it: {error}"))
+        io::Error::other(format!("cannot read CA certificates from {path}: {error}"))
     };
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_file_iter(path).map_err(unread)? {
         roots.add(certificate.map_err(unread)?).map_err(|error| {
-            io::Error::other(format!("{path}: a certificate in it can't be trusted: {error}"))
+            io::Error::other(format!("{path} contains an invalid CA certificate: {error}"))
         })?;
     }
     if roots.is_empty() {
-        return Err(io::Error::other(format!("{path}: there is no PEM certificate in it")));
+        return Err(io::Error::other(format!("{path} contains no PEM certificate")));
     }
     Ok(roots)
 }
@@ -272,7 +276,7 @@ fn failed(server: SocketAddr, name: &ServerName<'_>, error: io::Error) -> CheckE
     CheckError::Tls(server, fault)
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "rustls may name more faults")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "rustls may add more error variants")]
 fn distrust(why: CertificateError, name: &ServerName<'_>) -> TlsFault {
     match why {
         CertificateError::Expired => TlsFault::Expired(0),

@@ -22,11 +22,11 @@ const NOTHING: [u8; 32] = [b'.'; 32];
 /// What is wrong with a reply.
 #[derive(Debug, thiserror::Error)]
 pub enum UdpError {
-    #[error("{0} replied with fewer than {1} bytes: {2}")]
+    #[error("the reply from {0} is too short: its length is {2}, and the minimum is {1}")]
     Short(SocketAddr, u32, usize),
-    #[error("{0} replied with more than {1} bytes")]
+    #[error("the reply from {0} is too long: the maximum length is {1}")]
     Long(SocketAddr, u32),
-    #[error("{0} replied with {1}..., which is not how the reply is to begin")]
+    #[error("the reply from {0} starts with {1}, which does not match the expected bytes")]
     Other(SocketAddr, String),
 }
 

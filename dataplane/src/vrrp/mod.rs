@@ -24,16 +24,18 @@ pub enum VrrpError {
     #[error("cannot open a socket for VRRP over {family}: {source}; run as root with CAP_NET_RAW")]
     Socket { family: &'static str, source: io::Error },
 
-    #[error("there is no interface {name}; create it or name another for the instance")]
+    #[error(
+        "there is no interface {name}; create it, or configure another interface for the instance"
+    )]
     NoInterface { name: String },
 
-    #[error("this advert cannot be sent: {0}")]
+    #[error("cannot encode the advert: {0}")]
     EncodeError(#[from] EncodeError),
 
-    #[error("cannot send an advert to {destination} by {interface}: {source}")]
+    #[error("cannot send an advert to {destination} on {interface}: {source}")]
     Send { interface: String, destination: IpAddr, source: io::Error },
 
-    #[error("cannot join {group} on {interface}: {source}")]
+    #[error("cannot join the multicast group {group} on {interface}: {source}")]
     Join { interface: String, group: IpAddr, source: io::Error },
 
     #[error("cannot receive adverts: {0}")]

@@ -173,7 +173,7 @@ fn ten_thousand_checks_leave_nothing_with_the_real_server() {
         let of = |kind| Prober::new(&Check::new(kind), real, None).expect("it asks the network");
         for (prober, times) in [(of(CheckKind::Tcp), 10_000), (of(http()), 1000)] {
             for _ in 0..times {
-                prober.ask().await.expect("it is well");
+                prober.ask().await.expect("the check passes");
                 // Wait for the server after each probe, or its accept queue would overflow.
                 told.recv_timeout(PATIENT).expect("the server goes on");
             }

@@ -151,7 +151,7 @@ fn one_service_that_is_refused_stops_no_other() {
     servers.push(server("10.0.0.1:99", Protocol::Tcp, &[("10.1.0.66:80", 1)]));
     let failures = put(&mut balancer, &table(servers));
     let told: Vec<String> = failures.iter().map(|(key, why)| format!("{key}: {why}")).collect();
-    assert_eq!(told, ["-t 10.0.0.1:99: nft refuses it: no such luck"]);
+    assert_eq!(told, ["-t 10.0.0.1:99: nft refused the service: no such luck"]);
     let is = nft(&["list", "table", "inet", "leasehold"]);
     assert!(is.contains("dnat ip6 to [fd00::8]:8080"), "{is}");
     assert_eq!(put(&mut balancer, &table(all())), Failures::new());

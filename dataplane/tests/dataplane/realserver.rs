@@ -56,9 +56,9 @@ fn old_routes_come_back_before_ours_goes() {
     ip("route add default via 10.89.0.1 dev eth1 metric 100");
     let before = routes();
     let mut servers = open(state.path());
-    servers.up(vip(), nat("10.88.0.254")).expect("it can be");
+    servers.up(vip(), nat("10.88.0.254")).expect("it succeeds");
     assert_eq!(routes(), ["default via 10.88.0.254 dev eth0"]);
-    let told = servers.down(vip()).expect("it can be");
+    let told = servers.down(vip()).expect("it succeeds");
     assert_eq!(routes(), before);
     assert!(told.last().expect("commands").contains("route del default via 10.88.0.254"));
 }
@@ -69,8 +69,8 @@ fn what_can_not_be_given_back_is_refused_before_anything_is_changed() {
     ip("route add default nexthop via 10.88.0.1 dev eth0 nexthop via 10.89.0.1 dev eth1");
     let before = routes();
     let refused = open(state.path()).up(vip(), nat("10.88.0.254"));
-    let why = refused.expect_err("several ways").to_string();
-    assert!(why.contains("could not be given back as it is"), "{why}");
+    let why = refused.expect_err("a multipath route").to_string();
+    assert!(why.contains("cannot be restored later"), "{why}");
     assert_eq!(routes(), before);
     assert_eq!(open(state.path()).memory().done, []);
 }
@@ -85,8 +85,8 @@ fn a_route_over_a_dead_wire_comes_back() {
     // The kernel notices a lost carrier a moment later.
     until("the route to be dead", Duration::from_secs(5), || dead().then_some(())).expect("it is");
     let mut servers = open(state.path());
-    servers.up(vip(), nat("10.88.0.254")).expect("it can be");
-    servers.down(vip()).expect("it can be");
+    servers.up(vip(), nat("10.88.0.254")).expect("it succeeds");
+    servers.down(vip()).expect("it succeeds");
     assert!(dead() && routes().len() == 2, "{:?}", routes());
 }
 
@@ -95,13 +95,13 @@ fn what_can_not_be_given_back_yet_is_remembered() {
     let state = machine();
     ip("route add default via 10.89.0.1 dev eth1");
     let mut servers = open(state.path());
-    servers.up(vip(), nat("10.88.0.254")).expect("it can be");
+    servers.up(vip(), nat("10.88.0.254")).expect("it succeeds");
     ip("link set eth1 down");
     servers.down(vip()).expect_err("there is no way to the old gateway");
     assert_eq!(routes(), ["default via 10.88.0.254 dev eth0"], "not without any");
     ip("link set eth1 up");
     drop(servers);
-    open(state.path()).down(vip()).expect("now it can be");
+    open(state.path()).down(vip()).expect("the retry succeeds");
     assert_eq!(routes(), ["default via 10.89.0.1 dev eth1"]);
 }
 
@@ -109,10 +109,10 @@ fn what_can_not_be_given_back_yet_is_remembered() {
 fn a_second_gateway_is_refused() {
     let state = machine();
     let mut servers = open(state.path());
-    servers.up(vip(), nat("10.88.0.254")).expect("it can be");
+    servers.up(vip(), nat("10.88.0.254")).expect("it succeeds");
     let other = "10.88.0.101".parse().expect("an address");
     let why = servers.up(other, nat("10.88.0.253")).expect_err("another").to_string();
-    assert!(why.contains("10.88.0.100 has the gateway 10.88.0.254"), "{why}");
+    assert!(why.contains("10.88.0.100 already uses the gateway 10.88.0.254"), "{why}");
     assert_eq!(routes(), ["default via 10.88.0.254 dev eth0"]);
     servers.up(other, nat("10.88.0.254")).expect("the same one");
 }
@@ -131,13 +131,13 @@ fn stricter_settings_stay_and_what_changed_since_comes_back() {
     std::fs::write(setting("all/arp_ignore"), "8").expect("root");
     std::fs::write(setting("lo/arp_announce"), "1").expect("root");
     let mut servers = open(state.path());
-    servers.up(vip(), DR).expect("it can be");
+    servers.up(vip(), DR).expect("it succeeds");
     assert_eq!((read("all/arp_ignore"), read("lo/arp_announce")), ("8".into(), "2".into()));
     // If the sysctl is changed externally before another `up`, `down` restores that value.
     std::fs::write(setting("lo/arp_announce"), "0").expect("root");
-    servers.up(vip(), DR).expect("it can be");
+    servers.up(vip(), DR).expect("it succeeds");
     assert_eq!(read("lo/arp_announce"), "2");
-    servers.down(vip()).expect("it can be");
+    servers.down(vip()).expect("it succeeds");
     assert_eq!((read("all/arp_ignore"), read("lo/arp_announce")), ("8".into(), "0".into()));
 }
 
@@ -152,13 +152,13 @@ fn a_tunnel_weakens_no_other_filter_and_may_vanish() -> leasehold_lab::Result<()
         {
             std::fs::write(setting("all/rp_filter"), all).expect("root");
             std::fs::write(setting("tunl0/rp_filter"), own).expect("root");
-            servers.up(vip(), TUN).expect("it can be");
+            servers.up(vip(), TUN).expect("it succeeds");
             assert_eq!((read("all/rp_filter"), read("tunl0/rp_filter")), (all.into(), made.into()));
             assert_eq!(servers.up(vip(), TUN).expect("it is so"), Vec::<String>::new());
-            servers.down(vip()).expect("it can be");
+            servers.down(vip()).expect("it succeeds");
             assert_eq!((read("all/rp_filter"), read("tunl0/rp_filter")), (all.into(), own.into()));
         }
-        servers.up(vip(), TUN).expect("it can be");
+        servers.up(vip(), TUN).expect("it succeeds");
         let unload = Command::new("modprobe").args(["-r", "ipip"]).status().expect("modprobe");
         assert!(unload.success() && !setting("tunl0/rp_filter").exists());
         servers.down(vip()).expect("what is gone is undone");

@@ -284,14 +284,14 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Standing(Standing::Up | Standing::Drained) => "its checks pass",
-            Self::Standing(Standing::Unproven) => "no check of it has passed yet",
-            Self::Standing(Standing::Failed) => "a check of it fails",
-            Self::Standing(Standing::Held) => "it came and went too often",
+            Self::Standing(Standing::Unproven) => "its checks have not passed yet",
+            Self::Standing(Standing::Failed) => "a health check failed",
+            Self::Standing(Standing::Held) => "it went up and down too often",
             Self::Standing(Standing::Disabled) => "an operator disabled it",
-            Self::Began => "this director began",
-            Self::Quorum => "the weight of the real servers that are up changed",
-            Self::Removed => "it left the configuration",
-            Self::GivenUp => "it is served here no more",
+            Self::Began => "initial state on this director",
+            Self::Quorum => "the total weight of the healthy real servers changed",
+            Self::Removed => "it was removed from the configuration",
+            Self::GivenUp => "this director stopped serving it",
         })
     }
 }

@@ -80,18 +80,21 @@ impl Shortfall {
         match self {
             Self::NoDefault => {
                 let family = if vip.is_ipv4() { "IPv4" } else { "IPv6" };
-                format!("there is no default route of {family}")
+                format!("there is no {family} default route")
             }
             Self::Filtered => format!(
-                "net.ipv4.conf.{interface}.rp_filter is strict, and the default route leaves by \
+                "net.ipv4.conf.{interface}.rp_filter is strict, and the default route uses \
                  another interface"
             ),
-            Self::Borrowed => format!("{interface} has no address beside {vip}"),
+            Self::Borrowed => format!("{interface} has no address in the network of {vip}"),
             Self::Detour => {
-                format!("the route to the network of {vip} does not lead to {interface}")
+                format!("the route to the network of {vip} does not use {interface}")
             }
             Self::Nothing => {
-                format!("{interface} has no address beside {vip}, and there is no route to clients")
+                format!(
+                    "{interface} has no address in the network of {vip}, and there is no route to \
+                     clients"
+                )
             }
         }
     }

@@ -97,7 +97,7 @@ pub fn refused<E>(
     Ok(bad)
 }
 
-const UNTRIED: &str = "too many services are refused: this one was not tried";
+const UNTRIED: &str = "this service was not tried, because too many other services were refused";
 
 /// One transaction that replaces the nftables table `name` with these services, omitting those that
 /// nftables cannot serve. If no service remains, the transaction removes the table.
@@ -271,13 +271,13 @@ impl VerdictMaps {
 impl fmt::Display for Unservable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Fwmark => "nftables can't serve a firewall mark",
-            Self::Scheduler => "nftables has the schedulers rr, wrr and sh only",
-            Self::Flags => "nftables has no scheduler flags",
-            Self::OnePacket => "nftables always tracks connections",
-            Self::Engine => "nftables reads no call identifiers",
-            Self::Forward => "nftables forwards by NAT only",
-            Self::Limit => "nftables counts no connections: it has no limits",
+            Self::Fwmark => "nftables does not support firewall mark services",
+            Self::Scheduler => "nftables supports only the schedulers rr, wrr and sh",
+            Self::Flags => "nftables does not support scheduler flags",
+            Self::OnePacket => "nftables does not support one-packet scheduling",
+            Self::Engine => "nftables does not support persistence engines",
+            Self::Forward => "nftables supports only NAT forwarding",
+            Self::Limit => "nftables does not support connection limits",
         })
     }
 }

@@ -109,31 +109,31 @@ impl Received {
 /// Why a packet is not a valid advert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("{have} bytes where {need} are announced")]
+    #[error("the packet is too short: {have} of {need} bytes")]
     TooShort { need: usize, have: usize },
-    #[error("{0} bytes more than announced")]
+    #[error("the packet is longer than its header specifies (extra bytes: {0})")]
     TrailingBytes(usize),
-    #[error("a trailer as of keepalived's auth_hmac, which is not spoken here: remove it there")]
+    #[error("keepalived's auth_hmac is not supported; remove auth_hmac from the sender")]
     HmacTrailer,
-    #[error("no IPv4 header")]
+    #[error("the IPv4 header is malformed")]
     BadIpHeader,
     #[error("protocol {0} is neither VRRP (112) nor an authentication header (51)")]
     BadProtocol(u8),
-    #[error("a TTL of {0} where 255 shows that no router lies between")]
+    #[error("the TTL is {0}, but must be 255")]
     BadTtl(u8),
-    #[error("version {0} is not spoken over this family")]
+    #[error("VRRP version {0} is not supported for this address family")]
     BadVersion(u8),
-    #[error("type {0} is no advertisement")]
+    #[error("packet type {0} is not an advertisement")]
     BadType(u8),
-    #[error("the checksum is wrong: set v3_checksum_as_v2 if its sender follows RFC 9568")]
+    #[error("the checksum is wrong; set v3_checksum_as_v2 if the sender follows RFC 9568")]
     BadChecksum,
-    #[error("0 is no virtual router's number")]
+    #[error("the virtual router ID is 0, which is invalid")]
     BadVrid,
-    #[error("an advert of version 3 without addresses")]
+    #[error("the version 3 advert has no addresses")]
     BadCount,
-    #[error("an interval of 0")]
+    #[error("the advert interval is 0, which is invalid")]
     BadInterval,
-    #[error("authentication type {0} is none of 0, 1 and 2")]
+    #[error("authentication type {0} is unknown; expected 0, 1 or 2")]
     BadAuthType(u8),
     #[error("the authentication header {0}")]
     BadAh(AhFault),
@@ -142,17 +142,17 @@ pub enum Malformed {
 /// What is wrong with an authentication header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AhFault {
-    #[error("is of another form than keepalived's")]
+    #[error("does not have keepalived's format")]
     Form,
-    #[error("is missing, or is there against the authentication type")]
+    #[error("is missing with authentication type AH, or present with another type")]
     Presence,
-    #[error("stands before VRRP version 3, which knows none")]
+    #[error("is not allowed in VRRP version 3")]
     Version,
-    #[error("can not be verified without a key")]
+    #[error("cannot be verified without a key")]
     NoKey,
-    #[error("has a wrong value: another password, or a changed packet")]
+    #[error("failed verification: the password differs, or the packet was modified")]
     Value,
-    #[error("has another index than the sender's address")]
+    #[error("has an SPI that differs from the sender's address")]
     Index,
 }
 

@@ -30,22 +30,25 @@ pub struct Envelope {
 /// Why an advert cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    #[error("the addresses and both ends of an advert must be of one family")]
+    #[error("the VIPs, source and destination of an advert must be all IPv4 or all IPv6")]
     MixedFamilies,
-    #[error("VRRP version 2 knows no IPv6: set version 3")]
+    #[error("VRRP version 2 does not support IPv6; set version 3")]
     Ipv6InV2,
-    #[error("VRRP version 3 has no authentication: remove it or set version 2")]
+    #[error("VRRP version 3 does not support authentication; remove it or set version 2")]
     AuthInV3,
-    #[error("{0} addresses do not fit an advert: at most 255, move the rest to the excluded ones")]
+    #[error(
+        "an advert holds at most 255 addresses, but there are {0}; move the rest to \
+         virtual_ipaddress_excluded"
+    )]
     TooMany(usize),
-    #[error("an advert of version 3 needs an address")]
+    #[error("a version 3 advert needs at least one address")]
     NoAddress,
     #[error(
-        "an interval of {0} ms has no form: version 2 takes whole seconds from 1 to 255, \
-         version 3 hundredths of a second from 0.01 to 40.95"
+        "the advert interval of {0} ms is invalid; use 1 to 255 whole seconds for version 2, or \
+         0.01 to 40.95 seconds in steps of 0.01 for version 3"
     )]
     Interval(u32),
-    #[error("0 is no virtual router's number: set one from 1 to 255")]
+    #[error("virtual router ID 0 is invalid; use 1 to 255")]
     Vrid,
 }
 

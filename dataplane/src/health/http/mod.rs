@@ -30,26 +30,23 @@ pub struct HttpError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum HttpFault {
-    #[error("it answered {0}")]
+    #[error("unexpected HTTP status {0}")]
     Status(u16),
-    #[error("the body has the digest {0}, which is not the one that is wanted")]
+    #[error("the body's digest {0} differs from the configured digest")]
     Digest(String),
     #[error("the body does not match the regex")]
     NoMatch,
-    #[error("the body matches the regex that it must not match")]
+    #[error("the body matches the regex, but must not match")]
     Match,
-    #[error(
-        "the body is longer than the {} bytes that a regex can be matched against",
-        body::BODY_LIMIT
-    )]
+    #[error("the body is longer than {} bytes, the limit for matching a regex", body::BODY_LIMIT)]
     BodyTooLong,
-    #[error("the header is longer than {} bytes or 100 lines", one::HEADER_LIMIT)]
+    #[error("the response header is longer than {} bytes or 100 lines", one::HEADER_LIMIT)]
     HeaderTooLong,
-    #[error("what it says is not HTTP")]
+    #[error("the response is not HTTP")]
     Malformed,
-    #[error("the connection ended before the answer did")]
+    #[error("the connection closed before the response was complete")]
     Truncated,
-    #[error("the connection broke: {0}")]
+    #[error("the connection failed: {0}")]
     Broken(#[from] io::Error),
     #[error("HTTP/2 failed: {0}")]
     Http2(h2::Error),
@@ -123,9 +120,10 @@ impl Page {
         let virtualhost = url.virtualhost.as_deref().or(virtualhost);
         let (body, fault) = match body::Wanted::new(url) {
             Ok(body) => (body, None),
-            Err(error) => {
-                (body::Wanted::default(), Some(format!("the regex of {}: {error}", url.path)))
-            }
+            Err(error) => (
+                body::Wanted::default(),
+                Some(format!("the regex for {} is invalid: {error}", url.path)),
+            ),
         };
         let request = Request::new(url, check, address, virtualhost);
         Self {
@@ -188,10 +186,12 @@ impl Request {
         );
         let odd = |text: &str| text.bytes().any(|byte| byte <= b' ' || byte == 0x7f);
         if path.is_empty() || odd(path) {
-            return Err(format!("no page can be asked for as {path:?}: write spaces as %20"));
+            return Err(format!("invalid URL path {path:?}; write spaces as %20"));
         }
         if odd(&host) {
-            return Err(format!("{host:?} is no virtual host: it has a space in it"));
+            return Err(format!(
+                "invalid virtual host {host:?}: it contains a space or control character"
+            ));
         }
         let (version, close) = match check.version {
             HttpVersion::Http10 => ("1.0", ""),
@@ -202,7 +202,7 @@ impl Request {
                     .scheme(if check.tls.is_some() { "https" } else { "http" })
                     .authority(host)
                     .path_and_query(path);
-                let odd = |error| format!("{path} can't be asked for by HTTP/2: {error}");
+                let odd = |error| format!("cannot build an HTTP/2 request for {path}: {error}");
                 return uri.build().map(Self::Two).map_err(odd);
             }
         };

@@ -87,7 +87,7 @@ fn nsd_answers_for_its_zone_and_nobody_once_it_is_gone() {
         let other = ask_in(&host, &dns(RecordType::Soa, "."), server);
         assert_eq!(code(&other), "REFUSED");
         let said = other.expect_err("refused").to_string();
-        assert_eq!(said, format!("{server} answered REFUSED to a question for SOA of ."));
+        assert_eq!(said, format!("{server} returned REFUSED for the SOA query of `.`"));
     }
     drop(nsd);
     for server in ["127.0.0.1:53", "[::1]:53"] {
@@ -153,7 +153,7 @@ async fn errors_silence_and_names_that_are_none() {
 
     let unnamed = ask(&dns(RecordType::A, "www..example.com"), address).await;
     let said = unnamed.expect_err("no name").to_string();
-    assert!(said.contains("a part between two dots of `www..example.com` is empty"), "{said}");
+    assert!(said.contains("the name `www..example.com` has an empty label"), "{said}");
 }
 
 /// The server replies to the previous query: each query must have its own ID and port.

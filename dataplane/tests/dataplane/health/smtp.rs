@@ -61,11 +61,11 @@ async fn told(says: &[&'static [u8]]) -> Result<(), CheckError> {
 }
 
 fn text(asked: &Result<(), CheckError>) -> String {
-    let error = asked.as_ref().expect_err("it is not well");
+    let error = asked.as_ref().expect_err("the check fails");
     assert!(error.is_verdict(), "{error:?}");
     let said = error.to_string();
     // Strip the prefix that names the server.
-    said.split_once(": ").expect("whose it is").1.to_owned()
+    said.split_once(": ").expect("an address prefix").1.to_owned()
 }
 
 #[test]
@@ -81,11 +81,14 @@ fn exim_greets_in_two_lines_and_is_well_until_it_ends() {
         asked.expect("a namespace")
     };
     for address in ["127.0.0.1:25", "[::1]:25"] {
-        ask_at(address, "lb.example.com").expect("it is well");
+        ask_at(address, "lb.example.com").expect("the check passes");
         let refused = ask_at(address, "bad.example.com");
-        assert_eq!(text(&refused), "its reply to HELO is `550 not you`, and 250 is wanted");
+        assert_eq!(
+            text(&refused),
+            "the reply to HELO is `550 not you`, but status 250 was expected"
+        );
         let refused = ask_at(address, "no name at all");
-        assert!(text(&refused).starts_with("its reply to HELO is `501 "), "{refused:?}");
+        assert!(text(&refused).starts_with("the reply to HELO is `501 "), "{refused:?}");
     }
     drop(exim);
     let refused = ask_at("127.0.0.1:25", "lb.example.com");
@@ -96,7 +99,7 @@ fn exim_greets_in_two_lines_and_is_well_until_it_ends() {
 async fn the_conversation_is_keepalived_s() {
     let says: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
     let (address, server) = serve(says, Duration::ZERO).await;
-    ask(&smtp("lb.example.com", &[]), address).await.expect("it is well");
+    ask(&smtp("lb.example.com", &[]), address).await.expect("the check passes");
     let (_, heard) = server.await.expect("a server");
     assert_eq!(heard, ["HELO lb.example.com\r\n", "QUIT\r\n"]);
 
@@ -111,7 +114,7 @@ async fn the_conversation_is_keepalived_s() {
         // The reply to QUIT does not matter.
         [b"220 mx1\r\n", b"250 hello\r\n", b"500 no such command\r\n"],
     ] {
-        told(&says).await.expect("it is well");
+        told(&says).await.expect("the check passes");
     }
 }
 
@@ -120,39 +123,45 @@ async fn a_wrong_answer_is_told_with_its_step() {
     let long = [b"220 ".as_slice(), &[b'x'; 600]].concat();
     let long: &'static [u8] = Box::leak(long.into_boxed_slice());
     for (says, why) in [
-        (vec![b"554 no\r\n".as_slice()], "its greeting is `554 no`, and 220 is wanted"),
-        (vec![b"250 hello\r\n"], "its greeting is `250 hello`, and 220 is wanted"),
+        (vec![b"554 no\r\n".as_slice()], "the greeting is `554 no`, but status 220 was expected"),
+        (vec![b"250 hello\r\n"], "the greeting is `250 hello`, but status 220 was expected"),
         (
             vec![b"220 mx1\r\n", b"421-busy\r\n421 later\r\n"],
-            "its reply to HELO is `421-busy`, and 250 is wanted",
+            "the reply to HELO is `421-busy`, but status 250 was expected",
         ),
         (
             vec![b"HTTP/1.1 400 Bad Request\r\n"],
-            "its greeting is `HTTP/1.1 400 Bad Request`, which is no reply of SMTP",
+            "invalid greeting: `HTTP/1.1 400 Bad Request` is not an SMTP reply",
         ),
         (
             vec![b"220 mx1\r\n", b"\x16\x03\x01\r\n"],
-            "its reply to HELO is `\\u{16}\\u{3}\\u{1}`, which is no reply of SMTP",
+            "invalid reply to HELO: `\\u{16}\\u{3}\\u{1}` is not an SMTP reply",
         ),
         (
             vec![b"220 mx1\r\n", b"250 ok\r\n", b"bye\r\n"],
-            "its reply to QUIT is `bye`, which is no reply of SMTP",
+            "invalid reply to QUIT: `bye` is not an SMTP reply",
         ),
     ] {
         assert_eq!(text(&told(&says).await), why);
     }
     let asked = told(&[long]).await;
-    assert!(text(&asked).starts_with("its greeting is a line of more than 512 bytes"), "{asked:?}");
+    assert!(
+        text(&asked).starts_with("invalid greeting: a line is longer than 512 bytes"),
+        "{asked:?}"
+    );
 }
 
 #[tokio::test]
 async fn an_end_is_told_with_its_step_and_so_is_a_reset() {
     let ended: [(Says, &str); 3] = [
-        (vec![], "it closed the connection before its greeting was whole"),
-        (vec![b"220 mx1\r\n"], "it closed the connection before its reply to HELO was whole"),
+        (vec![], "the server closed the connection before the greeting was complete"),
+        (
+            vec![b"220 mx1\r\n"],
+            "the server closed the connection before the reply to HELO was complete",
+        ),
         (
             vec![b"220 mx1\r\n", b"250 ok\r\n"],
-            "it closed the connection before its reply to QUIT was whole",
+            "the server closed the connection before the reply to QUIT was complete",
         ),
     ];
     for (says, why) in ended {
@@ -167,7 +176,7 @@ async fn an_end_is_told_with_its_step_and_so_is_a_reset() {
     });
     let reset = ask(&smtp("lb", &[]), address).await;
     assert!(matches!(reset, Err(CheckError::Smtp(SmtpError::Broken(..)))), "{reset:?}");
-    assert!(text(&reset).starts_with("no greeting: Connection reset"), "{reset:?}");
+    assert!(text(&reset).starts_with("cannot read the greeting: Connection reset"), "{reset:?}");
     let refused = ask(&smtp("lb", &[]), address).await;
     assert!(matches!(refused, Err(CheckError::Connect(at, _)) if at == address), "{refused:?}");
 }
@@ -175,10 +184,13 @@ async fn an_end_is_told_with_its_step_and_so_is_a_reset() {
 #[tokio::test]
 async fn silence_is_told_with_its_step_and_what_there_was() {
     let silences: [(Says, &str); 4] = [
-        (vec![b""], "no whole greeting within 100ms"),
-        (vec![b"220 mx1\r\n", b""], "no whole reply to HELO within 100ms"),
-        (vec![b"220 mx1\r\n", b"250 ok\r\n", b""], "no whole reply to QUIT within 100ms"),
-        (vec![b"220-mx1\r\n220 and th"], "no whole greeting within 100ms, only `220 and th`"),
+        (vec![b""], "no complete greeting within 100ms"),
+        (vec![b"220 mx1\r\n", b""], "no complete reply to HELO within 100ms"),
+        (vec![b"220 mx1\r\n", b"250 ok\r\n", b""], "no complete reply to QUIT within 100ms"),
+        (
+            vec![b"220-mx1\r\n220 and th"],
+            "no complete greeting within 100ms (received `220 and th`)",
+        ),
     ];
     for (says, why) in silences {
         let (address, _server) = serve(says, Duration::ZERO).await;
@@ -211,7 +223,7 @@ async fn every_host_must_answer_each_asked_from_where_it_says() {
     kind.hosts[1].source.bindto = Some("127.0.0.7".parse().expect("an address"));
     // Nothing listens on the real server's own address, so the check must not connect to it.
     let real = "127.0.0.1:1".parse().expect("an address");
-    ask(&check, real).await.expect("both are well");
+    ask(&check, real).await.expect("both hosts pass");
     assert_eq!(one.await.expect("a server").0.to_string(), "127.0.0.1");
     assert_eq!(two.await.expect("a server").0.to_string(), "127.0.0.7");
 

@@ -46,14 +46,17 @@ async fn a_reply_is_what_is_wanted_or_it_is_told() {
     assert_eq!(server.await.expect("a server"), b"hello");
 
     let (address, _server) = serve(&[b"\xb7\x01xx"]).await;
-    let other = ask(&wanted(), address).await.expect_err("it begins otherwise");
+    let other = ask(&wanted(), address).await.expect_err("the reply does not match");
     assert_eq!(
         other.to_string(),
-        format!("{address} replied with b7017878..., which is not how the reply is to begin")
+        format!(
+            "the reply from {address} starts with b7017878, which does not match the expected \
+             bytes"
+        )
     );
     // The first reply counts, as in keepalived.
     let (address, _server) = serve(&[b"\xb7\x01xx", b"\xa7\x01xx"]).await;
-    ask(&wanted(), address).await.expect_err("it begins otherwise");
+    ask(&wanted(), address).await.expect_err("the reply does not match");
     let (address, _server) = serve(&[b"\xa7"]).await;
     let short = ask(&wanted(), address).await;
     assert!(matches!(short, Err(CheckError::Udp(UdpError::Short(_, 2, 1)))), "{short:?}");
@@ -70,7 +73,7 @@ async fn without_a_reply_to_wait_for_only_a_refusal_is_a_failure() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = silent.local_addr().expect("bound");
     let begun = Instant::now();
-    ask(&udp(b"", None, 200), address).await.expect("nobody said otherwise");
+    ask(&udp(b"", None, 200), address).await.expect("no ICMP error");
     assert!(begun.elapsed() >= Duration::from_millis(200), "an error could still have come");
     let mut sent = [0; 64];
     let (length, _) = silent.recv_from(&mut sent).await.expect("a datagram");
@@ -129,7 +132,7 @@ fn hosts_and_networks_that_nobody_leads_to_are_told_of() {
     block_in_ns(director, move || async move {
         ask(&udp(b"x", None, 300), "10.77.0.2:53".parse().expect("an address")).await
     })
-    .expect("nobody said otherwise");
+    .expect("no ICMP error");
 }
 
 /// The test runs in a network namespace whose only local port is taken.

@@ -28,7 +28,7 @@ fn a_request_is_of_the_version_that_is_wanted() {
         (HttpVersion::Http10Close, "GET / HTTP/1.0\r\n", "Connection: close\r\n"),
         (HttpVersion::Http11, "GET / HTTP/1.1\r\n", "Connection: close\r\n"),
     ] {
-        ask(version(wanted), address).expect("it is well");
+        ask(version(wanted), address).expect("the check passes");
         assert_eq!(told.recv().expect("asked"), format!("{line}{host}{close}\r\n"));
     }
 }
@@ -37,7 +37,7 @@ fn a_request_is_of_the_version_that_is_wanted() {
 fn a_page_is_asked_of_its_own_virtual_host_and_each_over_its_own_connection() {
     let (address, told) = listens();
     let own = Url { virtualhost: Some("own.example.com:8080".to_owned()), ..url("/1") };
-    ask(pages(vec![own, url("/2?x=%20")]), address).expect("it is well");
+    ask(pages(vec![own, url("/2?x=%20")]), address).expect("the check passes");
     let first = told.recv().expect("asked");
     assert!(first.starts_with("GET /1 HTTP/1.0\r\nHost: own.example.com:8080\r\n"), "{first}");
     let second = told.recv().expect("asked");
@@ -51,7 +51,7 @@ fn the_first_page_that_is_not_well_ends_the_question() {
     let asked = ask(pages(vec![strict, url("/2")]), address);
     assert!(asked.as_ref().is_err_and(CheckError::is_verdict), "{asked:?}");
     let error = asked.expect_err("404 is wanted").to_string();
-    assert_eq!(error, format!("{address}/1: it answered 200"));
+    assert_eq!(error, format!("{address}/1: unexpected HTTP status 200"));
     assert!(told.recv().expect("asked").starts_with("GET /1 "));
     assert!(told.try_recv().is_err());
 }
@@ -80,9 +80,9 @@ fn a_status_is_in_one_of_the_ranges() {
     ] {
         // A status below 200 is interim, and the server closes before a final response.
         let expected = if code < 200 {
-            "the connection ended before the answer did".to_owned()
+            "the connection closed before the response was complete".to_owned()
         } else {
-            format!("it answered {code}")
+            format!("unexpected HTTP status {code}")
         };
         assert_eq!(fault(status(code, ranges)).to_string(), expected);
     }
@@ -119,10 +119,10 @@ fn a_body_ends_where_its_framing_says() {
         ask(matching("^all is well$"), says(answer)).expect(answer);
     }
     for (answer, expected) in [
-        ("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nall is well", "ended before the answer"),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nall is well", "closed before the response"),
         (
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nb\r\nall is well\r\n",
-            "ended before",
+            "closed before",
         ),
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nwell", "not HTTP"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nwell", "not HTTP"),
@@ -159,9 +159,12 @@ fn what_cannot_be_asked_is_no_verdict() {
         (matching("("), "unclosed group"),
         (pages(vec![url("/a b")]), "write spaces as %20"),
         (pages(vec![url("/a\r\nX: y")]), "write spaces as %20"),
-        (pages(vec![url("")]), "no page"),
-        (pages(vec![spaced]), "no virtual host"),
-        (HttpCheck { version: HttpVersion::Http2, ..pages(vec![url("/\u{7f}")]) }, "no page"),
+        (pages(vec![url("")]), "invalid URL path"),
+        (pages(vec![spaced]), "invalid virtual host"),
+        (
+            HttpCheck { version: HttpVersion::Http2, ..pages(vec![url("/\u{7f}")]) },
+            "invalid URL path",
+        ),
     ] {
         let error = ask(check, address).expect_err("it can't be asked");
         assert!(!error.is_verdict(), "{error}");

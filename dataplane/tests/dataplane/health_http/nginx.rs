@@ -82,7 +82,7 @@ fn an_nginx_that_is_stopped_refuses_and_one_that_is_back_is_well() {
     let servers = "server { listen 8080; location = /gone { return 410; } return 200 well; }";
     let mut nginx = Nginx::start(servers, |_| ());
     let address = nginx.at(8080);
-    ask(pages(vec![url("/")]), address).expect("it is well");
+    ask(pages(vec![url("/")]), address).expect("the check passes");
     drop(nginx);
     let refused = ask(pages(vec![url("/")]), address);
     assert!(matches!(refused, Err(CheckError::Connect(..))), "{refused:?}");

@@ -25,11 +25,11 @@ const LABEL_MAX: usize = 63;
 /// Why a name cannot be encoded in a DNS query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    #[error("a part between two dots of `{0}` is empty: write the root as a single dot")]
+    #[error("the name `{0}` has an empty label; remove the extra dot")]
     EmptyLabel(String),
-    #[error("a part of `{0}` has more than {LABEL_MAX} bytes")]
+    #[error("the name `{0}` has a label longer than {LABEL_MAX} bytes")]
     LongLabel(String),
-    #[error("`{0}` takes more than {NAME_MAX} bytes")]
+    #[error("the name `{0}` is longer than {NAME_MAX} bytes")]
     Long(String),
 }
 

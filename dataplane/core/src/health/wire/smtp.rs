@@ -26,13 +26,13 @@ pub struct Answer {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("`{0}`, which is no reply of SMTP")]
+    #[error("`{0}` is not an SMTP reply")]
     NoReply(String),
-    #[error("a line of more than {LINE_MAX} bytes: `{0}...`")]
+    #[error("a line is longer than {LINE_MAX} bytes: `{0}...`")]
     LongLine(String),
-    #[error("more than {LINES_MAX} lines, the first of them `{0}`")]
+    #[error("the reply has more than {LINES_MAX} lines, starting with `{0}`")]
     ManyLines(String),
-    #[error("one reply with two statuses, {0} and {1}")]
+    #[error("the reply has two different status codes, {0} and {1}")]
     Statuses(u16, u16),
 }
 
