@@ -16,6 +16,14 @@ use crate::support::out;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
+/// The directories in which the systemd unit may be installed.
+const UNIT_DIRS: [&str; 4] = [
+    "/etc/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+
 pub(super) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
     let timing = serde_json::to_value(Timing::profile(args.profile))?;
     let founded = found(data_dir, &args.name, &args.listen, timing)?;
@@ -61,14 +69,38 @@ pub(super) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
     ))
 }
 
-/// The command that starts the daemon: `systemctl` if systemd runs, the unit is installed and
-/// `data_dir` is the default; otherwise `leasehold run`.
-fn how_to_start(data_dir: &Path) -> String {
+/// The command that starts the daemon for `data_dir` on this machine.
+pub(super) fn how_to_start(data_dir: &Path) -> String {
     let has_unit = |folder: &&str| Path::new(folder).join("leasehold.service").exists();
-    let is_installed = Path::new("/run/systemd/system").exists()
-        && ["/etc/systemd/system", "/lib/systemd/system"].iter().any(has_unit);
-    if is_installed && data_dir == Path::new(DATA_DIR) {
-        return "systemctl enable --now leasehold".to_owned();
+    let is_installed = Path::new("/run/systemd/system").exists() && UNIT_DIRS.iter().any(has_unit);
+    start_command(data_dir, is_installed)
+}
+
+/// The systemd unit uses the default data directory, so any other directory needs `leasehold run`.
+fn start_command(data_dir: &Path, has_unit: bool) -> String {
+    const SYSTEMCTL: &str = "systemctl enable --now leasehold";
+    match (data_dir == Path::new(DATA_DIR), has_unit) {
+        (true, true) => SYSTEMCTL.to_owned(),
+        (true, false) => {
+            format!("leasehold run (or install the systemd unit, and run {SYSTEMCTL})")
+        }
+        (false, _) => format!("leasehold run --data-dir {}", data_dir.display()),
     }
-    format!("leasehold run --data-dir {}", data_dir.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_command_is_systemctl_only_if_the_unit_would_work() {
+        let default = Path::new(DATA_DIR);
+        assert_eq!(start_command(default, true), "systemctl enable --now leasehold");
+        let by_hand = start_command(default, false);
+        assert!(
+            by_hand.starts_with("leasehold run (") && by_hand.contains("systemctl"),
+            "{by_hand}"
+        );
+        assert_eq!(start_command(Path::new("/srv/a"), true), "leasehold run --data-dir /srv/a");
+    }
 }

@@ -13,6 +13,7 @@ use leasehold_raft::store;
 
 use super::args::Join;
 use super::client::{Answer, Target};
+use super::found::how_to_start;
 use crate::member::dial;
 use crate::member::own_address;
 use crate::support::out;
@@ -44,8 +45,8 @@ fn note(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
     Directory::open(data_dir)?.update(|settings| address.clone_into(&mut settings.listen))?;
     Ok(format!(
         "{node} will listen on {address} from its next start, and will then notify the other \
-         members; next: leasehold run --data-dir {}",
-        data_dir.display()
+         members; next: {}",
+        how_to_start(data_dir)
     ))
 }
 
@@ -107,8 +108,7 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
         settings.moved = moved;
     })?;
     out::data(&format!(
-        "saved the new addresses; run the same command on every other member, then on each: \
-         leasehold run --data-dir {}",
-        data_dir.display()
+        "saved the new addresses; run the same command on every other member, then on each: {}",
+        how_to_start(data_dir)
     ))
 }

@@ -20,6 +20,7 @@ use leasehold_raft::identity::{Directory, Identity, Settings, check_address, fou
 use leasehold_raft::state::{Member, State};
 use leasehold_raft::store::{self, Survey};
 
+use super::found::how_to_start;
 use crate::director::guard;
 use crate::director::leftovers;
 use crate::member::dial;
@@ -244,11 +245,11 @@ fn swap(data_dir: &Path, made: &Made) -> anyhow::Result<()> {
     let parent = parent.parent().context("the data directory has no parent directory")?;
     File::open(parent)?.sync_all().with_context(|| format!("syncing {}", parent.display()))?;
     out::data(&format!(
-        "{} is node 1 of the new cluster {}; the old data is kept in {}; next: leasehold run \
-         --data-dir {}, then join the other nodes again, each with an empty data directory",
+        "{} is node 1 of the new cluster {}; the old data is kept in {}; next: {}, then \
+         join the other nodes again, each with an empty data directory",
         made.name,
         made.cluster,
         kept.display(),
-        data_dir.display()
+        how_to_start(data_dir)
     ))
 }
