@@ -11,9 +11,8 @@ pub(crate) enum Token {
         /// A director can hold VIPs; a witness only votes.
         #[arg(long, default_value = "director")]
         role: Role,
-        /// How long the token is valid, in seconds: 1 to 604800.
-        #[arg(long, default_value = "3600", value_name = "SECONDS",
-              value_parser = clap::value_parser!(u64).range(1..=604_800))]
+        /// How long the token is valid, such as 30m or 2h; at most 7d. A number alone is seconds.
+        #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = token_lifetime)]
         expires: u64,
         #[command(flatten)]
         output: Output,
@@ -114,4 +113,28 @@ fn seconds(text: &str) -> Result<u64, String> {
     seconds
         .filter(|seconds| *seconds > 0)
         .ok_or_else(|| "expected a duration, such as 30m or 2h".to_owned())
+}
+
+/// Parses a token's lifetime, and returns it in seconds.
+fn token_lifetime(text: &str) -> Result<u64, String> {
+    const MAX: u64 = 7 * 24 * 60 * 60;
+    let lifetime = text.parse().ok().or_else(|| seconds(text).ok());
+    lifetime
+        .filter(|lifetime| (1..=MAX).contains(lifetime))
+        .ok_or_else(|| "expected a duration from 1s to 7d, such as 30m or 2h".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_lifetime_is_a_duration_or_a_number_of_seconds() {
+        for (text, expected) in [("600", 600), ("1s", 1), ("2h", 7200), ("7d", 604_800)] {
+            assert_eq!(token_lifetime(text), Ok(expected));
+        }
+        for text in ["0", "0s", "500ms", "604801", "8d", "-1", "soon", ""] {
+            assert!(token_lifetime(text).is_err(), "{text}");
+        }
+    }
 }
