@@ -82,8 +82,10 @@ impl<K: Kind> clap::Args for Said<K> {
             .long("dry-run")
             .help("Show what would happen, and change nothing")
             .action(ArgAction::SetTrue);
-        // No short option: `-m`, which `apply` uses, means masquerading here, as in ipvsadm.
+        // For `vs` and `rs`, `-m` is reserved: it means masquerading, as in ipvsadm.
+        let has_short = matches!(K::NOUN, Noun::Instance | Noun::Global);
         let message = Arg::new("message")
+            .short(has_short.then_some('m'))
             .long("message")
             .value_name("TEXT")
             .help("The reason for the change, shown by `history`");
@@ -178,7 +180,7 @@ pub(super) fn misused(names: &[&str], why: &str) -> ! {
 mod tests {
     use clap::Parser;
 
-    use super::super::args::{Command, Rs, Vs};
+    use super::super::args::{Command, Global, Instance, Rs, Vs};
     use super::*;
 
     fn parsed(line: &str) -> Command {
@@ -233,5 +235,22 @@ mod tests {
         let misspelt = Arguments::try_parse_from("leasehold vs add --shceduler rr".split(' '));
         let error = misspelt.expect_err("it is no option").to_string();
         assert!(error.contains("--scheduler"), "{error}");
+    }
+
+    #[test]
+    fn dash_m_is_the_message_except_where_ipvsadm_uses_it() {
+        let Command::Global { command: Global::Set(args) } = parsed("global set a=b -m why") else {
+            panic!("it is `global set`")
+        };
+        assert_eq!(args.message.as_deref(), Some("why"));
+        let Command::Instance { command: Instance::Set(args) } = parsed("instance set A -m why")
+        else {
+            panic!("it is `instance set`")
+        };
+        assert_eq!(args.message.as_deref(), Some("why"));
+        let Command::Rs { command: Rs::Add(args) } = parsed("rs add -m") else {
+            panic!("it is `rs add`")
+        };
+        assert_eq!((args.words, args.message), (vec![flag("masquerading", None)], None));
     }
 }
