@@ -13,6 +13,7 @@ mod doctor;
 mod edit;
 mod events;
 mod examples;
+mod explain;
 mod found;
 mod help;
 mod include;
@@ -84,7 +85,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Rollback(args) => revisions::rollback(&target, &args),
         Command::Status(args) => show::status(&target, &args),
         Command::Ipvs(args) => ipvs::ipvs(&target, &args),
-        Command::Explain(args) => show::explain(&target, &args),
+        Command::Explain(args) => explain::explain(&target, &args),
         Command::Events(args) => events::events(&target, &args),
         Command::Move { instance, to, output, .. } => {
             members::r#move(&target, instance, to, output)

@@ -1,17 +1,16 @@
-//! Read-only commands.
+//! `status`, `member list` and `rs list`.
 
 use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::ensure;
-use leasehold_proto::control::{ExplainRequest, StatusRequest};
+use leasehold_proto::control::StatusRequest;
 use leasehold_raft::clock::unix_ms;
 use serde_json::Value;
 
-use super::args::{Explain, Status};
+use super::args::Status;
 use super::client::Target;
 use super::overview;
-use super::progress::waiting;
 use super::sheet::{Sheet, Tone};
 use crate::support::out;
 use crate::support::utc::utc;
@@ -83,20 +82,7 @@ pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::R
     out::text(&sheet.text)
 }
 
-pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
-    let request = ExplainRequest { instance: args.instance.clone() };
-    let answer = target
-        .call(async |mut client| waiting("asking the leader", client.explain(request)).await)?
-        .into_inner();
-    if args.json {
-        return out::data(&answer.json);
-    }
-    let mut sheet = Sheet::for_stdout();
-    sheet.labelled_lines(&answer.text);
-    out::data(&sheet.text)
-}
-
-fn fetch(target: &Target) -> anyhow::Result<Value> {
+pub(super) fn fetch(target: &Target) -> anyhow::Result<Value> {
     Ok(serde_json::from_str(&fetch_text(target)?)?)
 }
 

@@ -16,9 +16,9 @@ pub(crate) struct Status {
 
 #[derive(Debug, Args)]
 pub(crate) struct Explain {
-    /// The instance or sync group.
-    pub(crate) instance: String,
-    /// Print JSON.
+    /// An instance, a sync group or a VIP's address. The default is all instances.
+    pub(crate) instance: Option<String>,
+    /// Print JSON, one explanation on each line.
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -1,0 +1,114 @@
+//! `explain`: which director holds an instance, and why.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use anyhow::ensure;
+use leasehold_proto::control::{ExplainRequest, ExplainResponse};
+use serde_json::Value;
+use tonic::Code;
+
+use super::args::Explain;
+use super::client::{Answer, Target};
+use super::overview::each;
+use super::progress::waiting;
+use super::sheet::Sheet;
+use super::show;
+use crate::support::out;
+
+pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
+    let explanations = match &args.instance {
+        Some(name) => by_name_or_vip(target, name)?,
+        None => fetch(target, instances(&show::fetch(target)?, None))?,
+    };
+    if args.json {
+        return explanations.iter().try_for_each(|explanation| out::data(&explanation.json));
+    }
+    if explanations.is_empty() {
+        out::note("no instances are configured");
+    }
+    let mut sheet = Sheet::for_stdout();
+    for explanation in &explanations {
+        sheet.gap();
+        sheet.labelled_lines(&explanation.text);
+    }
+    out::text(&sheet.text)
+}
+
+/// Tries `name` as a name first, because an instance may be named like an address.
+fn by_name_or_vip(target: &Target, name: &str) -> anyhow::Result<Vec<ExplainResponse>> {
+    let is_not_found = |error: &anyhow::Error| {
+        error.downcast_ref().is_some_and(|Answer(status)| status.code() == Code::NotFound)
+    };
+    match (fetch(target, vec![name.to_owned()]), address(name)) {
+        (Err(error), Some(vip)) if is_not_found(&error) => {
+            let names = instances(&show::fetch(target)?, Some(vip));
+            ensure!(!names.is_empty(), "no instance has the VIP {vip}; see `leasehold status`");
+            fetch(target, names)
+        }
+        (result, _) => result,
+    }
+}
+
+fn fetch(target: &Target, names: Vec<String>) -> anyhow::Result<Vec<ExplainResponse>> {
+    target.call(async |mut client| {
+        let all = async {
+            let mut explanations = Vec::new();
+            for instance in names {
+                explanations.push(client.explain(ExplainRequest { instance }).await?.into_inner());
+            }
+            Ok(explanations)
+        };
+        waiting("asking the leader", all).await
+    })
+}
+
+/// The names of the instances that have `vip`, or of all instances. The instances of a sync group
+/// share one explanation, so only the first is listed.
+fn instances(status: &Value, vip: Option<IpAddr>) -> Vec<String> {
+    let mut groups = BTreeSet::new();
+    let has_vip = |instance: &&Value| {
+        let mut vips = each(&instance["vips"]).filter_map(Value::as_str);
+        vip.is_none() || vips.any(|text| address(text) == vip)
+    };
+    each(&status["instances"])
+        .filter(has_vip)
+        .filter(|instance| groups.insert(instance["group"].to_string()))
+        .filter_map(|instance| instance["name"].as_str().map(str::to_owned))
+        .collect()
+}
+
+/// Parses an address, and ignores any prefix length after it.
+fn address(text: &str) -> Option<IpAddr> {
+    text.split('/').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn status() -> Value {
+        json!({"instances": [
+            {"name": "front", "group": 1, "vips": ["192.168.1.100/24"]},
+            {"name": "back", "group": 1, "vips": ["10.0.0.1/24"]},
+            {"name": "six", "group": 2, "vips": ["192.168.1.10/24", "2001:db8::1/64"]},
+            {"name": "empty", "group": 3, "vips": []},
+        ]})
+    }
+
+    #[test]
+    fn without_an_argument_each_group_is_explained_once() {
+        assert_eq!(instances(&status(), None), ["front", "six", "empty"]);
+    }
+
+    #[test]
+    fn a_vip_selects_its_instance() {
+        let with = |vip: &str| instances(&status(), Some(address(vip).unwrap()));
+        assert_eq!(with("10.0.0.1"), ["back"]);
+        assert_eq!(with("192.168.1.10/24"), ["six"]);
+        assert_eq!(with("2001:db8:0::1"), ["six"]);
+        assert_eq!(with("192.168.1.1"), [""; 0]);
+    }
+}
