@@ -54,8 +54,9 @@ pub(super) struct Diff {
 
 #[derive(Debug, Args)]
 pub(super) struct Rollback {
-    /// The revision to return to, as `history` lists it.
-    revision: u64,
+    /// The revision to return to, as `history` lists it. The default is the revision before the
+    /// current revision, so a second rollback undoes the first.
+    revision: Option<u64>,
     /// The reason for the rollback, at most 1024 bytes. The default is "rollback to revision N".
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     message: String,
@@ -151,7 +152,20 @@ fn unified(a: &ExportResponse, b: &ExportResponse) -> String {
 }
 
 pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
-    let Rollback { revision, dry_run, if_revision, allow_empty, .. } = *args;
+    let Rollback { dry_run, allow_empty, .. } = *args;
+    let (revision, if_revision) = match args.revision {
+        Some(revision) => (revision, args.if_revision),
+        None => {
+            let request = HistoryRequest { local: false, limit: 2 };
+            let history = target.call(async |mut client| client.history(request).await)?;
+            let (current, previous) = current_and_previous(&history.get_ref().revisions)?;
+            if !dry_run && !args.json {
+                out::note(&format!("rolling back from revision {current} to revision {previous}"));
+            }
+            // The condition keeps this rollback from also undoing a concurrent change.
+            (previous, args.if_revision.or(Some(current)))
+        }
+    };
     let (message, author) = (args.message.clone(), String::new());
     let request = RollbackRequest { revision, if_revision, dry_run, message, author, allow_empty };
     let answer = target
@@ -160,6 +174,15 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
         .call(async |mut client| during(client.clone(), client.rollback(request)).await)?
         .into_inner();
     applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
+}
+
+/// The numbers of the first two revisions of `history`, which is ordered newest first.
+fn current_and_previous(history: &[control::Revision]) -> anyhow::Result<(u64, u64)> {
+    match history {
+        [current, previous, ..] => Ok((current.number, previous.number)),
+        [current] => bail!("can't roll back: no revision before {} is stored", current.number),
+        [] => bail!("can't roll back: no configuration has been applied yet"),
+    }
 }
 
 /// Prints the result of applying a document, or of a dry run.
@@ -272,5 +295,14 @@ mod tests {
         let global = changed::Item { kind: "global".to_owned(), ..item(0) };
         let global = changed::Item { name: String::new(), ..global };
         assert_eq!(summary(&Changed { items: vec![global] }), "~global");
+    }
+
+    #[test]
+    fn a_rollback_without_a_number_needs_a_previous_revision() {
+        let history = [revision(17, ""), revision(9, "")];
+        assert_eq!(current_and_previous(&history).unwrap(), (17, 9));
+        let error = current_and_previous(&history[..1]).unwrap_err().to_string();
+        assert_eq!(error, "can't roll back: no revision before 17 is stored");
+        assert!(current_and_previous(&[]).is_err());
     }
 }
