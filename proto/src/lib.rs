@@ -1,10 +1,10 @@
-//! What nodes say to each other ([`peer`]) and what clients say to a node ([`control`]).
+//! The gRPC protocols: between members ([`peer`]), and from clients to a node ([`control`]).
 
 pub use leasehold_model as model;
 
 mod secret;
 
-/// Node to node, over mutual TLS.
+/// The protocol between members, over mutual TLS.
 #[allow(
     missing_docs,
     clippy::all,
@@ -16,7 +16,7 @@ pub mod peer {
     tonic::include_proto!("leasehold.peer.v1");
 }
 
-/// Client to node: over the node's unix socket, or over mutual TLS.
+/// The control API for clients, over the node's Unix socket, or over mutual TLS.
 #[allow(
     missing_docs,
     clippy::all,

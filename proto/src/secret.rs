@@ -1,4 +1,4 @@
-//! `Debug` for the messages that carry secrets, so that no log line can hold one.
+//! `Debug` implementations that omit tokens and keys, so that no secret can reach a log.
 
 use std::fmt;
 

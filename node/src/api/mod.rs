@@ -1,4 +1,5 @@
-//! What operators and their tools talk to. The modules are ranked as in `main.rs`.
+//! The interfaces for operators and their tools: gRPC, HTTP and metrics. A module may import only
+//! the modules that are declared after it.
 
 pub(crate) mod http;
 

@@ -1,4 +1,4 @@
-//! Starts every task and thread of the daemon, and hands each its channels.
+//! Starts the daemon's tasks and threads, and connects them with channels.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -44,13 +44,13 @@ use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
 use crate::support::{paths, priority};
 
-/// Orders that may wait for the lease thread: one for every group.
+/// The capacity of the lease thread's command queue: one command for every possible group.
 const ORDERS: usize = 4096;
 
-/// Notices of foreign adverts that may wait. More are dropped: adverts repeat.
+/// The capacity of the queues for foreign adverts. Dropping the excess is safe, as adverts repeat.
 const ADVERTS: usize = 256;
 
-/// What `start` has opened.
+/// The resources that the `start` module has opened.
 pub(super) struct Parts {
     pub(super) first_report: Eligibility,
     pub(super) dialer: Arc<Dialer>,
@@ -130,10 +130,10 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     })
 }
 
-/// What the threads share.
+/// The handles and channels that the daemon's threads share.
 struct Daemon {
     settings: Settings,
-    /// As it was at the start.
+    /// The timing when the daemon started. Later changes are not reflected here.
     timing: Timing,
     /// Where the fence is pinned, if this node has one.
     pin_dir: Option<PathBuf>,
@@ -181,8 +181,8 @@ impl Daemon {
         thread::spawn("lease", move || lease::run(machine, inputs))
     }
 
-    /// Starts the threads that a witness lacks. Returns those that a stop waits for, in the order in
-    /// which they end.
+    /// Starts the threads that only a director has. Returns the threads to join at shutdown, in the
+    /// order in which they exit.
     fn start_director(&self, fence: Option<Fence>) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
         let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
@@ -236,11 +236,11 @@ impl Daemon {
             orders: self.orders.clone(),
         };
         let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
-        // Notify is the last: it reports STOP when the leases are closed.
+        // The notify thread exits last: it reports STOP after the leases are closed.
         Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
     }
 
-    /// Starts the threads that find out how fit this director is.
+    /// Starts the tracking and connectivity threads, which determine this director's eligibility.
     fn start_tracking(&self) -> anyhow::Result<()> {
         let Self { channels, settings, .. } = self;
         let inputs = tracking::Inputs {
@@ -266,7 +266,7 @@ impl Daemon {
         thread::spawn("reach", move || connectivity::run(inputs)).map(drop)
     }
 
-    /// Starts the threads that check real servers and report those that fail.
+    /// Starts the threads that check real servers and report the failed servers to the leader.
     fn start_checks(&self, server_changes: notify::ServerChangeSender) -> anyhow::Result<()> {
         let channels = &self.channels;
         let inputs = summary::Inputs {
@@ -291,7 +291,7 @@ impl Daemon {
         thread::spawn("health", move || health::run(inputs)).map(drop)
     }
 
-    /// Starts the threads that work with IPVS, and returns the one that programs it.
+    /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
     fn start_services(&self) -> anyhow::Result<Thread> {
         let channels = &self.channels;
         let (asked, done) = (channels.handover.reader(), channels.handed_over.writer());
@@ -340,7 +340,7 @@ impl Daemon {
         };
         let site = http::Site::new(control, sources);
         thread::spawn("http", async move || {
-            // Anybody may call, and must not take the processors from heartbeats.
+            // HTTP is unauthenticated, so its clients must not take CPU time from heartbeats.
             priority::lower_thread();
             tokio::select! {
                 () = http::run(http.address, site) => {}
@@ -372,7 +372,7 @@ impl Daemon {
         }
     }
 
-    /// The control API, and what tells it that the daemon stops.
+    /// Builds the control service, and the sender that notifies it when the daemon stops.
     fn control(
         &self,
         view: View,
@@ -395,7 +395,8 @@ impl Daemon {
         (control, ending)
     }
 
-    /// Serves peers on the TLS port, and operators there and on the unix socket.
+    /// Starts the gRPC servers: the TLS port for peers and operators, and the Unix socket for
+    /// operators.
     fn serve(
         &self,
         control: ControlService,

@@ -1,4 +1,5 @@
-//! The latest values that the daemon's threads share. Both ends of a channel carry its name here.
+//! The watch channels between the daemon's threads. Each field is documented as "writer → readers",
+//! and the threads' input structs use the same field names.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,24 +20,25 @@ use crate::director::services::Loads;
 use crate::director::tracking::{Numbers, ScriptResults};
 use crate::director::vrrp::VrrpView;
 
-/// Dropped once the threads run, so that a channel closes when the thread that writes it ends.
+/// All channels. This struct is dropped once the threads run, so that a channel closes when its
+/// writer exits.
 #[derive(Default)]
 pub(super) struct Channels {
-    /// lease → kernel, services: what the kernel should have.
+    /// lease → kernel, services: the desired state of the kernel.
     pub(super) desired: Latest<Desired>,
     /// lease → all: the open leases and their deadlines.
     pub(super) open: Latest<OpenLeases>,
     /// all → lease: what this node reports with each renewal.
     pub(super) eligibility: Latest<Eligibility>,
-    /// services → kernel: the last serial of `desired` whose services are in the kernel.
+    /// services → kernel: the serial number of the last `desired` whose services are in the kernel.
     pub(super) services_ready: Latest<u64>,
-    /// reach → kernel: the VIPs that no other cluster serves.
+    /// connectivity → kernel: the VIPs that no other cluster serves.
     pub(super) clearance: Latest<Clearance>,
-    /// kernel → lease, services: the last serial of `desired` whose addresses are bound.
+    /// kernel → lease, services: the serial number of the last `desired` whose addresses are bound.
     pub(super) programmed: Latest<u64>,
-    /// lease → handover: the groups whose connections are to be sent.
+    /// lease → handover: the groups whose IPVS connections must be sent to the next holder.
     pub(super) handover: Latest<Handover>,
-    /// handover → lease: the last serial of `handover` that was carried out.
+    /// handover → lease: the serial number of the last completed `handover`.
     pub(super) handed_over: Latest<u64>,
     /// kernel → notify: the groups that may have an address bound.
     pub(super) bound: Latest<BTreeSet<GroupId>>,
@@ -44,13 +46,13 @@ pub(super) struct Channels {
     pub(super) claims: Latest<BTreeSet<IpAddr>>,
     /// vrrp → lease: the adverts that the guard sends if the daemon dies.
     pub(super) farewells: Latest<Arc<Vec<Farewell>>>,
-    /// tracking → health: the numbers in tracked files.
+    /// tracking → health: the numbers read from tracked files.
     pub(super) numbers: Latest<Numbers>,
-    /// health → services, sight, status: which real servers pass their checks.
+    /// health → services, health summary, status: which real servers pass their checks.
     pub(super) health: Latest<Health>,
-    /// health → sight, status: why each real server failed.
+    /// health → health summary, status: why each real server failed.
     pub(super) reasons: Latest<Reasons>,
-    /// sight → status: the failed real servers, as reported to the leader.
+    /// health summary → status: the failed real servers, as reported to the leader.
     pub(super) down: Latest<Option<Down>>,
     /// services → status: the kernel's services and their counters.
     pub(super) loads: Latest<Loads>,
@@ -79,8 +81,8 @@ impl<T> Latest<T> {
         self.0.clone()
     }
 
-    /// Unlike a new subscriber, it is woken for what was written before this call too. So the
-    /// threads may start in any order.
+    /// Returns a receiver that also wakes for values sent before this call, unlike one from
+    /// `subscribe`. The threads can therefore start in any order.
     pub(super) fn reader(&self) -> watch::Receiver<T> {
         self.1.clone()
     }

@@ -1,5 +1,5 @@
-//! The daemon's life: `start` checks and opens what it needs, `assemble` starts its threads, and
-//! `stop` ends them in order.
+//! The daemon's life cycle: `start` runs checks and opens resources, `assemble` starts the threads,
+//! and `stop` shuts them down in order.
 
 mod assemble;
 mod channels;

@@ -1,4 +1,4 @@
-//! Starts the daemon. Every check that can refuse the start runs before any lease is held.
+//! Starts the daemon. Every check that can fail the start runs before any lease is held.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     /// The watchdog device to use, if any.
     pub(crate) watchdog: Option<(PathBuf, watchdog::Need)>,
     pub(crate) http: Option<Http>,
-    /// Where operators' calls run.
+    /// The runtime for control API calls.
     pub(crate) operators: Handle,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Http {
     pub(crate) keepalived_names: bool,
 }
 
-/// What stops a director from answering for VIPs, even if its processes hang or die.
+/// The mechanism that stops a VIP's traffic when its lease ends, even if the daemon hangs or dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FenceKind {
     Bpf,
@@ -85,7 +85,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         (Role::Witness, _) => Fencing::Nothing,
     };
     let fence = (fencing == Fencing::Program).then(|| fence(&directory)).transpose()?;
-    // Loading it has parsed the kernel's type information, which takes tens of megabytes.
+    // Return memory to the system: loading the fence parsed the kernel's BTF, tens of megabytes.
     crate::support::sys::trim();
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
     let group = RaftNode::start(
@@ -122,7 +122,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
 async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
     Ok(match role {
         Role::Director => Eligibility {
-            // Read now, or the leader would conclude that all this director's links are down.
+            // Read the links before the first report, or the leader would consider them all down.
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
             without_neighbours: links::without_neighbours(),
             ways: Some(Connectivity { looking: true, ..Connectivity::default() }),
@@ -133,7 +133,8 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
     })
 }
 
-/// Unbinds what earlier starts left. Must precede the `Started` entry, which ends their leases.
+/// Unbinds the VIPs that earlier runs left behind. This must happen before the `Started` entry is
+/// proposed, because that entry ends the old leases.
 async fn clear_remainders(
     directory: &Directory,
     timing: &Timing,
@@ -147,12 +148,12 @@ async fn clear_remainders(
     leftovers::unbind(directory).await?;
     match fence {
         FenceKind::Bpf => Ok(()),
-        // A leftover BPF fence would never be opened again, and drop all traffic of its VIPs.
+        // Nothing would open a leftover BPF fence, so it would drop its VIPs' traffic for ever.
         FenceKind::AddressLifetime => leftovers::remove_fence(&pins).await,
     }
 }
 
-/// The profiles that this director can't change to while it runs, and why.
+/// The timing profiles that this director cannot switch to without a restart, and why.
 fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
     let needs_watchdog = matches!(settings.watchdog, Some((_, watchdog::Need::Required)));
     let why = |other: &Timing| {
@@ -166,8 +167,8 @@ fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
     Profile::ALL.into_iter().filter_map(named).collect()
 }
 
-/// Loads the fence, or adopts the one that an earlier start left, and closes it: the earlier
-/// start's VIPs must be silent before the log ends their leases.
+/// Loads the fence, or adopts the pinned fence of an earlier run, and closes it. The VIPs of the
+/// earlier run must stop passing traffic before the log ends their leases.
 fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
     let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(|error| {
         if matches!(error, FenceError::Load(_)) {

@@ -21,10 +21,10 @@ use crate::member::events::Recorder;
 use crate::support::paths::pin_dir;
 use crate::support::thread::{Thread, die};
 
-/// How long a stop waits for its releases to commit. After that, the leases expire by their ttl.
+/// How long a shutdown waits for the lease releases to commit. After that, the leases just expire.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long clients of the control socket get to read their last answer.
+/// How long clients of the control socket get to read their last response.
 const FAREWELL_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) struct Running {
@@ -35,7 +35,8 @@ pub(crate) struct Running {
     pub(super) orders: mpsc::Sender<Order>,
     pub(super) guard: Child,
     pub(super) lease: Thread,
-    /// In the order in which they end: each ends when earlier ones have dropped their channels.
+    /// The director's threads, in the order in which they exit. Each thread exits when the earlier
+    /// threads have dropped their channels.
     pub(super) threads: Vec<(&'static str, Thread)>,
     pub(super) serving: Serving,
     pub(super) http: Option<Thread>,
@@ -46,7 +47,7 @@ pub(crate) struct Serving {
     pub(super) peers: JoinHandle<anyhow::Result<()>>,
     pub(super) local: JoinHandle<anyhow::Result<()>>,
     pub(super) stop: watch::Sender<bool>,
-    /// Set first, so that clients that watch this node move to another member.
+    /// Set to true first at shutdown, so that watching clients switch to another member.
     pub(super) ending: watch::Sender<bool>,
 }
 
@@ -56,7 +57,7 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
     let mut child_ended = signal(SignalKind::child())?;
     // The guard may have exited before the SIGCHLD handler was installed.
     check_guard(&mut running.guard)?;
-    // No service manager, no notification: both are fine.
+    // Ignore errors: the daemon may be running without systemd.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     tracing::info!(id = %running.node, dir = %running.address.data_dir().display(), "up");
     loop {
@@ -74,8 +75,8 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
     stop(running).await
 }
 
-/// Ends the daemon if its guard has exited. The fence would still close without a guard, only
-/// later; but as with any part that fails, a clean restart is preferred.
+/// Terminates the daemon if its guard has exited. Without a guard the fence still closes, only
+/// later, but a clean restart is safer than running degraded.
 fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
     match guard.try_wait().context("asking after the guard")? {
         Some(status) => die(&format!("the guard ended ({status})")),
@@ -110,7 +111,8 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     if tokio::time::timeout(HANDOVER_WITHIN, free).await.is_err() {
         tracing::warn!("no leader took the leases back: they end by their ttl");
     } else if keeps_connections {
-        // Even if it held nothing: a `drain` may have made the releases just before.
+        // Wait while the new holders announce the VIPs, even if this node held none just now: a
+        // `drain` may have released them a moment ago.
         tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
     if group.leadership().borrow().is_leader
@@ -125,7 +127,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     for (name, thread) in threads {
         join(thread, name).await?;
     }
-    // No thread opens the fence or binds addresses any more.
+    // All threads that open the fence or bind addresses have exited.
     if let Err(error) = leftovers::leave_fence_closed(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
@@ -133,7 +135,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     serving.stop.send_replace(true);
     group.shutdown().await;
     serving.peers.abort();
-    // Let control clients receive their pending answers and the notice of the stop.
+    // Let control clients receive their pending responses and the shutdown error.
     let mut local = serving.local;
     if tokio::time::timeout(FAREWELL_WITHIN, &mut local).await.is_err() {
         local.abort();

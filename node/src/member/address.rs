@@ -1,5 +1,5 @@
-//! Keeps this node's listen address and its address in the log the same, and warns if this machine
-//! has lost that address.
+//! Reconciles this node's listen address with its address in the log, and warns if the machine has
+//! lost that address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -30,13 +30,13 @@ use crate::support::paced::{Paced, paced};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// A running peer answers a request within this.
+/// The timeout for connecting to a peer, or for asking it for its status.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// A leader commits a change of address within this.
+/// The timeout for having the leader commit a change of address.
 const TOLD_WITHIN: Duration = Duration::from_secs(10);
 
-/// The daemon's access to the address keeper and the data directory.
+/// The daemon's access to the address reconciler and the data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     orders: mpsc::Sender<Order>,
@@ -52,7 +52,7 @@ struct Order {
 }
 
 impl Handle {
-    /// Why peers can't reach this node, and what to do about it.
+    /// If peers cannot reach this node: a message with the cause and the remedy.
     pub(crate) fn notice(&self) -> Option<String> {
         self.notice.borrow().clone()
     }
@@ -74,7 +74,8 @@ impl Handle {
         with(&self.directory, |one| one.update(|settings| settings.timing = timing)).await
     }
 
-    /// Makes this node listen at `address` too. Returns once it does, and the address is saved.
+    /// Makes this node listen on `address` too. Returns when it is listening and has saved the
+    /// address.
     pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {
         let (answer, done) = oneshot::channel();
         let stopping = || anyhow!("this node is stopping");
@@ -83,7 +84,7 @@ impl Handle {
     }
 }
 
-/// Starts the keeper. The receiver yields every listener for peers, beginning with `first`.
+/// Starts the address reconciler. The receiver yields every peer listener, beginning with `first`.
 pub(crate) fn spawn(
     directory: Directory,
     group: RaftNode,
@@ -121,7 +122,7 @@ pub(crate) fn spawn(
     Ok((handle, listeners))
 }
 
-/// Keeps the addresses at which this node dials its peers in step with the log.
+/// Updates the addresses at which this node dials its peers whenever the log changes them.
 async fn find_members(
     identity: Arc<Identity>,
     directory: Arc<Mutex<Directory>>,
@@ -174,9 +175,9 @@ struct Keeper {
     name: String,
     incarnation: u64,
     listens: String,
-    /// Every address that this node listens on. None is closed before the next start.
+    /// Every address that this node listens on. Listeners stay open until the daemon restarts.
     bound: BTreeSet<SocketAddr>,
-    /// This node's address in the log when that was last reconciled with `listens`.
+    /// This node's address in the log at the last reconcile pass.
     agreed: Option<String>,
     say: watch::Sender<Option<String>>,
 }
@@ -211,7 +212,7 @@ impl Keeper {
         match next(&self.listens, self.agreed.as_deref(), &recorded) {
             Step::Rest => self.agreed = Some(recorded),
             Step::Follow(address) => {
-                // If this machine lacks the recorded address, the record is a mistake.
+                // If this machine lacks the recorded address, treat the record as a mistake.
                 self.agreed = Some(recorded);
                 if own_address::lacks(&address).is_none() {
                     self.listen(address).await?;
@@ -230,7 +231,7 @@ impl Keeper {
         Ok(notice)
     }
 
-    /// A notice if this machine lacks its listen address. Blocking thread: DNS may be slow.
+    /// Returns a warning if this machine lacks its listen address. Uses a blocking thread for DNS.
     async fn notice(
         &self,
         state: &State,
@@ -245,7 +246,8 @@ impl Keeper {
         tokio::task::spawn_blocking(look).await.context("looking at this machine's addresses")
     }
 
-    /// The peers' addresses: from the log, or if that is still empty, as saved at the join.
+    /// The peers' addresses from the log. While the log is empty, uses the addresses saved at the
+    /// join.
     fn peers(&self, state: &State) -> Vec<(NodeId, String)> {
         let members = state.members.iter().map(|(id, one)| (*id, one.address.clone()));
         let mut peers: Vec<_> = members.collect();
@@ -259,7 +261,7 @@ impl Keeper {
     }
 
     /// This node's address as the cluster records it. The local log is current only while a leader
-    /// reaches this node; otherwise, as after a change of address, the peers are asked.
+    /// reaches this node. Otherwise, for example after a change of address, this asks the peers.
     async fn record(&self, state: &State, peers: &[(NodeId, String)]) -> Option<String> {
         let committed = self.raft.status().committed;
         if self.raft.has_leader() && committed.is_some_and(|index| state.applied >= index) {
@@ -273,7 +275,7 @@ impl Keeper {
             };
             let Ok(Some(status)) = timeout(ANSWER_WITHIN, asked).await else { continue };
             let cluster = &status["cluster"];
-            // A peer that lags, or has no leader either, may give an outdated address.
+            // Skip a peer that lags or has no leader: its record may be outdated.
             if cluster["applied"].as_u64() < Some(state.applied) || cluster["leader"].is_null() {
                 continue;
             }
@@ -288,14 +290,15 @@ impl Keeper {
         self.dialer.open(peer, address, self.raft.silence()).await
     }
 
-    /// Has the leader record where this node listens. The leader is not known here, so each peer is
-    /// tried in turn; followers refuse.
+    /// Asks the leader to record this node's listen address. This node may not know the leader, so
+    /// it tries each peer in turn; followers refuse.
     async fn tell(&self, peers: &[(NodeId, String)]) -> anyhow::Result<()> {
         let command = Command::Address { node: self.node, address: self.listens.clone() };
         if self.raft.leadership().borrow().is_leader {
             return accepted(self.raft.propose_local(command).await?.outcome);
         }
-        // `Started` first: the log may list this node with a format too old for `command`.
+        // Propose `Started` first, to update this node's log format version. The version on record
+        // may be too old for `command`, which would then be refused.
         let started =
             Command::Started { node: self.node, incarnation: self.incarnation, format: FORMAT };
         let requests = [
@@ -324,14 +327,15 @@ impl Keeper {
         Err(why)
     }
 
-    /// Listens at `address` too, and saves it as this node's. The old address stays open until the
-    /// next start, for existing connections and for peers that don't know the new one yet.
+    /// Listens on `address` too, and saves it in `node.json`. The old listener stays open until a
+    /// restart, for existing connections and for peers that do not know the new address yet.
     async fn listen(&mut self, address: String) -> anyhow::Result<()> {
         if address == self.listens {
             return Ok(());
         }
         own_address::check_here(&address)?;
-        // Bound already if this is an earlier address, or the same one under another name.
+        // Do not bind twice: this may be an earlier address, or another name for the current
+        // address.
         let mut named = address.to_socket_addrs()?;
         let more = match named.any(|one| self.bound.contains(&one)) {
             true => None,

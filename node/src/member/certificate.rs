@@ -11,12 +11,12 @@ use leasehold_raft::state::State;
 use super::address;
 use crate::member::dial::Dialer;
 
-/// No hurry: renewal is due years before the certificate expires.
+/// An hourly check is enough: renewal is due years before the certificate expires.
 const LOOK_AGAIN: Duration = Duration::from_secs(60 * 60);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Runs until the certificate is renewed. The next start uses the new one.
+/// Renews the certificate when it is due, then returns. The daemon uses it after its next restart.
 pub(super) async fn keep(
     dialer: Arc<Dialer>,
     address: address::Handle,

@@ -1,4 +1,4 @@
-//! Connections to peers: with this node's certificate, and never from a VIP.
+//! Opens connections to peers. They use this node's certificate, and never a VIP as source address.
 
 mod gathered;
 
@@ -20,7 +20,7 @@ use tower::service_fn;
 
 use gathered::Gathered;
 
-/// For name lookup, TCP and TLS together.
+/// The timeout for name lookup, TCP connect and TLS handshake together.
 const ESTABLISHED_WITHIN: Duration = Duration::from_secs(10);
 
 pub(crate) struct Dialer {
@@ -29,7 +29,8 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// Connects to a member now, for a few calls. `limit` is for TCP, at each address of the host.
+    /// Connects to a member at once. `limit` is the TCP connect timeout for each address of the
+    /// host.
     pub(crate) async fn open(
         &self,
         node: NodeId,
@@ -50,7 +51,8 @@ impl Channels for Dialer {
     }
 
     fn connect(&self, _: NodeId, endpoint: Endpoint) -> Transport {
-        // The endpoint's limit is meant for TCP. Around a connector, tonic would apply it to TLS too.
+        // The endpoint's connect timeout is meant for TCP only. With a custom connector, tonic
+        // would apply it to the TLS handshake too, so the connector enforces it instead.
         let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
         let sources = self.sources.clone();
         let connector = service_fn(move |uri| dial(sources.clone(), uri, limit));
@@ -58,14 +60,15 @@ impl Channels for Dialer {
     }
 }
 
-/// Connects to a member from a CLI command, which knows VIPs only by their short lifetimes.
+/// Connects to a member from a CLI command. The CLI lacks the configuration, so it recognizes VIPs
+/// by their short address lifetimes.
 pub(crate) async fn from_command(endpoint: Endpoint) -> anyhow::Result<Channel> {
     let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
     open(endpoint, read_sources(|address| !address.own).await, limit).await
 }
 
-/// The source addresses for a process other than the daemon. If the kernel does not list its
-/// addresses, it picks the source itself.
+/// Reads the usable source addresses, for a process other than the daemon. If the addresses cannot
+/// be read, the result is empty and the kernel picks the source.
 pub(crate) async fn read_sources(is_vip: impl Fn(&Bound) -> bool) -> Sources {
     let sources = Sources::default();
     if let Ok(actual) = async { Addresses::open()?.read().await }.await {
@@ -75,7 +78,7 @@ pub(crate) async fn read_sources(is_vip: impl Fn(&Bound) -> bool) -> Sources {
     sources
 }
 
-/// The innermost error. The outer ones of a connection only say "transport error".
+/// The message of the innermost error. tonic's outer errors are only "transport error".
 pub(crate) fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
@@ -85,7 +88,7 @@ async fn open(endpoint: Endpoint, sources: Sources, limit: Duration) -> anyhow::
     endpoint.connect_with_connector(connector).await.map_err(|error| anyhow!(cause(&error)))
 }
 
-/// Tries each address of the host for `limit`.
+/// Tries each address of the host in turn, with a timeout of `limit` for each.
 async fn dial(
     sources: Sources,
     uri: Uri,

@@ -11,7 +11,7 @@ use crate::support::thread;
 
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// A thread of its own: a disk that stalls holds up nobody else.
+/// Starts a thread that polls the disk space, so that a stalled disk blocks no other work.
 pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
     let room = DiskReserve::open(store)?;
     thread::spawn("room", move || async move {

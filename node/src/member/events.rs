@@ -1,5 +1,5 @@
-//! Collects what this member observes, and adds it to the cluster's journal. It also watches the
-//! quorum. None of this holds up a lease: news waits, or is dropped.
+//! Collects this member's events, adds them to the cluster's event journal, and monitors the
+//! quorum. This never delays a lease: events are queued or dropped instead.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
-/// Between two log entries of one member's news.
+/// The minimum time between two log entries with this member's events.
 const RECORDS_APART: Duration = Duration::from_millis(500);
 
-/// How long a stop waits for its last news to be recorded.
+/// How long a shutdown waits for the last events to be committed.
 const FAREWELL_WITHIN: Duration = Duration::from_millis(300);
 
-/// Where any thread leaves events. It never waits for the log.
+/// Queues events from any thread, without waiting for the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reporter {
     node: String,
     outbox: watch::Sender<Outbox>,
 }
 
-/// Moves news from the reporter's outbox into the log.
+/// Commits the events in the reporter's outbox to the log.
 #[derive(Clone)]
 pub(crate) struct Recorder {
     pub(crate) reporter: Reporter,
@@ -46,12 +46,12 @@ impl Reporter {
         Self { node, outbox: watch::Sender::default() }
     }
 
-    /// Reports what has just happened. `what` is given this member's name.
+    /// Queues an event with the current time. `what` builds it from this member's name.
     pub(crate) fn report(&self, what: impl FnOnce(String) -> What) {
         self.push(News::Event(Event::new(unix_ms(), what(self.node.clone()))));
     }
 
-    /// What the log does not have yet.
+    /// The events that are not committed yet.
     pub(crate) fn outbox(&self) -> watch::Receiver<Outbox> {
         self.outbox.subscribe()
     }
@@ -62,7 +62,7 @@ impl Reporter {
 }
 
 impl Recorder {
-    /// Records that this member stops, and what else is waiting, if that is quick.
+    /// Commits this member's stop event and other queued events, with a short timeout.
     pub(crate) async fn farewell(&self) {
         if self.raft.state().borrow().members.contains_key(&self.raft.node()) {
             self.reporter.report(|node| What::MemberLost { node, stopped: true });
@@ -78,7 +78,8 @@ impl Recorder {
         }
     }
 
-    /// Proposes the oldest news, unless the disks are slow. What is not recorded stays in the outbox.
+    /// Proposes the oldest queued events, unless the disks are slow. Uncommitted events stay
+    /// queued.
     async fn record(&self, has_full_disk: bool) {
         let Self { reporter: Reporter { node, outbox }, raft: group, disk } = self;
         let is_read = group.state().borrow().format_read() >= EVENTS;
@@ -94,10 +95,10 @@ impl Recorder {
     }
 }
 
-/// Runs as long as the daemon does.
+/// Collects and commits events for as long as the daemon runs.
 pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
     let Inputs { recorder, governor, open, no_quorum } = inputs;
-    // Subscribed now, so that nothing is missed until the task runs.
+    // Subscribe before the task starts, so that no event is missed.
     let news = governor.news();
     async move {
         let Recorder { reporter, raft: group, .. } = &recorder;
@@ -130,7 +131,7 @@ async fn watch_leases(
         let epochs = {
             let open = open.borrow_and_update();
             let epochs = || open.iter().map(|(group, lease)| (*group, lease.epoch));
-            // Mostly it is the deadlines that moved.
+            // Most updates change only the deadlines, which do not matter here.
             if lapses.knows(epochs()) {
                 continue;
             }
@@ -143,7 +144,8 @@ async fn watch_leases(
     }
 }
 
-/// Polls four times per ttl, because no event signals a leader's silence.
+/// Reports the loss and return of the quorum. Polls four times per ttl, because no event signals an
+/// unreachable leader.
 async fn watch_quorum(
     group: &RaftNode,
     reporter: &Reporter,

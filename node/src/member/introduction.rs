@@ -1,4 +1,4 @@
-//! Records in the log that this daemon has started, and which entry format it can read.
+//! Records in the log that this daemon has started, and which log format version it can read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::support::thread;
 /// The pause between attempts to get a proposal accepted.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs until the daemon ends.
+/// Records this start in the log, then repeats the entry when needed until the daemon exits.
 pub(crate) async fn run(group: RaftNode, settings: Settings, incarnation: u64) {
     let node = settings.node;
     introduce(&group, settings, incarnation).await;
@@ -24,7 +24,7 @@ pub(crate) async fn run(group: RaftNode, settings: Settings, incarnation: u64) {
 async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
     if settings.node == NodeId(1) {
         match group.found().await {
-            // Founded by an earlier start.
+            // `Founded` means that an earlier run founded the cluster.
             Ok(()) | Err(StartError::Founded) => {}
             Err(error) => thread::die(&format!("founding the cluster: {error}")),
         }
@@ -54,7 +54,7 @@ async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
                 if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
                     return;
                 }
-                // Retry after a refusal: the entry that admits this node may still be ahead.
+                // Retry after a refusal: the entry that admits this node may not be applied yet.
                 if matches!(proposed.outcome, Outcome::Refused(_)) {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -67,9 +67,9 @@ async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
     }
 }
 
-/// A member running the first release applies `started` but drops its format number. So during a
-/// rolling upgrade, `started` is proposed again whenever a member restarts or the leader changes,
-/// until all members are known to read the latest format.
+/// Proposes `started` again whenever a member restarts or the leader changes, until all members are
+/// known to read the latest format. A rolling upgrade needs this: members that run the first
+/// release apply `started` but discard its format version.
 async fn repeat(group: &RaftNode, started: Command) {
     let (mut state, mut leadership) = (group.state(), group.leadership());
     let mut known = None;

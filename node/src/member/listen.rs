@@ -1,7 +1,7 @@
-//! Where peers reach this node.
+//! Binds the TCP listener for peers.
 //!
-//! The address need not exist yet: after a power cut a director may be up before its network. If it
-//! exited for that reason, it would be missing when its peers come back.
+//! The address need not exist yet: after a power cut, the daemon may start before the network is
+//! up. If the daemon exited for that reason, it would be missing when its peers come back.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
@@ -11,10 +11,10 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use crate::member::own_address::own_addresses;
 
-/// Connections that may wait to be accepted.
+/// The backlog of `listen(2)`.
 const BACKLOG: u32 = 1024;
 
-/// Listens on the first address of `listen` that can be listened on.
+/// Resolves `listen`, and listens on the first of its addresses that can be bound.
 pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
     let addresses = listen.to_socket_addrs();
     let addresses = addresses.with_context(|| format!("{listen}: the name has no address"))?;
@@ -41,7 +41,7 @@ pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
 fn bind_to(address: SocketAddr) -> std::io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
-    // This option covers IPv6 too.
+    // `IP_FREEBIND` applies to IPv6 sockets too.
     setsockopt(&socket, IpFreebind, &true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
@@ -53,7 +53,7 @@ mod tests {
 
     use super::*;
 
-    /// 192.0.2.0/24 is nobody's.
+    /// 192.0.2.0/24 is reserved for documentation, so this machine has no address in it.
     #[tokio::test]
     async fn an_address_that_is_not_there_yet_is_listened_on() {
         let listener = bind("192.0.2.77:0").unwrap();

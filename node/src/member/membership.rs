@@ -2,7 +2,7 @@
 //! and a voter once it has caught up; a removed member is dropped.
 //!
 //! The current leader reconciles the two, so the next leader resumes an interrupted change.
-//! [`membership`](leasehold_node_core::membership) says which step can be taken.
+//! [`membership`](leasehold_node_core::membership) decides which step is safe to take.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,11 +17,11 @@ use leasehold_raft::state::State;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// A blocked step is logged only after this long: a member may be about to start.
+/// A blocked step is logged only after this long, because the member may be about to start.
 const TOLD_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a new leader leaves the membership alone. It first asks the voters of its election when
-/// they last acknowledged an earlier leader, and can't ask those that it has removed.
+/// How long a new leader waits before it changes the membership. It must first ask the voters when
+/// they last acknowledged an earlier leader, and it cannot ask a voter that it has removed.
 pub(crate) fn settled(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
@@ -42,7 +42,7 @@ pub(crate) async fn follow(group: RaftNode) {
             }
         };
         tell(&group, &steps, &mut waiting);
-        // Steps that failed go last, so that they don't block the others.
+        // Try steps that failed before last, so that they do not block other steps.
         let next = steps.ready.into_iter().min_by_key(|step| failed.get(step).copied());
         let taken = match next {
             Some(step) if take(&group, step).await => {
@@ -61,18 +61,18 @@ pub(crate) async fn follow(group: RaftNode) {
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
-            // Poll: no event says that a learner has caught up.
+            // Poll, because no event signals that a learner has caught up.
             () = tokio::time::sleep(LOOK_AGAIN) => {}
         }
     }
 }
 
-/// Who is a member, and whether it is to vote.
+/// The desired membership: each member, and whether it should vote.
 fn wanted(state: &State) -> BTreeMap<NodeId, bool> {
     state.members.iter().map(|(node, member)| (*node, member.votes)).collect()
 }
 
-/// The membership as this leader sees it. `silence`: after that a member counts as gone.
+/// The membership as this leader sees it. A member counts as up if it replied within `timeout`.
 pub(crate) fn standing(group: &RaftNode, silence: Duration) -> Standing {
     let Members { voters, learners, voter_sets } = group.members();
     let all = voters.keys().chain(learners.keys()).copied();
@@ -84,7 +84,8 @@ pub(crate) fn standing(group: &RaftNode, silence: Duration) -> Standing {
     }
 }
 
-/// Logs each long-blocked step once. `waiting`: since when it is blocked; `None` once logged.
+/// Logs each step once after it has been blocked for a while. `waiting` has the time since when
+/// each step is blocked, or `None` once it is logged.
 fn tell(group: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
     let now = boot_now();
     waiting.retain(|step, _| steps.waiting.iter().any(|(one, _)| one == step));
@@ -111,8 +112,8 @@ fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> Strin
     format!("{} must run, or be removed,", names.join(", "))
 }
 
-/// Why `node` can't lose its vote now, if so: without it, the voters that answered `within` that
-/// time would be no majority.
+/// Returns an error message if the remaining voters would have no majority without `node`. Only
+/// voters that replied during the last `within` count.
 pub(crate) fn needs(group: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
     let missing = standing(group, within).misses(node)?;
     let state = group.state().borrow().clone();
@@ -127,7 +128,7 @@ pub(crate) fn needs(group: &RaftNode, within: Duration, node: NodeId) -> Option<
     ))
 }
 
-/// True where the step was taken.
+/// Carries out one membership change. Returns true on success.
 async fn take(group: &RaftNode, step: Step) -> bool {
     let state = group.state().borrow().clone();
     let member = state.name_of(step.node().unwrap_or_else(|| group.node()));
@@ -147,7 +148,7 @@ async fn take(group: &RaftNode, step: Step) -> bool {
             tracing::info!(%member, "was brought {step}");
             true
         }
-        // A leader can't take away its own vote: the next leader has to.
+        // A leader cannot demote or remove itself, so it hands over to another voter.
         Err(MembershipError::Leads(_)) => {
             if let Some(to) = group.successor()
                 && let Err(error) = group.transfer_leadership(to).await

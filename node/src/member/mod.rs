@@ -1,5 +1,5 @@
-//! What every member does, director or witness: it keeps its place in the cluster, its address, its
-//! certificate and its disk space, and records events.
+//! The tasks of every member, director or witness: they maintain its membership, address,
+//! certificate and disk reserve, and record its events.
 
 pub(crate) mod address;
 mod certificate;

@@ -1,4 +1,4 @@
-//! Whether this machine has the address at which the others reach this node.
+//! Checks whether this machine has the address at which the other members reach this node.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 
-/// The addresses of this network namespace; none where the kernel does not say.
+/// The addresses of this network namespace; empty if they cannot be read.
 pub(crate) fn own_addresses() -> BTreeSet<IpAddr> {
     let all = getifaddrs().into_iter().flatten();
     all.filter_map(|one| ip(&one.address?)).collect()
@@ -23,7 +23,7 @@ fn resolve(address: &str) -> anyhow::Result<Vec<SocketAddr>> {
     Ok(found.with_context(|| format!("{address}: its host has no address"))?.collect())
 }
 
-/// The IP address of `listen`, if this machine does not have it.
+/// Returns the IP address of `listen` if this machine does not have it, otherwise `None`.
 pub(crate) fn lacks(listen: &str) -> Option<IpAddr> {
     // A name that does not resolve is a DNS problem, not a lost address.
     let wanted: Vec<IpAddr> = resolve(listen).ok()?.iter().map(SocketAddr::ip).collect();
@@ -32,7 +32,7 @@ pub(crate) fn lacks(listen: &str) -> Option<IpAddr> {
     if wanted.iter().any(here) { None } else { wanted.first().copied() }
 }
 
-/// Refuses an address that this machine does not have.
+/// Fails if this machine does not have the address of `listen`.
 pub(crate) fn check_here(listen: &str) -> anyhow::Result<()> {
     if let Some(ip) = lacks(listen) {
         bail!("this machine does not have {ip}: give it the address first, then try again");
@@ -40,8 +40,8 @@ pub(crate) fn check_here(listen: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A message for the operator if this machine lacks the address of `listen`. It suggests the source
-/// address towards `peers` (host:port) as the new one, unless that is among `vips`.
+/// Returns a warning if this machine lacks the address of `listen`. As the new address, the warning
+/// suggests the source address of the route to `peers` (host:port), unless that is a VIP.
 pub(crate) fn notice<'a>(
     name: &str,
     listen: &str,
@@ -64,7 +64,7 @@ pub(crate) fn notice<'a>(
     ))
 }
 
-/// The address from which this machine would talk to `peer`. Nothing is sent.
+/// The source address that this machine would use to reach `peer`. No packet is sent.
 fn towards(peer: &str) -> Option<IpAddr> {
     let peer = *resolve(peer).ok()?.first()?;
     let any: IpAddr =
@@ -79,7 +79,7 @@ fn towards(peer: &str) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    /// 192.0.2.0/24 is for documentation: no machine has an address of it.
+    /// 192.0.2.0/24 is reserved for documentation, so this machine has no address in it.
     const ELSEWHERE: &str = "192.0.2.77:7400";
 
     #[test]

@@ -1,4 +1,5 @@
-//! The cluster's timing in `node.json`, which a start needs before it has read the log.
+//! Keeps a copy of the cluster's timing in `node.json`. The daemon needs it before it reads the
+//! log.
 
 use std::sync::Arc;
 
@@ -16,18 +17,19 @@ use crate::support::paced::Paced;
 struct Stored {
     #[serde(flatten)]
     timing: Timing,
-    /// The log has changed the timing since the cluster was founded.
+    /// Whether the timing has been changed since the cluster was founded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     changed: bool,
 }
 
-/// The timing of `state`, as `node.json` has it.
+/// The timing of `state`, in the format of `node.json`.
 pub(crate) fn stored(state: &State, first: Timing) -> Value {
     json!(Stored { timing: state.timing(first), changed: state.retimed.is_some() })
 }
 
-/// The timing to start with. `expected` is that of `run --profile`. It is not checked once the log
-/// has changed the timing, or every unit with that flag would fail at its next start.
+/// Reads the timing to start with, and checks it against `expected` from `run --profile`. The check
+/// is skipped once the cluster's timing has been changed. Otherwise every systemd unit with that
+/// flag would fail at its next start.
 pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::Result<Timing> {
     let Stored { timing, changed } = serde_json::from_value(directory.settings().timing.clone())
         .with_context(|| format!("the timing in {}/node.json", directory.path().display()))?;

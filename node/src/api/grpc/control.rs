@@ -1,5 +1,5 @@
-//! The table of the control API's calls. Each one records its author, if it has one, and passes the
-//! request to a handler in a sibling module.
+//! The table of the control API's calls. Each method identifies the author of a change, and passes
+//! the request to a handler in a sibling module.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -194,7 +194,7 @@ impl Control for ControlService {
         &self,
         request: Request<ChangeMemberRequest>,
     ) -> Result<Response<Done>, Status> {
-        // A member that moved knows of no leader.
+        // Do not forward this: a member whose address has changed may not know the leader.
         if request.get_ref().change() == Change::Address {
             return self.change_address(request.into_inner()).await;
         }
@@ -208,7 +208,7 @@ impl ControlService {
         self.raft.state().borrow().clone()
     }
 
-    /// Commits an operator's command, so that the journal names its author.
+    /// Commits an operator's command, with the author's name for the event journal.
     pub(super) async fn propose_for(
         &self,
         author: &str,

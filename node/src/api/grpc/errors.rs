@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::support::utc::utc;
 
-/// Maps a proposal's result to a client's status: the refusal's message, or whether to retry.
+/// Converts a refused or failed proposal to a gRPC error. The code shows whether a retry is safe.
 pub(crate) fn heard(
     result: Result<leasehold_raft::node::Proposed, ProposeError>,
 ) -> Result<leasehold_raft::node::Proposed, Status> {
@@ -34,8 +34,8 @@ pub(crate) fn heard(
     }
 }
 
-/// A refusal with a line for each fault, as far as they fit: the message travels in an HTTP header,
-/// and gRPC clients accept only 8 KiB of those.
+/// An `INVALID_ARGUMENT` error with one line per fault, cut off at about 4 kB. The message is sent
+/// in an HTTP header, and gRPC clients accept only 8 KiB of headers.
 pub(super) fn invalid(faults: &[String]) -> Status {
     let mut bytes = 0;
     let fitting = faults.iter().take_while(|fault| {

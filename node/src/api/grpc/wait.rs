@@ -11,11 +11,12 @@ use super::control::ControlService;
 
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// How long `move` and `drain` wait to see it done.
+/// How long a call such as `move` or `drain` waits for its change to take effect.
 pub(super) const DONE_WITHIN: Duration = Duration::from_secs(10);
 
 impl ControlService {
-    /// Waits for every member's report, up to a ttl after the election: a new leader has none yet.
+    /// Waits until every member has reported to this leader, for at most one ttl after the
+    /// election. A new leader starts without reports.
     pub(super) async fn hear_all(&self) {
         let elected = self.raft.leadership().borrow().since;
         while boot_now().since(elected) < self.raft.timing().ttl && !self.view.hears_all() {
@@ -23,9 +24,8 @@ impl ControlService {
         }
     }
 
-    /// Retries a check that depends on hearing from members, for up to two ttls: just after a start
-    /// or an election, their answers are still to come. `look` is passed the time since the first
-    /// attempt.
+    /// Retries `check` for up to two ttls. Just after a start or an election, a check can fail only
+    /// because the members have not replied yet. `check` gets the time since the first attempt.
     pub(super) async fn patiently(
         &self,
         look: impl Fn(Duration) -> Result<(), Status>,

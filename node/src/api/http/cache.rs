@@ -6,15 +6,15 @@ use hyper::body::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// An answer is kept for so many times as long as it took to make. So each document takes a tenth
-/// of a core at most, however many ask, and a small one is always fresh.
+/// A response is cached for this many times the time that it took to build. Each document then uses
+/// at most a tenth of a core under any load, and a small document is always fresh.
 const KEPT_TIMES: u32 = 9;
 
 #[derive(Clone, Default)]
 pub(super) struct Cache(Arc<Mutex<Option<Bytes>>>);
 
 impl Cache {
-    /// The kept answer, or else a new one. Absent if `make` fails.
+    /// Returns the cached response, or builds a new response with `make`. `None` if `make` fails.
     pub(super) async fn get(
         &self,
         make: impl Future<Output = Option<String>> + Send + 'static,
@@ -24,7 +24,7 @@ impl Cache {
             return kept.clone();
         }
         let cache = self.clone();
-        // A task, so that a client that hangs up can't have the work begun again and again.
+        // Build in a separate task, so that clients cannot restart the work by disconnecting.
         let made = tokio::spawn(async move {
             let begun = Instant::now();
             *kept = make.await.map(Bytes::from);

@@ -1,7 +1,8 @@
 //! The read-only HTTP listener: metrics, probes, the status document and the page.
 //!
-//! It has a thread of its own, and nothing that a client does reaches another thread: answers are
-//! made one at a time and shared, and connections are limited in number and in time.
+//! The listener has its own thread, so that clients cannot slow down the rest of the daemon. Each
+//! document is built by one request at a time and shared. Connections are limited in number and
+//! duration.
 
 mod cache;
 mod routes;
@@ -20,22 +21,23 @@ use tokio::task::JoinHandle;
 
 pub(crate) use routes::Site;
 
-/// Connections at a time. The oldest makes room, so that clients that hang keep no probe out.
+/// The most concurrent connections. At the limit the oldest is closed, so that hung clients cannot
+/// block health probes.
 const CLIENTS: usize = 128;
 
-/// For the request and the answer together. It is Prometheus's default scrape timeout.
+/// The timeout for a request and its response together: Prometheus's default scrape timeout.
 const SERVED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The longest head of a request, in bytes. No body is read.
+/// The size limit of a request's headers, in bytes. The body is never read.
 const HEAD_MAX: usize = 16 * 1024;
 
-/// After an error of `bind`: the port may become free, or the address may yet appear.
+/// The pause after `bind` fails. The port may become free, or the address may be added later.
 const BIND_AGAIN: Duration = Duration::from_secs(5);
 
-/// After an error of `accept`, as a rule for want of file descriptors.
+/// The pause after `accept` fails, usually for lack of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
-/// Serves as long as the daemon runs. No error here ends it: VIPs matter more than their metrics.
+/// Serves as long as the daemon runs. An HTTP error never stops the daemon, which holds the VIPs.
 pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
     let listener = bind(address).await;
     let mut clients: VecDeque<JoinHandle<()>> = VecDeque::new();
@@ -51,7 +53,7 @@ pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
             oldest.abort();
         }
         clients.push_back(tokio::spawn(serve(stream, site.clone(), address.ip().is_loopback())));
-        // A burst of connections must not push out those that had no turn yet.
+        // Let the new connection run, or a burst could evict connections before they are served.
         tokio::task::yield_now().await;
     }
 }
@@ -85,6 +87,6 @@ async fn serve(stream: TcpStream, site: Arc<Site>, is_loopback: bool) {
         .half_close(true)
         .max_buf_size(HEAD_MAX)
         .serve_connection(TokioIo::new(stream), service);
-    // What goes wrong here is the client's matter.
+    // Errors and timeouts affect only this client, so they are ignored.
     let _ = tokio::time::timeout(SERVED_WITHIN, connection).await;
 }

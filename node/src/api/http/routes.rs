@@ -1,4 +1,4 @@
-//! What each path answers.
+//! Routes HTTP requests by path.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::api::metrics;
 
 const PAGE: &str = include_str!("page.html");
 
-/// The page may ask this listener, and load nothing.
+/// The content security policy: the page may fetch from this listener, and load no other resources.
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                       connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'";
 
@@ -80,7 +80,7 @@ impl Site {
         }
     }
 
-    /// An election does not make a node unready; a lost quorum does.
+    /// Handles `/readyz`. A node stays ready during an election, but not without a quorum.
     fn readiness(&self) -> Answer {
         let (view, state) = (&self.control.view, self.control.state());
         let has_started =
@@ -110,12 +110,13 @@ impl Site {
     }
 }
 
-/// Runs `work` off the listener's thread, which has probes to answer meanwhile.
+/// Runs `work` on a blocking thread, so that the listener can keep replying to health probes.
 async fn aside(work: impl FnOnce() -> Option<String> + Send + 'static) -> Option<String> {
     tokio::task::spawn_blocking(work).await.ok()?
 }
 
-/// Any other name may be a web site's, pointed at loopback to read this through a visitor's browser.
+/// Whether the `Host` header is `localhost` or an IP address. Any other name could be a DNS
+/// rebinding attack, in which a web site reads this listener through a visitor's browser.
 fn is_local(host: &HeaderValue) -> bool {
     Authority::try_from(host.as_bytes()).is_ok_and(|authority| {
         let host = authority.host().trim_matches(['[', ']']);

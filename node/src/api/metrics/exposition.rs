@@ -1,5 +1,5 @@
-//! Writes Prometheus's text format, one family at a time: all of them at once would take ten times
-//! the memory of their text.
+//! Writes Prometheus's text format, one metric family at a time. Building all families first would
+//! take ten times as much memory as the text.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) trait Number: Copy {
     fn float(self) -> f64;
 }
 
-/// Names and values.
+/// A sample's labels, as pairs of name and value.
 pub(super) type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 
 impl Exposition {
@@ -56,7 +56,8 @@ impl Exposition {
         self.family(name, help, MetricType::COUNTER, metrics.collect());
     }
 
-    /// `counts` has the count of each bucket alone, and last that of all above the `bounds`.
+    /// `counts` is not cumulative. It has one entry per bound, then one for values above the last
+    /// bound.
     pub(super) fn histogram(
         &mut self,
         name: &str,

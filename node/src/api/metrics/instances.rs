@@ -15,7 +15,8 @@ use crate::director::vrrp::VrrpView;
 
 const LABEL: &str = "vrrp_instance";
 
-/// As events call them. Each has a series from the start, so that `increase` sees its first move.
+/// The causes of a move, named as in events. Each series is exported even while it is 0, so that
+/// PromQL's `increase` counts the first move.
 const CAUSES: [(Cause, &str); 10] = [
     (Cause::Created, "created"),
     (Cause::Expired, "expired"),
@@ -31,7 +32,7 @@ const CAUSES: [(Cause, &str); 10] = [
 
 pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp: &VrrpView) {
     let state = &presence.state;
-    // Copies: the threads that write these must not wait for a scrape.
+    // Copy the values, so that a scrape does not block the threads that write them.
     let open = view.open.borrow().clone();
     let deltas = view.eligibility.borrow().priority_delta.clone();
     let now = boot_now();

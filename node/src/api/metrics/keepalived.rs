@@ -1,5 +1,5 @@
-//! The names and labels of keepalived-exporter, for the dashboards and alerts that were written for
-//! it. What Leasehold does not count is left out rather than reported as 0.
+//! Metrics with the names and labels of keepalived-exporter, for existing dashboards and alerts.
+//! Counters that Leasehold does not have are omitted rather than reported as 0.
 
 use leasehold_dataplane::vrrp::wire::Reason;
 use leasehold_model::{Instance, Vip};
@@ -11,7 +11,7 @@ use super::exposition::{Exposition, Labels};
 use crate::director::notify::Tally;
 use crate::director::vrrp::{InstanceView, VrrpView};
 
-/// keepalived's counters of bad adverts, and the reasons that each of them sums.
+/// keepalived's counters of bad adverts, each with the drop reasons that it adds up.
 const ERRORS: [(&str, &[Reason]); 7] = [
     ("packet_length_errors", &[Reason::Truncated, Reason::TrailingBytes]),
     ("advertisements_interval_errors", &[Reason::Interval]),
@@ -75,7 +75,7 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, state: &State, vrrp
     );
 }
 
-/// One sample for each address.
+/// Writes the instance's VRRP state once for each VIP that `vips` selects.
 fn states(
     out: &mut Exposition,
     name: &str,
@@ -95,7 +95,7 @@ fn states(
     out.gauges(name, "0 INIT, 1 BACKUP, 2 MASTER, 3 FAULT.", samples);
 }
 
-/// As keepalived writes it: a host's prefix length is left out.
+/// Formats a VIP as keepalived does: without the prefix length if that is /32 or /128.
 fn written(vip: &Vip) -> String {
     let host = if vip.address.is_ipv4() { 32 } else { 128 };
     if vip.prefix == host {

@@ -1,5 +1,5 @@
-//! Metrics for Prometheus. They are read at each scrape from what the threads publish anyway, so a
-//! daemon that nobody scrapes spends nothing on them.
+//! Metrics for Prometheus. Each scrape reads the values that the threads publish anyway, so metrics
+//! cost nothing between scrapes.
 
 mod cluster;
 mod exposition;
@@ -20,7 +20,7 @@ use exposition::Exposition;
 
 pub(crate) const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 
-/// Where the figures come from.
+/// The sources of the metrics' values.
 pub(crate) struct Sources {
     pub(crate) view: View,
     /// The directory of the Raft log and the snapshot.
@@ -29,12 +29,12 @@ pub(crate) struct Sources {
     pub(crate) pin_dir: Option<PathBuf>,
     pub(crate) tallies: watch::Receiver<Tallies>,
     pub(crate) scripts: watch::Receiver<ScriptResults>,
-    /// Add the names of keepalived's exporter.
+    /// Whether to add metrics with the names of keepalived-exporter.
     pub(crate) keepalived_names: bool,
 }
 
 impl Sources {
-    /// Reads a few files, and takes a while if the configuration is large.
+    /// Returns all metrics as text. This reads a few files, and is slow with a large configuration.
     pub(crate) fn scrape(&self) -> String {
         let (mut out, presence) = (Exposition::default(), self.view.presence());
         let vrrp = self.view.vrrp.borrow().clone();
@@ -84,7 +84,7 @@ impl Sources {
         self.fence(out);
     }
 
-    /// Through a handle of its own: the lease thread shares nothing with a scrape.
+    /// Writes the fence's drop counters. Opens its own handle, so it cannot block the lease thread.
     fn fence(&self, out: &mut Exposition) {
         let drops = self.pin_dir.as_ref().map(|pins| Gate::adopt(pins)?.drops());
         let Some(Ok(drops)) = drops else { return };

@@ -1,5 +1,5 @@
 //! Metrics of virtual and real servers. Connections and traffic come from the services thread's
-//! last reading of IPVS, so a scrape does not ask the kernel.
+//! last reading of IPVS, so a scrape does not query the kernel.
 
 use leasehold_dataplane::checker::Effective;
 use leasehold_dataplane::service::{Key, Load};
@@ -13,11 +13,11 @@ struct Real<'a> {
     virtual_server: &'a str,
     address: String,
     effective: Effective,
-    /// Absent if it is not in this node's IPVS table.
+    /// `None` if the real server is not in this node's IPVS table.
     load: Option<Load>,
 }
 
-/// A metric's name and help, and its value in a load.
+/// A metric's name, its help text, and the function that reads its value from a `Load`.
 type Figure = (&'static str, &'static str, fn(&Load) -> u64);
 
 const CONNECTIONS: [Figure; 2] = [

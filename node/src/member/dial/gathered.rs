@@ -1,7 +1,8 @@
 //! Sends a small gRPC request in one packet.
 //!
-//! HTTP/2 flushes a request's headers, its body and its end one after another. Without Nagle's
-//! algorithm each is a packet that wakes the peer, and the second makes it send an extra ACK.
+//! HTTP/2 flushes a request's headers, body and end-of-stream separately. Without Nagle's
+//! algorithm, each flush is a packet that wakes the peer, and the second packet causes an extra
+//! ACK.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,9 +10,9 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// A stream whose flush first lets the other ready tasks run, until they add nothing or the buffer
-/// is full. It never waits for a timer or for the peer. What is not flushed is lost with the
-/// stream, as a fatal TLS alert is.
+/// A buffered stream that yields before flushing, until no more data is written or the buffer is
+/// full. It never waits for a timer or for the peer. Unflushed data, such as a fatal TLS alert, is
+/// lost when the stream is dropped.
 pub(super) struct Gathered<S> {
     stream: BufWriter<S>,
     /// Something was written since the last attempt to flush.

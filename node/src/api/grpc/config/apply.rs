@@ -20,11 +20,11 @@ use super::history::HISTORY_ELSE;
 use super::{parse, validate};
 use crate::api::grpc::control::ControlService;
 
-/// The pauses between attempts. A leader that is stepping down refuses at once, so they alone must
-/// outlast an election on a LAN.
+/// The pauses between attempts. Their sum must outlast an election on a LAN, because a leader that
+/// is stepping down fails each attempt at once.
 const PAUSES_MS: [u64; 5] = [50, 100, 200, 400, 800];
 
-/// The answer to a change. `None` if nothing was changed and another attempt may succeed.
+/// The result of one attempt at a change. `Ok(None)`: nothing changed, and a retry may succeed.
 pub(super) type Attempt = Result<Option<Response<ApplyResponse>>, Status>;
 
 impl ControlService {
@@ -60,7 +60,7 @@ impl ControlService {
     }
 }
 
-/// Repeats a change that a new leader interrupted.
+/// Runs `attempt` again, after a pause, whenever a change of leader interrupts it.
 pub(crate) async fn retry<F: Future<Output = Attempt>>(
     attempt: impl Fn() -> F,
 ) -> Result<Response<ApplyResponse>, Status> {

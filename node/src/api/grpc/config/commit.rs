@@ -1,7 +1,8 @@
-//! Commits a configuration that has passed its checks.
+//! Commits a validated configuration to the Raft log.
 //!
-//! A large one is logged as its changes from the one in force, so writers take turns. A small one is
-//! logged whole, which depends on nothing: any number of those share a write to the disk.
+//! A large configuration is logged as its changes from the current revision, so its writer needs an
+//! exclusive lock. A small configuration is logged whole. Such writers share the lock, so that
+//! their entries can be batched into one disk write.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ pub(super) struct Proposal {
     pub(super) message: String,
 }
 
-/// The sole right to change the configuration through this node, and the state in force.
+/// The exclusive lock on configuration changes through this node, and the state when it was taken.
 pub(super) struct ConfigLock {
     pub(super) base: Arc<State>,
     exclusive: OwnedRwLockWriteGuard<()>,
@@ -52,14 +53,14 @@ impl ControlService {
         self.warn_of_other_clusters(attempt, changes_instances).await
     }
 
-    /// Waits for other writers. `None` if this node can't prove that it leads.
+    /// Takes the exclusive lock. Returns `None` if no quorum confirms that this node is the leader.
     pub(super) async fn lock_config(&self) -> Option<ConfigLock> {
         let exclusive = self.writers.clone().write_owned().await;
         self.raft.confirm().await.ok()?;
         Some(ConfigLock { base: self.state(), exclusive })
     }
 
-    /// Commits the changes from the locked state, and then releases the lock.
+    /// Commits the differences between `lock.base` and the proposal, then releases the lock.
     pub(super) async fn commit_locked(&self, lock: ConfigLock, proposal: Proposal) -> Attempt {
         let ConfigLock { base, exclusive } = lock;
         let Proposal { config, if_revision, author, message } = proposal;
@@ -85,7 +86,8 @@ impl ControlService {
         }
     }
 
-    /// The part of the answer that is about the state before the change.
+    /// Checks disk space, then computes the warnings and the summary from the state before the
+    /// change.
     fn prepare_response(&self, config: &Config) -> Result<ApplyResponse, Status> {
         let (state, reports) = (self.state(), self.view.governor.reports());
         let report = |node| reports.get(node).map(|one| &one.eligibility);

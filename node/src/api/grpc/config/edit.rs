@@ -1,4 +1,4 @@
-//! Runs an editing command on the leader, so that only the command's words travel.
+//! Runs an editing command on the leader, so that only its arguments cross the network.
 
 use leasehold_model::Config;
 use leasehold_node_config::edit::{Edit, Edited, Noun, Verb, Word};
@@ -40,7 +40,7 @@ impl ControlService {
     }
 }
 
-/// The result of the command on `before`. A refusal has one line for each fault.
+/// Applies the editing command to `before`. The error has one line per fault.
 pub(crate) fn edited(request: &EditRequest, before: &Config) -> Result<Edited, Status> {
     let edited = read(request)?.of_config(before);
     let edited = edited.map_err(|faults| invalid(&faults.0))?;
@@ -52,13 +52,13 @@ pub(crate) fn edited(request: &EditRequest, before: &Config) -> Result<Edited, S
     Ok(edited)
 }
 
-/// Adds the command's own summary and warnings to the cluster's answer.
+/// Adds the editing command's summary and warnings to the response.
 pub(crate) fn with_words(mut answer: ApplyResponse, edited: Edited) -> ApplyResponse {
     answer.warnings.extend(edited.warnings.iter().map(|warning| format!("warning: {warning}")));
     ApplyResponse { summary: edited.done, ..answer }
 }
 
-/// Checks the command's words, whatever the configuration.
+/// Parses the editing command and its arguments, without reading the configuration.
 pub(crate) fn read(request: &EditRequest) -> Result<Edit, Status> {
     let (noun, verb) = request.command.split_once(' ').unwrap_or_default();
     let unknown = || {

@@ -1,4 +1,4 @@
-//! The document in force, those before it, and how each came to be.
+//! Handles `Export` and `History`: the current configuration, and its earlier revisions.
 
 use leasehold_model::Revision;
 use leasehold_node_config::document;
@@ -13,7 +13,7 @@ use tonic::{Response, Status};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::reply;
 
-/// The hint to give if no leader can be confirmed.
+/// The advice in the error message if no leader can be confirmed.
 pub(super) const HISTORY_ELSE: &str = "see what this node has with `leasehold history --local`";
 
 impl ControlService {
@@ -43,8 +43,8 @@ impl ControlService {
         }))
     }
 
-    /// Whether this follower has the revision, or else the one in force. Fetching a large document
-    /// from the leader would delay heartbeats on a narrow link.
+    /// Whether this follower can serve `revision` (`None`: the current revision) from its own
+    /// state. Fetching a large document from the leader would delay heartbeats on a slow link.
     async fn has_document(
         &self,
         leader: &mut ControlClient<Transport>,

@@ -7,7 +7,7 @@ use tonic::Status;
 use crate::api::grpc::errors::invalid;
 use crate::api::grpc::forwarding::upload::json;
 
-/// The request with its `toml` parsed into `config`.
+/// Parses the request's `toml` field, and stores the result as JSON in its `config` field.
 ///
 /// # Errors
 /// If the TOML is invalid, with one line for each fault; or if both `toml` and `config` are set.
@@ -18,7 +18,7 @@ pub(super) fn toml_to_json(request: ApplyRequest) -> Result<ApplyRequest, Status
         (false, false) => {
             return Err(Status::invalid_argument("toml and config exclude each other: send toml"));
         }
-        // An empty document is a configuration too.
+        // If both fields are empty, parse the empty TOML: that is a valid configuration.
         (true, _) => {}
     }
     let (config, faults) = document::parse_toml("toml", toml);

@@ -17,19 +17,19 @@ use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::conflict;
 
 impl ControlService {
-    /// What [`commit`](Self::commit) would do, from what the leader knows now.
+    /// Predicts what [`commit`](Self::commit) would do, from the leader's state and reports.
     pub(super) async fn plan(&self, proposal: Proposal) -> Attempt {
         let Proposal { config, if_revision, .. } = proposal;
         let term = self.raft.leadership().borrow().own_term();
         self.hear_all().await;
         let warnings = self.warnings(&config);
         let (state, reports) = (self.state(), self.view.governor.reports());
-        // The reports are discarded when the leadership changes.
+        // Retry if the leadership changed meanwhile, because that discards the reports.
         if term.is_none() || term != self.raft.leadership().borrow().own_term() {
             return Ok(None);
         }
         let (leader, revision) = (self.raft.node(), state.revision.0);
-        // A large document takes a while, and must not block other calls.
+        // Planning a large configuration is slow, and must not block other calls.
         let planned = tokio::task::spawn_blocking(move || {
             plan_on_copy(&state, &reports, leader, config, if_revision)
         });

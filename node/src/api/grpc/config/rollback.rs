@@ -14,7 +14,7 @@ use crate::api::grpc::forwarding::reply;
 impl ControlService {
     pub(crate) async fn try_rollback(&self, request: RollbackRequest) -> Attempt {
         validate::message(&request.message)?;
-        // This node may not have heard yet of the revision.
+        // Forward to the leader: this node may not have received the revision yet.
         if let Some(mut leader) = self.proven_leader(HISTORY_ELSE).await? {
             let dry_run = request.dry_run;
             return reply::either(dry_run, leader.rollback(request).await, "history").map(Some);

@@ -51,14 +51,14 @@ pub(super) fn message(message: &str) -> Result<(), Status> {
 }
 
 impl ControlService {
-    /// Why this cluster can't serve a configuration that is valid in itself.
+    /// Returns why this cluster cannot serve an otherwise valid configuration, or `None` if it can.
     pub(super) async fn validate_in_cluster(&self, config: &Config) -> Option<String> {
         let state = self.state();
         let refused = addresses::refuse(config, &state).or(self.validate_by_reports(config).await);
         refused.or(addresses::refuse_by_name(config, &state).await)
     }
 
-    /// The refusals that depend on the directors' reports.
+    /// Runs the checks that need the directors' reports. Returns the first error.
     async fn validate_by_reports(&self, config: &Config) -> Option<String> {
         let needs_ipvs = backends::needs_ipvs(config);
         if needs_ipvs || config.instances.values().any(|one| one.shared) {

@@ -1,8 +1,8 @@
 //! Streams every revision to watchers as this node applies it.
 //!
-//! A watcher is sent one revision at a time, read from the current state. So a watcher that stops
-//! reading blocks nobody, and keeps no dropped revision in memory. It is told that it missed some
-//! instead.
+//! Each message is built from the current state, one revision at a time. A watcher that stops
+//! reading therefore blocks nothing, and keeps no old revision in memory. If revisions are dropped
+//! from the history meanwhile, the watcher receives a `dropped` message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use super::history::told;
 /// The most watchers per node.
 pub(crate) const WATCHERS: usize = 64;
 
-/// Messages that may wait for one watcher.
+/// The most messages queued for one watcher.
 const AHEAD: usize = 4;
 
-/// How long to wait for a watcher that does not read to accept the notice of the stop.
+/// At shutdown, how long to wait for a slow watcher to accept the final error.
 const FAREWELL: Duration = Duration::from_millis(100);
 
 pub(crate) type Events = ReceiverStream<Result<WatchResponse, Status>>;
@@ -33,7 +33,7 @@ pub(crate) type Events = ReceiverStream<Result<WatchResponse, Status>>;
 #[derive(Clone)]
 pub(crate) struct Watching {
     pub(crate) state: watch::Receiver<Arc<State>>,
-    /// True once the daemon is told to stop.
+    /// True once the daemon has begun to stop.
     pub(crate) ending: watch::Receiver<bool>,
     pub(crate) seats: Arc<Semaphore>,
 }
@@ -48,7 +48,7 @@ impl Watching {
         Ok(Response::new(ReceiverStream::new(events)))
     }
 
-    /// Takes one watcher's permit, to be held as long as the stream lasts.
+    /// Takes a permit for one stream. The caller holds it until the stream ends.
     pub(crate) fn seat(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.seats).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
@@ -58,7 +58,8 @@ impl Watching {
     }
 }
 
-/// Runs `tell` until it ends, the client goes away, or the daemon stops and says so to `client`.
+/// Runs `stream` until it ends or the client disconnects. If the daemon stops first, sends an
+/// `UNAVAILABLE` error to `client`.
 pub(crate) async fn until_stop<T>(
     tell: impl Future,
     client: mpsc::Sender<Result<T, Status>>,
@@ -71,13 +72,13 @@ pub(crate) async fn until_stop<T>(
         _ = ending.wait_for(|ending| *ending) => {}
     }
     let why = Status::unavailable("this node is stopping: watch another member");
-    // A client that does not read gets no notice: its stream just ends.
+    // If the client is not reading, its stream ends without the error.
     let _ = tokio::time::timeout(FAREWELL, client.send(Err(why))).await;
 }
 
 struct Watcher {
     state: watch::Receiver<Arc<State>>,
-    /// The last revision that the watcher knows.
+    /// The last revision that the client has.
     told: Revision,
     sender: mpsc::Sender<Result<WatchResponse, Status>>,
     _seat: OwnedSemaphorePermit,
@@ -101,14 +102,14 @@ impl Watcher {
                         return;
                     }
                 }
-                // The runtime is ending.
+                // The runtime is shutting down.
                 Err(_) => return,
             }
         }
     }
 }
 
-/// The next message for a watcher at revision `known`, and the revision that it brings it to.
+/// The next message for a watcher at revision `known`, and the watcher's revision after it.
 fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
     let dropped = state.dropped();
     if known < dropped {
@@ -168,7 +169,7 @@ mod tests {
             Self { state: State::default(), publish, end, watching }
         }
 
-        /// A document of this one instance.
+        /// Applies a configuration with a single instance called `name`.
         fn change(&mut self, name: &str, bytes: u64) {
             let instances = [(name.to_owned(), Instance::new(1, "eth0"))].into();
             let config = Arc::new(Config { instances, ..Config::default() });
@@ -222,7 +223,7 @@ mod tests {
         assert_eq!(heard(&mut all).await, "1 by client ops: Added instance a");
         let second = "2 by client ops: Removed instance a, Added instance b";
         assert_eq!(heard(&mut all).await, second);
-        // Several in one batch are told each.
+        // Revisions that are published together still get one message each.
         desk.change("c", 1);
         desk.change("d", 1);
         desk.publish();
@@ -255,7 +256,7 @@ mod tests {
         let refused = desk.watching.begin(Revision(0)).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         drop(two);
-        // Its seat is free as soon as its task has noticed.
+        // The dropped watcher's permit is released when its task notices the disconnect.
         let free = desk.watching.seats.acquire();
         drop(tokio::time::timeout(Duration::from_secs(5), free).await.expect("in time").unwrap());
         desk.end.send_replace(true);

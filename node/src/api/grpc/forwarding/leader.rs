@@ -11,12 +11,12 @@ use tonic::Status;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::LOOK_AGAIN;
 
-/// An election completes within this, if there is a quorum.
+/// How long a call waits for a leader: enough for an election, if there is a quorum.
 const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
 impl ControlService {
-    /// A client of the leader, which alone receives the members' reports; `None` if this node
-    /// leads. Waits for an election in progress.
+    /// Returns a client for the leader, or `None` if this node is the leader. Waits for an election
+    /// in progress.
     pub(crate) async fn leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
         let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
@@ -43,8 +43,9 @@ impl ControlService {
         }
     }
 
-    /// A client of the leader, or `None` if a quorum has just confirmed that this node leads.
-    /// Without that check, a newer leader might have committed changes that this node has not seen.
+    /// Like [`leader`](Self::leader), but returns `None` only after a quorum has confirmed that
+    /// this node is the leader. Otherwise a newer leader might have committed changes that this
+    /// node lacks.
     pub(crate) async fn proven_leader(
         &self,
         otherwise: &str,
@@ -57,7 +58,7 @@ impl ControlService {
                 return Ok(Some(leader));
             }
             let Err(error) = self.raft.confirm().await else { return Ok(None) };
-            // Another node leads; `leadership` will name it in a moment.
+            // `Follows` means that another node is the leader. `leadership` will name it shortly.
             let moved = matches!(error, NotLeader::Follows { .. });
             let news = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
             let stays = news.is_err() && leadership.borrow().is_leader && !moved;

@@ -1,4 +1,4 @@
-//! The connections by which operators' calls are forwarded: one to each member, for all callers.
+//! The connections for forwarding operators' calls. All callers share one connection per member.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::api::grpc::transport::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 
-/// A connection is given up after so long without a sign of life. Every call on it is in doubt then.
+/// A connection is closed after this long without a response. The outcome of its calls is unknown.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// A member that is up answers a health check within this, and the time that it takes to connect.
+/// The timeout of the health check, in addition to the connect timeout.
 const PROBED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Peers {
@@ -33,8 +33,8 @@ impl Peers {
         Arc::new(Self { connections, raft: group })
     }
 
-    /// A client of `node`, which has just answered. Without that proof, a change sent to a dead leader
-    /// would be in doubt instead of going to the next one.
+    /// Returns a client for `node`, after a successful health check. Without the check, a change
+    /// could be sent to a dead leader, and its outcome would be unknown.
     pub(crate) async fn reach(
         &self,
         node: NodeId,
@@ -46,11 +46,12 @@ impl Peers {
         let limit = PROBED_WITHIN + connects_within;
         let answer = tokio::time::timeout(limit, health.check(HealthCheckRequest::default())).await;
         if answer.is_err() {
-            // The connection itself may be hung. Calls in progress keep using it.
+            // The connection may be hung, so open a new one next time. Calls in progress keep the
+            // old one.
             self.connections.forget(|peer| peer == node);
         }
-        // An error without a source is the peer's refusal: it is alive, and the call will report
-        // it.
+        // An error without a source came from the peer, so the peer is alive. The forwarded call
+        // will return the same error.
         if let Err(status) = answer.context("it is too busy, or cut off")?
             && status.source().is_some()
         {

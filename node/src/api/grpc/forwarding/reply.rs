@@ -1,12 +1,13 @@
-//! The result of a forwarded call: the leader's reply, or a connection failure before the reply.
+//! Converts the result of a forwarded call for the client. The leader's own errors pass through
+//! unchanged, and connection failures get a gRPC code that shows whether a retry is safe.
 
 use std::error::Error;
 
 use tonic::{Code, Status};
 
-/// The reply to a change. The leader's own errors pass through unchanged. After a connection
-/// failure the change may have been made, and a blind retry could undo another operator's change.
-/// `look` names the command that shows whether it was made.
+/// Converts the result of a forwarded change. After a connection failure the change may have been
+/// made, and a blind retry could undo another operator's change. `check_with` is the subcommand
+/// that shows whether the change was made.
 pub(crate) fn change<T>(answer: Result<T, Status>, look: &str) -> Result<T, Status> {
     answer.map_err(|status| match status.source() {
         None => status,
@@ -17,11 +18,11 @@ pub(crate) fn change<T>(answer: Result<T, Status>, look: &str) -> Result<T, Stat
     })
 }
 
-/// The reply to a read-only request, which is safe to retry.
+/// Converts the result of a forwarded read-only call, which is safe to retry.
 pub(crate) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
     answer.map_err(|status| match status.source() {
         None => status,
-        // Report a timeout as such: a client that retried would wait as long again.
+        // Do not invite a retry after a timeout: the client would wait just as long again.
         Some(why) if matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) => {
             Status::deadline_exceeded(format!("the leader did not answer in time ({why})"))
         }
@@ -29,7 +30,7 @@ pub(crate) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
     })
 }
 
-/// Treats a change as a read-only request if `looks` is set, as for a dry run.
+/// Converts the result of a forwarded change, which counts as read-only in a dry run.
 pub(crate) fn either<T>(looks: bool, answer: Result<T, Status>, look: &str) -> Result<T, Status> {
     if looks { question(answer) } else { change(answer, look) }
 }

@@ -1,4 +1,5 @@
-//! Passes a large `apply` on to the leader as its changes, in a parcel that delays no heartbeat.
+//! Forwards an `Apply` to the leader. A large configuration is sent as its changes, in a chunked
+//! upload that does not delay heartbeats.
 
 use leasehold_model::{Change, Config, Revision};
 use leasehold_proto::control::control_client::ControlClient;
@@ -34,7 +35,9 @@ impl ControlService {
         reply::either(request.dry_run, answer, "history")
     }
 
-    /// `request` with `config` in it, or with the parcel that has its changes from `base`.
+    /// Builds the request for the leader. A small `config` goes into the request. For a large
+    /// `config`, the changes from `base` are uploaded first, and the request carries the upload's
+    /// ID.
     async fn pack_config(
         &self,
         request: &ApplyRequest,
@@ -55,13 +58,14 @@ impl ControlService {
                 ))
             })?;
         }
-        // With a parcel this is `null`. A version without parcels refuses that, whereas it would
-        // take an empty field for an empty configuration.
+        // After an upload, `config` is the JSON `null`. An older leader without uploads rejects
+        // `null`, but would read an empty field as an empty configuration.
         let config = json(&parcel.is_none().then_some(config))?;
         Ok(ApplyRequest { config, parcel, ..request.clone() })
     }
 
-    /// Takes the configuration out of a request.
+    /// Takes the configuration out of a request, or rebuilds it from the upload that the request
+    /// names.
     pub(crate) async fn unpack_config(&self, request: &mut ApplyRequest) -> Result<Config, Status> {
         let invalid = |error| Status::invalid_argument(format!("the configuration: {error}"));
         let json = std::mem::take(&mut request.config);

@@ -15,7 +15,7 @@ impl ControlService {
         &self,
         request: OverrideRealServerRequest,
     ) -> Result<Response<Done>, Status> {
-        // This node's copy of the configuration may be stale.
+        // Forward to the leader: this node's copy of the configuration may be stale.
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.override_real_server(request).await, "status");
         }
@@ -61,7 +61,7 @@ fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command
     Ok((Command::Override { real_server, word }, said))
 }
 
-/// One line for each override that ends because `config` removes its real server.
+/// One warning for each override that ends because `config` removes its real server.
 pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
     let ended = overrides.iter().filter(|(name, _)| config.real_server(name).is_none());
     ended
@@ -69,7 +69,7 @@ pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
         .collect()
 }
 
-/// Whether `name`'s virtual server has a real server that takes connections, given the overrides.
+/// Whether any real server in the same virtual server as `name` still accepts new connections.
 fn takes_any(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
     let Some((server, _)) = config.real_server(name) else { return false };
     server.real_servers.iter().any(|one| match overrides.get(&RealName::new(server, one.address)) {

@@ -68,7 +68,8 @@ impl ControlService {
         if !drain {
             return Ok(done(format!("{name} may hold instances again")));
         }
-        // A follower that lags may not know yet what the node holds.
+        // Wait for the drain's entry too: a lagging follower may not know yet which leases the node
+        // has.
         let empty =
             |state: &Arc<State>| state.applied >= entry.index && state.held_by(node).is_empty();
         let why = || format!("{name} is drained, and still holds what no other director can");
@@ -77,7 +78,7 @@ impl ControlService {
     }
 }
 
-/// The group of an instance or sync group that has one holder.
+/// The group of the instance or sync group `name`. Fails for a shared instance, which cannot move.
 fn movable(state: &State, name: &str) -> Result<GroupId, Status> {
     let group = state.group_named(name).ok_or_else(|| no_instance(state, name))?;
     if state.owner(group).is_some() {

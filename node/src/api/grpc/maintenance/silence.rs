@@ -1,4 +1,4 @@
-//! Begins and ends a silence for maintenance.
+//! Handles `leasehold silence`, which mutes mail and alerts during maintenance.
 
 use leasehold_proto::control::{Done, SilenceRequest};
 use leasehold_raft::clock::unix_ms;
@@ -8,7 +8,7 @@ use tonic::{Response, Status};
 use crate::api::grpc::control::{ControlService, done};
 use crate::support::utc::utc;
 
-/// A week. A silence that is forgotten must end by itself.
+/// The longest silence is a week, so that a forgotten silence ends by itself.
 const SECONDS_MAX: u64 = 604_800;
 
 impl ControlService {

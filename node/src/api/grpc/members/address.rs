@@ -1,4 +1,4 @@
-//! `member address`: where a member is reached.
+//! Handles `leasehold member address`, which changes the address at which a member is reached.
 
 use std::time::Duration;
 
@@ -16,16 +16,17 @@ use crate::api::grpc::forwarding::reply;
 /// How long to wait for the log to record the new address.
 const RECORDED_WITHIN: Duration = Duration::from_secs(10);
 
-/// A member that is up at its recorded address answers within this.
+/// The timeout for reaching a member at its old address.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 
-/// The error message for a `ChangeMember` request that specifies no change.
+/// The error message for a `ChangeMember` request that specifies no change. Do not reword it: it is
+/// compared with the error that an older leader returns.
 pub(super) const UNSPECIFIED: &str = "promote, demote or remove?";
 
 impl ControlService {
-    /// A reachable member first listens on the new address itself: only its machine knows whether
-    /// it has that address. For an unreachable member, the log records it and the member follows
-    /// later.
+    /// Changes a member's address. If the member is reachable, it handles the request, because only
+    /// it can check that its machine has the new address. Otherwise the leader records the address
+    /// in the log, and the member adopts it later.
     pub(crate) async fn change_address(
         &self,
         request: ChangeMemberRequest,
@@ -38,7 +39,8 @@ impl ControlService {
         if let Some(why) = taken.or_else(|| addresses::refuse_member(&state.config, address)) {
             return Err(Status::failed_precondition(why));
         }
-        // Without a leader this state may predate an upgrade, so leave the check to the log.
+        // Without a leader, this node's view of the members' versions may be stale. In that case
+        // the version check is left to the state machine.
         let command = Command::Address { node, address: address.clone() };
         if self.raft.has_leader()
             && let Some(why) = state.not_understood(&command)
@@ -93,7 +95,7 @@ impl ControlService {
     }
 }
 
-/// A leader too old to know address changes reads the request as unspecified: say so instead.
+/// An older leader reads an address change as an unspecified change. Replaces its misleading error.
 fn older_leader(status: Status) -> Status {
     if status.code() == Code::InvalidArgument && status.message() == UNSPECIFIED {
         return Status::failed_precondition(

@@ -25,7 +25,8 @@ pub(crate) struct AdmissionService {
     pub(crate) at_once: Semaphore,
 }
 
-/// The most concurrent joins. A refusal costs an unknown client time, and this node almost nothing.
+/// The most concurrent joins. A join with an unknown token holds its slot for `TOKEN_TIMEOUT`, but
+/// costs this node almost nothing.
 pub(crate) const AT_ONCE: usize = 16;
 
 /// How long to wait for a token just created on another node to be replicated here.
@@ -58,7 +59,7 @@ impl AdmissionService {
     async fn admit(&self, request: JoinRequest) -> Result<JoinResponse, Status> {
         let refused =
             |error: &dyn std::fmt::Display| Status::failed_precondition(error.to_string());
-        // Run the checks that need no token first, so that a failure does not use it up.
+        // Run all other checks before the token is used, so that a failed join does not consume it.
         self.identity.authority().map_err(|error| refused(&error))?;
         let busy = |_| Status::resource_exhausted("too many machines are joining: try again");
         let _slot = self.at_once.try_acquire().map_err(busy)?;

@@ -16,7 +16,7 @@ use crate::api::grpc::forwarding::reply;
 use crate::api::grpc::wait::{DONE_WITHIN, LOOK_AGAIN};
 use crate::member::membership;
 
-/// How long a member that is to leave may take to hand over what it holds.
+/// How long a member that is being removed may take to hand over its leases.
 const VACATED_WITHIN: Duration = Duration::from_secs(3);
 
 impl ControlService {
@@ -74,7 +74,7 @@ impl ControlService {
         }
     }
 
-    /// This node, which leads, hands leadership over before it loses its vote.
+    /// Transfers the leadership to another voter, so that this node can be demoted or removed.
     async fn let_go(&self, name: &str) -> Result<(), Status> {
         let node = self.raft.node();
         let mut leadership = self.raft.leadership();
@@ -94,7 +94,8 @@ impl ControlService {
         }
     }
 
-    /// Refuses if the quorum needs `node`'s vote. Counts only members that answered within `since`.
+    /// Fails if the cluster would have no quorum without `node`. Only members that replied during
+    /// the last `since` count as up.
     fn can_lose(&self, node: NodeId, since: Duration) -> Result<(), Status> {
         if !self.raft.members().voters.contains_key(&node) {
             return Ok(());
@@ -105,8 +106,8 @@ impl ControlService {
         }
     }
 
-    /// Drains `node`, so that other directors take its leases now: after its removal they would
-    /// have to wait for the leases to expire. True if this call drained it.
+    /// Drains `node`, so that other directors take its leases at once. After its removal they would
+    /// have to wait for the leases to expire. Returns true if this call drained the node.
     async fn vacate(&self, node: NodeId, author: &str) -> Result<bool, Status> {
         let empty = |state: &Arc<State>| state.held_by(node).is_empty();
         if empty(&self.state()) {
@@ -119,7 +120,7 @@ impl ControlService {
         Ok(true)
     }
 
-    /// Waits until Raft's voter set includes or excludes `node`, as `votes` says.
+    /// Waits until `node` is a Raft voter if `votes` is true, or is no voter if it is false.
     async fn membership(&self, node: NodeId, votes: bool) -> Result<(), Status> {
         let settled = async {
             while self.raft.members().voters.contains_key(&node) != votes {

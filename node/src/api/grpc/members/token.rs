@@ -10,7 +10,7 @@ use tonic::{Response, Status};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::heard;
 
-/// A week.
+/// The longest lifetime of a join token: a week.
 const TOKEN_SECONDS_MAX: u64 = 604_800;
 
 impl ControlService {

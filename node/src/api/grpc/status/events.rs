@@ -1,4 +1,4 @@
-//! The events that this node knows, once or as they happen.
+//! Handles `Events`: streams past events and, with `follow`, new events as they happen.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::api::grpc::config::watch::until_stop;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::no_instance;
 
-/// Messages that may wait for one reader.
+/// The most messages queued for one client.
 const AHEAD: usize = 16;
 
 /// The minimum time between two checks for new events.
 const LOOKS_APART: Duration = Duration::from_millis(100);
 
-/// How long a follower's next move waits for the leader's account of it.
+/// With `follow`, how long a move event is held back until the leader adds its reason and outage.
 const ACCOUNT_WITHIN: Duration = Duration::from_secs(2);
 
 type Answer = Result<EventsResponse, Status>;
@@ -56,7 +56,7 @@ impl ControlService {
 }
 
 impl Reader {
-    /// Ends early if the client or the daemon is gone.
+    /// Sends the events. Returns `None` if the client disconnects or the daemon stops.
     async fn run(mut self) -> Option<()> {
         let (mut revision, mut seen) = self.look(Revision(0));
         self.send(&seen).await?;
@@ -80,7 +80,8 @@ impl Reader {
         Some(())
     }
 
-    /// The revision in force, and the events without the revisions up to `told`.
+    /// Returns the current revision and the known events, omitting those for revisions up to
+    /// `sent`.
     fn look(&mut self, told: Revision) -> (Revision, Vec<Arc<Event>>) {
         let outbox = self.outbox.borrow_and_update().clone();
         let state = self.state.borrow_and_update().clone();

@@ -1,4 +1,4 @@
-//! The leader's outlook, made here or fetched from there.
+//! The failover preview: which director would take over each instance. Only the leader computes it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tonic::{Response, Status};
 
 use crate::api::grpc::control::ControlService;
 
-/// After this timeout, the status is shown without the outlook.
+/// After this timeout, the status is shown without the failover preview.
 const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 
 impl ControlService {
@@ -21,7 +21,7 @@ impl ControlService {
         Ok(Response::new(OutlookResponse { json }))
     }
 
-    /// Absent without a leader that answers at once and knows the call.
+    /// Gets the preview from the leader. `None` if there is no leader, or it is slow or too old.
     pub(crate) async fn fetch_outlook(&self) -> Option<Outlook> {
         let leadership = self.raft.leadership().borrow().clone();
         if leadership.is_leader || !self.raft.has_leader() {
@@ -29,14 +29,15 @@ impl ControlService {
         }
         let fetch = async {
             let leader = self.peers.reach(leadership.leader?, leadership.leader_address.as_ref()?);
-            // The old name of `FailoverPreview`: an older leader knows no other.
+            // `Outlook` is the old name of `FailoverPreview`, and the only one that older leaders
+            // know.
             let answer = leader.await.ok()?.outlook(OutlookRequest {}).await.ok()?;
             serde_json::from_str(&answer.into_inner().json).ok()
         };
         tokio::time::timeout(FETCHED_WITHIN, fetch).await.ok()?
     }
 
-    /// Absent unless this node leads, with a quorum behind it.
+    /// Computes the preview. `None` unless this node is the leader and has a quorum.
     fn own_outlook(&self) -> Option<Outlook> {
         let leads = self.raft.leadership().borrow().is_leader;
         if !leads || !self.raft.has_leader() {

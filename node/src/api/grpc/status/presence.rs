@@ -1,4 +1,4 @@
-//! Which members are up and which instances are served, as far as this node can tell.
+//! Which members are up and which instances are served, as far as this node knows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ pub(crate) struct Presence {
     source: Source,
 }
 
-/// How this node knows of the others.
+/// Where this node learns whether the other members are up.
 enum Source {
-    /// This node leads, and receives their reports.
+    /// This node is the leader, and receives the members' reports.
     Reports(Arc<Reports>),
-    /// The leader records missing members in the journal.
+    /// The event journal, in which the leader records unreachable members.
     Journal,
-    /// This node has no quorum, and polls each member. The set has those that don't answer.
+    /// This node has no quorum, and polls each member. The set contains the unreachable members.
     Asking(BTreeSet<NodeId>),
-    /// An election is under way, or a member runs a version that can't read the journal.
+    /// No source: an election is under way, or a member's version is too old for the event journal.
     Nothing,
 }
 
@@ -54,7 +54,7 @@ impl View {
 }
 
 impl Presence {
-    /// Absent if this node can't tell.
+    /// Whether the member is up; `None` if this node does not know.
     pub(crate) fn is_up(&self, node: NodeId, member: &Member) -> Option<bool> {
         match &self.source {
             _ if node == self.node => Some(true),
@@ -67,7 +67,7 @@ impl Presence {
         }
     }
 
-    /// Since when a member is missing, if the journal has that.
+    /// The event journal's record of since when the member has been down, if there is a record.
     pub(super) fn absence(&self, node: NodeId, member: &Member) -> Option<&Absence> {
         let absence = self.state.journal.absent.get(&member.name);
         absence.filter(|_| self.is_up(node, member) != Some(true))
@@ -87,8 +87,8 @@ impl Presence {
         }
     }
 
-    /// Every instance with its lease, by name. Of a shared instance's leases it is this node's if
-    /// that is held, or else one that is served.
+    /// Every instance with one lease, sorted by name. A shared instance has several leases: this
+    /// node's own lease is preferred, then any lease that is being served.
     pub(crate) fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
         let mut all: Vec<_> = self.state.instances().chain(self.state.shared()).collect();
         all.sort_by_key(|(name, .., lease)| {
@@ -98,7 +98,7 @@ impl Presence {
         all
     }
 
-    /// The directors that serve a shared instance; absent for other instances.
+    /// The directors that serve a shared instance; `None` if the instance is not shared.
     pub(super) fn holders(&self, instance: &str) -> Option<Vec<String>> {
         let shares = self.state.shares.get(instance)?.iter();
         let served = shares.filter(|(_, group)| {
@@ -107,15 +107,15 @@ impl Presence {
         Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
 
-    /// Whether there is a quorum, and the lease has a holder that is not known to be absent. The
-    /// log keeps a lost holder until it is replaced.
+    /// Whether there is a quorum, and the lease has a holder that is not known to be down. The log
+    /// still names an unreachable holder until the lease is reassigned.
     pub(crate) fn is_served(&self, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
         self.no_quorum.is_none()
             && holder.is_some_and(|(node, one)| self.absence(node, one).is_none())
     }
 
-    /// Why nobody serves this lease; absent if somebody does.
+    /// Why no director serves this lease; `None` if it is served.
     pub(super) fn unserved(&self, lease: &Lease, prospect: Option<&Prospect>) -> Option<String> {
         if self.is_served(lease) {
             return None;

@@ -1,4 +1,4 @@
-//! The status document and `explain`.
+//! Builds the output of `status` and `explain`.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ use crate::director::services::Loads;
 use crate::director::vrrp::{InstanceView, VrrpView};
 use crate::member::address;
 
-/// What this node can say of the cluster and of itself.
+/// Read access to the state of the cluster and of this node, for `status`, `explain` and metrics.
 #[derive(Clone)]
 pub(crate) struct View {
     pub(crate) node: NodeId,
@@ -70,7 +70,8 @@ impl View {
         })
     }
 
-    /// Without an outlook, the document lacks what only the leader knows.
+    /// The status document as JSON. Without a failover preview, the fields from the leader are
+    /// empty.
     pub(crate) fn status(&self, outlook: Option<&Outlook>) -> serde_json::Result<String> {
         let presence = self.presence();
         let state = &presence.state;
@@ -94,7 +95,7 @@ impl View {
         serde_json::to_string(&Document { rest, virtual_servers })
     }
 
-    /// The document without instances and virtual servers.
+    /// The status document without instances and virtual servers.
     pub(super) fn members(&self) -> String {
         let presence = self.presence();
         self.membership(&presence, &self.witnesses(&presence.state), None).to_string()
@@ -197,7 +198,8 @@ impl View {
         instances.collect()
     }
 
-    /// The faults and remarks of tracking, by instance and director. Only the leader hears the others.
+    /// The faults and remarks from tracking, by instance and director. Only the leader has those of
+    /// other directors.
     fn tracking<'a>(&self, state: &'a State) -> BTreeMap<String, BTreeMap<&'a str, Vec<String>>> {
         let (reports, own) = (self.governor.reports(), self.eligibility.borrow().clone());
         let mut all: BTreeMap<String, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
@@ -215,8 +217,7 @@ impl View {
         all
     }
 
-    /// Each director's health check results, as far as known here: only the leader receives the
-    /// other directors' reports.
+    /// Each director's health check results. Only the leader has the results of other directors.
     fn witnesses<'a>(&self, state: &'a State) -> Vec<Witness<'a>> {
         let reports = self.governor.reports();
         let directors = state.members.iter().filter(|(_, one)| one.role == Role::Director);
@@ -231,7 +232,7 @@ impl View {
         directors.map(witness).collect()
     }
 
-    /// The holder itself knows its deadline; others know what the log says.
+    /// A lease's `state` and its remaining milliseconds. Only the holder knows the remaining time.
     fn lease_state(&self, group: GroupId, lease: &Lease) -> (&'static str, Option<u128>) {
         match lease.holder {
             None => ("unassigned", None),
@@ -274,7 +275,7 @@ impl View {
         real_servers::disagreements(&state.config, &self.witnesses(state), holder, served)
     }
 
-    /// Whether the leader answers this node's requests, but can't reach this node with its own.
+    /// Whether this node can reach the leader, while the leader's own requests do not arrive here.
     fn is_unreached(&self, leadership: &Leadership) -> bool {
         let told = self.raft.is_told(leadership.term, self.raft.silence() * 2);
         !leadership.is_leader && !told && self.raft.has_leader()
@@ -286,7 +287,7 @@ impl View {
         self.raft.state().borrow().members.keys().all(|node| reports.get(*node).is_some())
     }
 
-    /// Refuses a move that the leader knows to be futile.
+    /// Fails if `node` is not eligible for `instance`, so that a move there could not succeed.
     pub(crate) fn can_hold(&self, instance: &str, node: NodeId) -> Result<(), Status> {
         let state = self.raft.state().borrow().clone();
         let reports = self.governor.reports();
@@ -308,13 +309,13 @@ impl View {
     }
 }
 
-/// How many real servers a member finds down; absent where it is not known here.
+/// How many real servers fail the checks of the director `name`; `None` if this node has no report.
 fn down_count(witnesses: &[Witness<'_>], name: &str) -> Option<usize> {
     let down = witnesses.iter().find(|one| one.name == name)?.down.as_ref()?;
     Some(down.named.len() + usize::try_from(down.unnamed).unwrap_or(usize::MAX))
 }
 
-/// What this node counted of an instance's adverts.
+/// This node's VRRP advert counters for one instance.
 fn adverts(one: &InstanceView) -> Value {
     json!({
         "sent": one.sent, "heard": one.heard, "dropped": by_reason(&one.dropped),

@@ -16,15 +16,16 @@ use crate::director::services::Loads;
 pub(super) struct Facts<'a> {
     pub(super) config: &'a Config,
     pub(super) overrides: &'a Overrides,
-    /// What this node's checks find.
+    /// The results of this node's health checks.
     pub(super) health: &'a Health,
     pub(super) reasons: &'a Reasons,
     pub(super) loads: &'a Loads,
-    /// What the checks of each director find, as far as it is known here.
+    /// Each director's health check results, as far as this node has them.
     pub(super) witnesses: &'a [Witness<'a>],
 }
 
-/// Writes one virtual server at a time: a tree of all would take ten times the memory of its text.
+/// Serializes one virtual server at a time. A JSON tree of all servers would take ten times as much
+/// memory as the text.
 impl Serialize for Facts<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let homes = self.config.homes();
@@ -118,7 +119,7 @@ fn dedup(mut names: Vec<&str>) -> Vec<&str> {
     names
 }
 
-/// A real server's load, summed over the services `keys`; absent if none is served here.
+/// A real server's load, summed over the services `keys`; `None` if this node serves none of them.
 pub(crate) fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
     let of = |key| loads.get(key)?.servers.iter().find(|one| one.address == real.address);
     let found = keys.iter().filter_map(of).map(|one| one.load);

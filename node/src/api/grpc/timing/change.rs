@@ -1,4 +1,4 @@
-//! Changes the cluster's timing: for an operator, and by itself after `timing --auto`.
+//! Changes the cluster's timing: on request, or automatically after `leasehold timing --auto`.
 
 use leasehold_node_core::survey::{SURVEY_EVERY, Tuner};
 use leasehold_proto::control::{Done, SetTimingRequest};
@@ -41,7 +41,8 @@ impl ControlService {
         Ok(done(said))
     }
 
-    /// Until the change at `index` is complete in the log and in this node's Raft.
+    /// Waits until the timing change at `index` is complete, and this node's Raft uses the new
+    /// timing.
     async fn until_in_force(&self, index: u64) {
         let is_in_force = || {
             let (state, running) = (self.state(), self.raft.timing());
@@ -53,7 +54,7 @@ impl ControlService {
         }
     }
 
-    /// The timing in this node's log.
+    /// The cluster's timing, according to this node's applied state.
     fn timing(&self) -> Timing {
         self.state().timing(self.raft.timing())
     }
@@ -63,7 +64,7 @@ impl ControlService {
     }
 }
 
-/// Keeps the timing to what the site bears, while this node leads and the timing is automatic.
+/// With automatic timing, the leader measures periodically and changes to the recommended profile.
 pub(crate) async fn tune(control: ControlService) {
     let mut tuner = Tuner::default();
     loop {

@@ -1,4 +1,4 @@
-//! Measures round trips, syncs and lateness: on this member, and by asking all others.
+//! Measures round-trip times, disk syncs and the lease thread's wake-up delay on each member.
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,10 @@ use tonic::{Response, Status};
 use crate::api::grpc::control::ControlService;
 
 const SAMPLES: usize = 5;
-/// A disk that needs longer for all samples counts as taking this long for one.
+/// The timeout for all disk samples together. After a timeout, this value is the reported sync
+/// time.
 const SYNCS_WITHIN: Duration = Duration::from_secs(2);
-/// A member that needs longer to measure counts as silent.
+/// A member that takes longer to measure is reported as not responding.
 const MEASURED_WITHIN: Duration = Duration::from_secs(8);
 
 impl ControlService {
@@ -45,20 +46,20 @@ impl ControlService {
         Survey { members: join_all(self.started().map(ask)).await.into_iter().collect() }
     }
 
-    /// The members that have run. One that was only admitted has no conditions yet.
+    /// The members that have started at least once. The rest cannot be measured.
     fn started(&self) -> impl Iterator<Item = (NodeId, Member)> + use<> {
         self.state().members.clone().into_iter().filter(|(_, member)| member.incarnation > 0)
     }
 
     async fn ask(&self, node: NodeId, member: &Member) -> Option<Conditions> {
         let mut client = self.peers.reach(node, &member.address).await.ok()?;
-        // The old name of `MeasureTiming`: an older member knows no other.
+        // `Survey` is the old name of `MeasureTiming`, and the only one that older members know.
         let answer = client.survey(SurveyRequest { local: true }).await.ok()?;
         let survey: Survey = serde_json::from_str(&answer.get_ref().json).ok()?;
         survey.members.into_values().next()?
     }
 
-    /// `None` if the disk fails.
+    /// Measures this node. Returns `None` if a disk sync fails.
     async fn measure(&self) -> Option<Conditions> {
         let others = self.started().filter(|(node, _)| *node != self.view.node);
         let round_trips = join_all(others.map(|(node, member)| self.round_trip(node, member)));
@@ -74,13 +75,13 @@ impl ControlService {
 
     async fn round_trip(&self, node: NodeId, member: Member) -> (String, Option<u64>) {
         let reach = || self.peers.reach(node, &member.address);
-        // The first call may have to connect.
+        // Do not time the first call, which may have to connect.
         let time = if reach().await.is_ok() { longest(reach).await } else { None };
         (member.name, time)
     }
 }
 
-/// The longest of several attempts, in microseconds. `None` if one fails.
+/// The duration of the slowest of `SAMPLES` attempts, in microseconds. `None` if any attempt fails.
 async fn longest<T, E, F: Future<Output = Result<T, E>>>(attempt: impl Fn() -> F) -> Option<u64> {
     let mut longest = Duration::ZERO;
     for _ in 0..SAMPLES {

@@ -12,16 +12,15 @@ use tonic::{Request, Status};
 /// How long a user's name is cached.
 const KEPT: Duration = Duration::from_secs(10);
 
-/// A cache of recent callers' user names. It stays small: few users may open the control socket.
+/// A cache of recent callers' user names. It stays small, as few users may open the control socket.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Authors {
     users: Arc<Mutex<BTreeMap<u32, (Instant, String)>>>,
 }
 
 impl Authors {
-    /// The name in the client's certificate, or the user at the other end of the unix socket. A
-    /// node that forwards a change names the author in `passed_on`, which is ignored for other
-    /// callers.
+    /// Returns the name in the client's certificate, or the user at the other end of the Unix
+    /// socket. If the caller is a member that forwards a change, returns `forwarded_author`.
     pub(crate) async fn of<T>(
         &self,
         request: &Request<T>,
@@ -41,12 +40,12 @@ impl Authors {
         }
     }
 
-    /// `uid 0 (root)`; without the name where the machine knows none.
+    /// Formats a user as `uid 0 (root)`, or as `uid 0` if the name is unknown.
     async fn user(&self, uid: u32) -> String {
         if let Some(known) = self.known(uid, Instant::now()) {
             return known;
         }
-        // The lookup may block on a directory service.
+        // The lookup may block, for example on LDAP.
         let found = tokio::task::spawn_blocking(move || User::from_uid(Uid::from_raw(uid))).await;
         let Ok(Ok(Some(user))) = found else { return format!("uid {uid}") };
         let name = format!("uid {uid} ({})", user.name);

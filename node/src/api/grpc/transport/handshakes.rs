@@ -1,4 +1,4 @@
-//! Lets TLS handshakes proceed one step at a time, after whatever else is ready to run.
+//! Runs TLS handshakes one step at a time, at a lower priority than other tasks.
 //!
 //! Handshakes share Raft's runtime, and a step costs about a millisecond. If hundreds of clients
 //! connected at once, heartbeats would queue behind them for longer than an election takes.
@@ -11,8 +11,8 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::Mutex;
 use tokio::task::{JoinSet, yield_now};
 
-/// The queue that all handshakes share. Each address has one place in it at a time, so a crowd from
-/// one machine does not hold up a member or its guard.
+/// The queue that all handshakes share. Each source address has at most one entry in it, so many
+/// connections from one machine cannot delay a member or its guard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HandshakeQueue {
     all: Arc<Mutex<()>>,
@@ -27,18 +27,18 @@ impl HandshakeQueue {
             queues.entry(from).or_default().clone()
         };
         let _first = (own.lock().await, self.all.lock().await);
-        // Tokio resumes this after it has run other tasks and polled sockets and timers.
+        // Tokio resumes this task only after it has run other tasks and polled sockets and timers.
         yield_now().await;
     }
 }
 
-/// One connection's place in the queue. A task waits there, so a connection that is no longer polled
-/// holds nobody up.
+/// One connection's entry in the handshake queue. A separate task does the waiting, so a connection
+/// that is not being polled cannot block the queue.
 #[derive(Default)]
 pub(super) struct HandshakeStep(JoinSet<()>);
 
 impl HandshakeStep {
-    /// Ready when the connection may take one step. The call after that queues again.
+    /// Ready when the connection may take one handshake step. The next call joins the queue again.
     pub(super) fn poll(
         &mut self,
         turns: &HandshakeQueue,
@@ -66,7 +66,7 @@ mod tests {
             let (turns, mut turn) = (turns.clone(), HandshakeStep::default());
             crowd.spawn(poll_fn(move |cx| turn.poll(&turns, [192, 0, 2, 1].into(), cx)));
         }
-        // Time for all of them to queue.
+        // Let all 200 tasks join the queue.
         for _ in 0..20 {
             yield_now().await;
         }

@@ -1,11 +1,12 @@
 //! Limits connections, including those whose client has not authenticated yet.
 //!
-//! A client can complete a TLS handshake without a certificate, since that is how a machine joins.
-//! Even with a certificate, it counts as a *stranger* until its first call is authorized.
-//! Strangers' connections are limited in total, per source address and in duration. At a limit the
-//! oldest connection is closed; the newest is never refused. A member authenticates within a few
-//! round trips, and from then on counts only against its own limit, regardless of its source
-//! address and of other clients.
+//! A client can complete a TLS handshake without a certificate, because a joining machine has none.
+//! Every connection counts as unauthenticated until its first call is authorized. Unauthenticated
+//! connections are limited in total, per source address and in duration.
+//!
+//! At a limit, the oldest connection is closed; the newest is never refused. A member authenticates
+//! within a few round trips. From then on its connection counts only against the limit of its
+//! certificate, so other clients cannot displace it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -25,12 +26,12 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use super::handshakes::{HandshakeQueue, HandshakeStep};
 
-/// The most connections per stranger's address, and per certificate. Automation may start hundreds
-/// of commands at once.
+/// The most connections per certificate, and the most unauthenticated connections per source
+/// address. Automation may start hundreds of commands at once.
 const EACH: usize = 256;
-/// The most connections of all strangers together.
+/// The most unauthenticated connections in total.
 const STRANGERS: usize = 512;
-/// How long a connection may stay unauthenticated. A join takes less.
+/// How long a connection may stay unauthenticated. This is long enough for a join.
 const STRANGERS_STAY: Duration = Duration::from_secs(10);
 /// The pause after `accept` fails, usually for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -141,7 +142,7 @@ impl Default for ConnectionLimiter {
 }
 
 impl ConnectionLimiter {
-    /// Registers a new connection as a stranger's. At a limit, closes the oldest to make room.
+    /// Registers a new, unauthenticated connection. At a limit, closes the oldest such connection.
     fn let_in(&self, ends: Ends) -> Pass {
         let from = neighbourhood(ends.1.ip());
         let mut inside = self.inside();
@@ -160,7 +161,7 @@ impl ConnectionLimiter {
         Pass { door: self.clone(), ends, nth, stays }
     }
 
-    /// Counts this connection as `caller`'s, after a call on it was authenticated.
+    /// Counts the connection against `caller`'s limit, after a call on it was authenticated.
     pub(crate) fn recognise(&self, ends: Ends, caller: &Caller) {
         let mut inside = self.inside();
         let known = |seat: &Seat| matches!(seat.whose, Whose::Known(_));
@@ -180,7 +181,7 @@ impl ConnectionLimiter {
 }
 
 impl Inside {
-    /// The number of strangers' connections per source.
+    /// The number of unauthenticated connections per source address.
     fn strangers(&self) -> BTreeMap<IpAddr, usize> {
         let mut strangers = BTreeMap::new();
         for seat in self.seats.values() {
@@ -191,7 +192,7 @@ impl Inside {
         strangers
     }
 
-    /// Closes the oldest connection of `whose` if it is at its limit.
+    /// Closes the oldest connection of `owner` if `owner` is at its limit.
     fn make_room(&mut self, whose: &Whose) {
         if self.seats.values().filter(|seat| seat.whose == *whose).count() >= EACH {
             self.show_out_oldest(whose);
@@ -208,7 +209,8 @@ impl Inside {
     }
 }
 
-/// The source that a connection counts against: for IPv6 the /64, since one host may have it all.
+/// The source that a connection counts against. For IPv6 this is the /64, since one host may own a
+/// whole /64.
 fn neighbourhood(from: IpAddr) -> IpAddr {
     match from.to_canonical() {
         IpAddr::V6(from) => Ipv6Addr::from_bits(from.to_bits() & !u128::from(u64::MAX)).into(),
@@ -238,7 +240,7 @@ impl Permit {
     /// that neither sends nor reads would never be disconnected.
     fn may_stay(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if !self.shown_out {
-            // It resolves when its other end is dropped.
+            // The receiver resolves when the limiter drops the sender to evict this connection.
             self.shown_out = Pin::new(&mut self.pass.stays).poll(cx).is_ready();
         }
         if let Some(patience) = &mut self.patience
@@ -269,7 +271,7 @@ impl AsyncRead for Permit {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.may_stay(cx)?;
-        // Once it is recognised, it stays so: later reads need not take the door's lock.
+        // A connection stays authenticated, so later reads can skip the limiter's lock.
         if self.patience.is_some() && !self.pass.is_strangers() {
             self.patience = None;
         }
@@ -310,7 +312,7 @@ mod tests {
 
     use super::*;
 
-    /// Connection `nth` of an address.
+    /// The addresses of connection number `nth` from 192.0.2.`last`.
     fn ends(last: u8, nth: usize) -> Ends {
         let port = u16::try_from(nth).expect("a port");
         let ours = SocketAddr::from(([192, 0, 2, 254], 7400));
@@ -353,7 +355,7 @@ mod tests {
     #[test]
     fn nobody_keeps_a_member_out_nor_drives_it_out() {
         let door = ConnectionLimiter::default();
-        // From the member's own address, as any user of its machine could.
+        // These come from the member's own address: any user of its machine could open them.
         let crowd: Vec<_> = (0..EACH).map(|nth| door.let_in(ends(1, nth))).collect();
         let mut member = door.let_in(ends(1, 1000));
         assert!(is_inside(&mut member));
@@ -376,7 +378,7 @@ mod tests {
         door.recognise(other.ends, &node(8));
         for pass in &connections[1..] {
             door.recognise(pass.ends, &node(7));
-            // Each call says it again.
+            // Every call authenticates the connection again, which must not count twice.
             door.recognise(pass.ends, &node(7));
         }
         assert!(connections[1..].iter_mut().all(is_inside));

@@ -1,7 +1,8 @@
 //! Runs a service's calls on another runtime.
 //!
-//! With a large configuration, one `status` or `apply` keeps a thread busy for tens of milliseconds.
-//! A few hundred of them on Raft's runtime would hold heartbeats up until the leases run out.
+//! With a large configuration, one `status` or `apply` keeps a thread busy for tens of
+//! milliseconds. On Raft's runtime, a few hundred such calls would delay heartbeats until the
+//! leases expire.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -38,7 +39,7 @@ where
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        // Dropping the set ends the call, as when its client goes away.
+        // Dropping the `JoinSet` aborts the call, for example when the client disconnects.
         let mut call = JoinSet::new();
         call.spawn_on(self.service.call(request), &self.runtime);
         Box::pin(async move {

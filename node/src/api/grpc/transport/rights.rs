@@ -1,4 +1,4 @@
-//! Checks the role in a client's certificate before any call of the control API is even decoded.
+//! Checks the role in a client's certificate, before the request is decoded.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -11,11 +11,11 @@ use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 use tower::Service;
 
-/// The control service, behind a gate that has named the [`Caller`].
+/// Wraps the control service with the role check. An outer interceptor must set the [`Caller`].
 #[derive(Clone)]
 pub(super) struct Checked<S>(pub(super) S);
 
-/// A call that is not listed here, such as one added later, is for administrators.
+/// The role that `call` needs. Calls that are not listed need `administer`, the safe default.
 fn needed(call: &str) -> Rights {
     match call {
         "Status" | "KernelTable" | "Explain" | "Events" | "FailoverPreview" | "Outlook"
@@ -23,7 +23,7 @@ fn needed(call: &str) -> Rights {
         "Move" | "Drain" | "OverrideRealServer" | "Silence" | "MeasureTiming" | "Survey" => {
             Rights::Operate
         }
-        // `Export` too: the document has passwords and the URLs of webhooks.
+        // This includes `Export`, because the configuration contains passwords and webhook URLs.
         _ => Rights::Administer,
     }
 }

@@ -1,4 +1,4 @@
-//! Where the services are reached: the node's TLS port and its unix socket.
+//! Serves the gRPC services on the node's TLS port and on its Unix socket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,16 +29,16 @@ use super::standard_services;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::members::admission::AdmissionService;
 
-/// The largest message: a configuration of 16384 VIPs with room to spare.
+/// The size limit of a message. A configuration with 16384 VIPs fits easily.
 pub(crate) const MESSAGE_LIMIT: usize = 32 * 1024 * 1024;
 
-/// Enough to replicate the largest configuration over a narrow link.
+/// The timeout of a call: enough to replicate the largest configuration over a slow link.
 pub(crate) const LONGEST_CALL: Duration = Duration::from_secs(600);
 
-/// A join is a token, a name, an address and a request for a certificate.
+/// The size limit of a join request, which has only a token, a name, an address and a CSR.
 const JOIN_LIMIT: usize = 16 * 1024;
 
-/// Calls at a time on one connection.
+/// The most concurrent calls on one connection.
 const STREAMS: u32 = 256;
 
 pub(crate) struct Services {
@@ -46,12 +46,13 @@ pub(crate) struct Services {
     pub(crate) lease: LeaseService,
     pub(crate) admission: AdmissionService,
     pub(crate) control: ControlService,
-    /// Where operators' calls run.
+    /// The runtime for control API calls.
     pub(crate) operators: tokio::runtime::Handle,
     pub(crate) state: watch::Receiver<Arc<State>>,
 }
 
-/// Wraps `gate`: once it authorizes a call, `door` no longer counts the connection as a stranger's.
+/// Wraps `gate`, to mark a connection as authenticated in `limiter` once a call on it is
+/// authorized.
 fn recognising<M>(door: &ConnectionLimiter, mut gate: Gate<M>) -> impl Interceptor + Clone + use<M>
 where
     M: Fn(NodeId) -> bool + Clone,
@@ -67,7 +68,8 @@ where
     }
 }
 
-/// Serves until `stop`. Binding has happened before: an address in use is a refusal to start.
+/// Serves the TLS port until `stop` resolves. The caller binds the listeners, so that a port in use
+/// fails the daemon's start.
 pub(crate) async fn peers(
     listeners: mpsc::Receiver<TcpListener>,
     identity: &Identity,

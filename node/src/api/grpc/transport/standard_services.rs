@@ -14,7 +14,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_reflection::server::Builder;
 use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 
-/// How often the health status is updated. Polled, because no event signals a leader's silence.
+/// How often the health status is updated. It is polled, as no event signals an unreachable leader.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The health service. It reports the control API as serving while this node has a leader.
@@ -27,7 +27,8 @@ pub(crate) fn health(
         let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status(SERVICE_NAME, status).await;
     };
-    // Set the status before the first request. Its lock is still free, so this does not wait.
+    // Set the status before the first request. Nothing else holds the status lock yet, so the
+    // future completes at once.
     let looked = look().now_or_never();
     debug_assert!(looked.is_some(), "the first look waited");
     let mut looks = tokio::time::interval(LOOK_EVERY);

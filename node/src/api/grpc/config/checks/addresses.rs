@@ -19,7 +19,8 @@ pub(crate) fn refuse(config: &Config, state: &State) -> Option<String> {
     })
 }
 
-/// The same for members that are known by a host name. Names are looked up only for a new VIP.
+/// Like [`refuse`], for members whose address is a host name. The names are resolved only if the
+/// configuration adds a VIP.
 pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<String> {
     for member in state.members.values().filter(|one| one.address.parse::<SocketAddr>().is_err()) {
         let (homes, before) = (config.homes(), state.config.homes());

@@ -1,13 +1,14 @@
-//! Whether every director's kernel can serve what a configuration asks for.
+//! Checks that every director's kernel has IPVS, if the configuration needs it.
 
 use leasehold_model::{Config, Dataplane, Role};
 use leasehold_node_config::document;
 use leasehold_node_core::leader::Reports;
 use leasehold_raft::state::State;
 
-/// In a refusal, this follows the director and precedes the list of settings.
+/// The part of the error message between the director's name and the list of settings. The command
+/// line searches for this text, to add line numbers.
 pub(crate) const BEYOND_NFTABLES: &str = " has no IPVS, which these settings need:";
-/// A refusal travels in a header, which clients limit to a few kilobytes.
+/// The most settings listed in an error. gRPC clients limit its size to a few kilobytes.
 const LISTED: usize = 12;
 
 /// Whether the configuration needs IPVS on every director.

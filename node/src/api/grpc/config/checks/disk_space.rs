@@ -1,4 +1,4 @@
-//! Whether every member's disk can take one more configuration.
+//! Checks that every member has disk space for another revision.
 
 use leasehold_model::{Eligibility, NodeId};
 use leasehold_raft::state::State;

@@ -5,7 +5,7 @@ use leasehold_node_core::placement::{Bar, wire_of};
 use leasehold_node_core::plan::missing_interfaces;
 use leasehold_raft::state::State;
 
-/// One warning for each missing interface. Not a refusal: the interface may be created later.
+/// One warning for each missing interface. This is no error, as the interface may be created later.
 pub(crate) fn warn<'a>(
     config: &'a Config,
     state: &'a State,
@@ -18,7 +18,8 @@ pub(crate) fn warn<'a>(
     missing_interfaces(config, &heard)
 }
 
-/// Refuses a shared instance that every director has on a link with neighbours: none would serve it.
+/// Refuses a shared instance that no director could serve. A shared VIP needs an interface without
+/// neighbours, such as `lo` or a dummy.
 pub(crate) fn refuse_shared<'a>(
     config: &Config,
     state: &State,
@@ -26,7 +27,7 @@ pub(crate) fn refuse_shared<'a>(
 ) -> Option<String> {
     let directors = || state.members.iter().filter(|(_, member)| member.role == Role::Director);
     let why = |(name, instance): (&String, &Instance)| {
-        // Every director has `lo`, so an empty list is from a version that does not report them.
+        // Every director has `lo`, so an empty list means an older version that omits this field.
         let knows = |one: &&Eligibility| !one.without_neighbours.is_empty();
         let wires = directors()
             .map(|(node, member)| wire_of(instance, &member.name, report(*node).filter(knows)?));

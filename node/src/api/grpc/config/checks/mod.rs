@@ -1,4 +1,4 @@
-//! Checks a valid configuration against the cluster: its members, and what they report.
+//! Checks a valid configuration against the cluster's members and their reports.
 
 pub(crate) mod addresses;
 pub(crate) mod backends;

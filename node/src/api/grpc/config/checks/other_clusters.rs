@@ -1,4 +1,4 @@
-//! Adds to the answer to a change which VIPs another cluster serves.
+//! After a change, warns about VIPs that another cluster already serves.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use crate::api::grpc::config::apply::Attempt;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::LOOK_AGAIN;
 
-/// How long an answer waits for the directors' probes. Later results show in `status`.
+/// How long the response waits for the directors' probes. Later results appear in `status`.
 const PROBED_WITHIN: Duration = Duration::from_secs(3);
 
 impl ControlService {
-    /// A change that `changes_instances` may add VIPs. Its answer waits for directors that
-    /// hear another cluster, or have only just begun to listen.
+    /// Adds a warning for each VIP that another cluster serves. If `changes_instances` is set,
+    /// there may be new VIPs, so this first waits for directors that are still probing for them.
     pub(crate) async fn warn_of_other_clusters(
         &self,
         attempt: Attempt,
