@@ -41,7 +41,7 @@ pub(super) fn check() -> Codec<Check> {
     variants("a check", "type", |check| Kind::of(&check.kind).word(), each)
 }
 
-/// The settings of one kind, followed by those that the kinds share.
+/// The settings of one kind of check, followed by the settings that all kinds share.
 fn common(kind: Kind, own: Settings<CheckKind>) -> Settings<Check> {
     let sends_packets = kind.is_of_network();
     let target = match kind.has_port() {
@@ -50,23 +50,23 @@ fn common(kind: Kind, own: Settings<CheckKind>) -> Settings<Check> {
     };
     settings! { Check::new(own.defaults.clone());
         kind: own,
-        /// The target. A check that uses a port needs it if the real server has port 0.
+        /// The address to check. Required if the check uses a port and the real server has port 0.
         connect: sends_packets.then(|| target.or("the real server's")),
         source: sends_packets.then(|| source(kind)),
-        /// The time from one check to the next.
+        /// The interval between two checks.
         delay_loop_ms: number(checks::DELAY_LOOP_MS).alias("delay_loop"),
-        /// The time for the connection, and for each answer on it.
+        /// The timeout for connecting, and for each reply on the connection.
         connect_timeout_ms:
             sends_packets.then(|| number(checks::CONNECT_TIMEOUT_MS).alias("connect_timeout")),
-        /// Failures in a row, after the first, before the real server is down.
+        /// How many times a failed check is retried before the real server is marked down.
         retry: number(checks::RETRY).alias("retry"),
-        /// The time from a failure to the next check, while retries are left.
+        /// The delay between a failed check and its retry.
         delay_before_retry_ms: Dependent(retry_delay),
-        /// Successes in a row before a real server that is down is up.
+        /// How many consecutive successes bring a real server that is down back up.
         rise: number(checks::RISE),
-        /// The first check comes at a random time within this.
+        /// The first check is delayed by a random time up to this value.
         warmup_ms: number(checks::WARMUP_MS).or("0").alias("warmup"),
-        /// The check counts as failed until it has passed.
+        /// The check counts as failed until it has passed once.
         alpha: boolean().default_means("the real server's"),
         /// Logs every failure, not only those that change the state.
         log_all_failures: boolean().alias("log_all_failures"),
@@ -83,20 +83,21 @@ fn retry_delay(check: &Check) -> Codec<u32> {
 
 fn source(kind: Kind) -> Settings<Source> {
     settings! { Source::default();
-        /// The source address, of the target's family. Every director must have it.
+        /// The source address, of the same family as the checked address. Every director must have
+        /// it.
         bindto: from_str("an address").or("by the routes").alias("bindto"),
         /// The source port.
         bind_port: kind.has_port().then(|| number(1..=65535).or("any").alias("bind_port")),
-        /// The outgoing interface. A link-local target (fe80::/10) needs it.
+        /// The outgoing interface. Required to check a link-local address (fe80::/10).
         bind_if: text().or("by the routes").alias("bind_if"),
-        /// The mark of the check's packets, for routing rules and packet filters.
+        /// The firewall mark of the check's packets, for routing rules and packet filters.
         fwmark: number(0..=u32::MAX).optional().alias("fwmark"),
     }
 }
 
 fn http() -> Settings<HttpCheck> {
     settings! { HttpCheck::default();
-        /// One or more pages. Each is requested over a connection of its own.
+        /// One or more URLs to request. Each is requested over its own connection.
         urls as "url": list(url()).required(),
         /// The version of HTTP. `"1.0C"` is 1.0 with `Connection: close`.
         version: choice(checks::VERSIONS).alias("http_protocol"),
@@ -126,11 +127,12 @@ fn tls() -> Settings<TlsCheck> {
         },
     );
     settings! { TlsCheck::default();
-        /// The server name in the handshake, or true for the page's virtual host.
+        /// The server name to send in the TLS handshake, or true to send the URL's virtual host.
         sni: either(sni_switch, sni_name),
-        /// `"any"` accepts every certificate, even an expired one. `"system"` wants one that is
-        /// valid now, for the name or else the address, from an authority that this machine
-        /// trusts; `"/path.pem"` from an authority in that file.
+        /// Which certificates to accept. `"any"` accepts all, even expired ones. `"system"`
+        /// requires a currently valid certificate for the server name (or else the address), issued
+        /// by an authority that this machine trusts. `"/path.pem"` does the same with the
+        /// authorities in that file.
         trust: trust,
     }
 }
@@ -144,14 +146,14 @@ fn url() -> Codec<Url> {
     let hint = "\"md5:\" and 32 hexadecimal digits, as genhash prints them, or \"sha256:\" and 64";
     let digest = formatted("digest", hint, hex::digest, |digest| Some(hex::write_digest(digest)));
     settings! { Url { path: "/".to_owned(), ..Url::default() };
-        /// The page; begins with `/`.
+        /// The path to request. It must begin with `/`.
         path: text().required().alias("path"),
-        /// The accepted codes and ranges of codes, from 100 to 999.
+        /// The accepted status codes and ranges of codes, from 100 to 999.
         status_code: list(status).default_means("`[\"200-299\"]`").alias("status_code"),
         /// The Host header.
         virtualhost: text().or("the real server's, or else the virtual server's"),
-        /// The hash of the body: `"md5:"` and 32 hexadecimal digits, as `genhash` prints them, or
-        /// `"sha256:"` and 64.
+        /// The expected hash of the body: `"md5:"` and 32 hexadecimal digits, as `genhash` prints
+        /// them, or `"sha256:"` and 64 digits.
         digest: digest.optional().alias("digest"),
         regex: pattern(),
     }
@@ -160,14 +162,16 @@ fn url() -> Codec<Url> {
 
 fn pattern() -> Settings<Option<Pattern>> {
     settings! { Pattern { regex: String::new(), no_match: false, min_offset: 0, max_offset: 0 };
-        /// A pattern that the body must match, in the syntax of
-        /// [regex](https://docs.rs/regex/latest/regex/#syntax), with options inside, as `(?i)`.
+        /// A regular expression that the body must match, in the syntax of
+        /// [regex](https://docs.rs/regex/latest/regex/#syntax). Options are written inline, as in
+        /// `(?i)`.
         regex: text().always_written(),
-        /// The body must not match.
+        /// Inverts the test: the body must not match `regex`.
         no_match: boolean(),
-        /// The match begins at this byte or later.
+        /// The match must begin at this byte offset or later.
         min_offset: number(0..=u32::MAX),
-        /// The match begins before this byte, which is above `min_offset`; 0 for no limit.
+        /// The match must begin before this byte offset, which must exceed `min_offset`; 0 for no
+        /// limit.
         max_offset: number(0..=u32::MAX),
     }
     .guard(|at, keys| {
@@ -183,7 +187,7 @@ fn pattern() -> Settings<Option<Pattern>> {
 
 fn smtp() -> Settings<SmtpCheck> {
     let host = settings! { SmtpHost { connect: UNREAD, source: Source::default() };
-        /// The target.
+        /// The address and port to check.
         connect: socket().required(),
         source: source(Kind::Smtp),
     };
@@ -192,7 +196,7 @@ fn smtp() -> Settings<SmtpCheck> {
     settings! { SmtpCheck { helo_name: checks::HELO_NAME.to_owned(), hosts: Vec::new() };
         /// The name in the HELO command.
         helo_name: text().alias("helo_name"),
-        /// Several targets, which must all answer.
+        /// Several SMTP servers to check. All of them must pass.
         hosts as "host": list(host).default_means("the check's own target"),
     }
     .finish(move |smtp, at| {
@@ -208,7 +212,8 @@ fn dns() -> Settings<DnsCheck> {
     settings! { DnsCheck { record: RecordType::default(), name: checks::DNS_NAME.to_owned() };
         /// The record type of the query.
         record: choice(checks::RECORDS),
-        /// The domain of the query: labels of up to 63 characters, 253 in all. `"."` is the root.
+        /// The domain name to query: at most 63 characters per label and 253 in total. `"."` is the
+        /// root.
         name: text(),
     }
 }
@@ -220,10 +225,10 @@ fn udp() -> Settings<UdpCheck> {
         hex::write_bytes,
     );
     settings! { UdpCheck::default();
-        /// The datagram: two digits a byte, up to 65507 bytes.
+        /// The datagram to send, as two hexadecimal digits per byte; at most 65507 bytes.
         payload: payload.alias("payload"),
-        /// The expected reply, or just its `begins`. Without this, silence passes and only an ICMP
-        /// error fails.
+        /// The expected reply, as a table or just the value of `begins`. If this is not set, the
+        /// check passes without a reply, and fails only on an ICMP error.
         reply: reply().optional(),
     }
 }
@@ -234,11 +239,11 @@ fn reply() -> Codec<UdpReply> {
     let plain =
         |begins| UdpReply { begins, min_length: 0, max_length: checks::DEFAULT_REPLY_LENGTH };
     let long = settings! { plain(Vec::new());
-        /// The first bytes of the reply, with X for any digit; `""` for any reply.
+        /// The expected first bytes of the reply. X matches any digit, and `""` matches any reply.
         begins: begins(),
-        /// The shortest reply, in bytes.
+        /// The minimum length of the reply, in bytes.
         min_length: number(0..=checks::MAX_DATAGRAM),
-        /// The longest reply, in bytes.
+        /// The maximum length of the reply, in bytes.
         max_length: number(0..=checks::MAX_DATAGRAM),
     };
     let short = begins().short_for(plain, |reply| reply.begins.clone());
@@ -271,8 +276,8 @@ fn file() -> Settings<FileCheck> {
     settings! { FileCheck { track_file: String::new(), weight: Weight::default() };
         /// The name of a `[file.NAME]`.
         track_file: text().required(),
-        /// The file's number times this is added to the real server's weight. With 0, the real
-        /// server is down unless the number is 0.
+        /// The number in the file is multiplied by this value and added to the real server's
+        /// weight. With 0, the real server is down unless the number is 0.
         weight.weight: number(-MAX_FILE_WEIGHT..=MAX_FILE_WEIGHT).or("the file's"),
         /// Inverts the effect of the weight.
         weight.reverse: boolean().default_means("the file's"),

@@ -1,4 +1,5 @@
-//! Settings as text, for the import of keepalived.conf to name those on which two nodes differ.
+//! Lists settings as text, so that the keepalived.conf import can report which differ between
+//! nodes.
 
 use std::sync::LazyLock;
 
@@ -14,8 +15,8 @@ use crate::document::write::Entries;
 /// A key and the TOML of its value.
 pub(crate) type Setting = (&'static str, String);
 
-/// Defines functions that list the settings of a table, but for its inner sections and for the
-/// keys that the import merges by rules of their own.
+/// Defines functions that list the settings of a table. They skip inner sections, and the `except`
+/// keys, which the import merges by separate rules.
 macro_rules! compared {
     ($(fn $name:ident($type:ty) = $settings:expr $(, except $except:expr)*;)*) => {$(
         pub(crate) fn $name(value: &$type) -> Vec<Setting> {

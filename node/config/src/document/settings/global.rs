@@ -8,7 +8,7 @@ use crate::document::codec::*;
 use crate::document::write::Layout::Section;
 use crate::document::{MAX_LVS_TIMEOUT_S, canonical};
 
-/// With more than a second between announcements, many VIPs would not be announced in time.
+/// With more than a second between announcements, a large set of VIPs would be announced too late.
 const MAX_PACING_US: u32 = 1_000_000;
 
 pub(super) fn global() -> Settings<Global> {
@@ -26,20 +26,20 @@ pub(super) fn global() -> Settings<Global> {
         garp_interval_us: nonzero(MAX_PACING_US).alias("vrrp_garp_interval"),
         /// The pause between two unsolicited neighbour advertisements on one interface.
         gna_interval_us: nonzero(MAX_PACING_US).alias("vrrp_gna_interval"),
-        /// Pipes, mail, webhooks, and the user of scripts.
+        /// Notify FIFOs, mail, webhooks, and the default user of scripts.
         alerts: alerts().table("[global.alerts]").layout(Section),
-        /// What forwards packets. `"auto"` is IPVS if the kernel has it, and nftables otherwise.
+        /// The packet forwarder. `"auto"` uses IPVS if the kernel has it, and nftables otherwise.
         dataplane: choice([
             ("auto", Dataplane::Auto),
             ("ipvs", Dataplane::Ipvs),
             ("nftables", Dataplane::Nftables),
         ]),
-        /// How long a real server that left the configuration keeps its connections.
+        /// How long a real server keeps its connections after it is removed from the configuration.
         drain_timeout_ms: number(0..=86_400_000).or("60000"),
-        /// How long IPVS remembers idle connections. A timeout that is absent or 0 stays as the
-        /// kernel has it.
+        /// How long IPVS remembers idle connections. A timeout that is absent or 0 keeps the
+        /// kernel's value.
         lvs_timeouts: lvs_timeouts(),
-        /// Has the kernel copy the holder's connections to the other directors.
+        /// Makes the kernel copy the holder's IPVS connections to the other directors.
         lvs_sync_daemon: sync_daemon().optional(),
         /// For each director, its name in logs and mail.
         router_id: named(text()).layout(Section),
@@ -49,11 +49,11 @@ pub(super) fn global() -> Settings<Global> {
 
 fn lvs_timeouts() -> Codec<Option<LvsTimeouts>> {
     settings! { LvsTimeouts::default();
-        /// Seconds, for an established TCP connection.
+        /// The idle timeout of an established TCP connection, in seconds.
         tcp: nonzero(MAX_LVS_TIMEOUT_S),
-        /// Seconds, for a TCP connection after its FIN.
+        /// The timeout of a TCP connection after a FIN, in seconds.
         tcpfin: nonzero(MAX_LVS_TIMEOUT_S),
-        /// Seconds, for a UDP flow.
+        /// The idle timeout of a UDP flow, in seconds.
         udp: nonzero(MAX_LVS_TIMEOUT_S),
     }
     .table("lvs_timeouts")
@@ -62,19 +62,19 @@ fn lvs_timeouts() -> Codec<Option<LvsTimeouts>> {
 
 fn sync_daemon() -> Codec<SyncDaemon> {
     settings! { SyncDaemon { interface: "unread".to_owned(), ..SyncDaemon::default() };
-        /// The interface that carries the messages.
+        /// The interface that carries the sync messages.
         interface: text().required(),
-        /// The instance whose holder sends.
+        /// The instance whose holder sends the sync messages.
         instance: text().or("any"),
-        /// Directors ignore messages with another id, unless their own is 0.
+        /// The sync ID. A director ignores messages with a different ID, unless its own ID is 0.
         id: number(0..=255),
-        /// The largest message, in bytes.
+        /// The maximum size of a sync message, in bytes.
         maxlen: number(1..=65507).or("by the interface's MTU"),
-        /// The UDP port of the messages.
+        /// The UDP port of the sync messages.
         port: number(1..=65535).or("8848"),
-        /// The TTL of the messages.
+        /// The TTL of the sync messages.
         ttl: number(1..=255).or("1"),
-        /// The multicast group of the messages.
+        /// The multicast group of the sync messages.
         group: from_str("an address").or("224.0.0.81"),
     }
     .short_table("lvs_sync_daemon", Short::Identity("interface"))

@@ -18,45 +18,49 @@ use crate::document::{self, canonical};
 
 pub(super) fn instance() -> Settings<Instance> {
     settings! { Instance::new(1, "unread");
-        /// The VRID. Unique per interface and family, unless adverts go to different groups.
+        /// The VRID. It must be unique per interface and address family, unless adverts go to
+        /// different multicast groups.
         virtual_router_id: number(1..=255).required(),
         /// The interface of the VIPs.
         interface: text().required(),
-        /// Every fit director serves the VIPs at once, and routers spread the clients over them.
-        /// Needs an interface without neighbours, such as `lo` or a dummy.
+        /// All eligible directors serve the VIPs at the same time, and routers spread the clients
+        /// over them. Needs an interface without neighbours, such as `lo` or a dummy interface.
         shared: boolean(),
-        /// The priority of directors that have none of their own.
+        /// The priority of directors that have no priority of their own.
         priority: number(1..=254).or("a spare, below all others"),
         /// The time between two adverts.
         advert_int_ms: number(10..=255_000).alias("advert_int"),
         /// The authentication of adverts; VRRPv2 only.
         authentication: authentication().optional(),
-        /// A director of higher priority takes over from a healthy holder. If false, the first
-        /// holder is chosen once every director has its first tracking results, or after 3 s.
+        /// Whether a director with a higher priority takes over from a healthy holder. If false,
+        /// the first holder is chosen once every director has its first tracking results, or after
+        /// 3 s.
         preempt: boolean().alias("nopreempt"),
         /// How long a director must have been eligible before it preempts.
         preempt_delay_ms: number(0..=1_000_000).alias("preempt_delay"),
-        /// The VIPs, such as `"10.0.0.1/24"` or `"10.0.0.1/24 dev eth1"`. An address occurs once in
-        /// the document; one of `fe80::/64` once for each link. Write `[]` for none.
+        /// The VIPs, such as `"10.0.0.1/24"` or `"10.0.0.1/24 dev eth1"`; `[]` for none. An address
+        /// may occur only once in the document, but an address in `fe80::/64` may occur once per
+        /// link.
         virtual_ipaddress: list(vip()).layout(Lines).required(),
-        /// Further VIPs, of either family, that adverts do not list.
+        /// Additional VIPs, of either address family, that are not listed in adverts.
         virtual_ipaddress_excluded: list(vip()).layout(Lines),
         adverts: adverts(),
-        /// When gratuitous ARP and neighbour advertisements are sent; the keys of `global.garp`.
+        /// When to send gratuitous ARP and neighbour advertisements. Has the same keys as
+        /// `global.garp`.
         garp: garp("garp").default_means("the cluster's"),
         /// Gives the VIPs a virtual MAC address that moves with them.
         use_vmac: switch(vmac(), "use_vmac", "true, false or a table"),
-        /// The instance's own interface may be down.
+        /// Does not treat it as a fault when the instance's own interface is down.
         dont_track_primary: boolean(),
-        /// Routers on the instance's interface that the holder should reach; 8 at most.
+        /// Routers on the instance's interface that the holder should be able to reach; at most 8.
         track_gateway: set(ip()),
-        /// Routes that come and go with the instance.
+        /// Routes that a director has while it holds the instance.
         virtual_routes: list(route()).layout(Lines),
-        /// Routing rules that come and go with the instance.
+        /// Routing rules that a director has while it holds the instance.
         virtual_rules: list(rule()).layout(Lines),
         tracking: tracking(),
         notify: notify(),
-        /// The settings of single directors.
+        /// Settings for individual directors.
         directors as "director": named(director()).layout(Sections),
     }
     .finish(|instance, _| canonical::instance(instance))
@@ -64,7 +68,7 @@ pub(super) fn instance() -> Settings<Instance> {
 
 pub(super) fn sync_group() -> Settings<SyncGroup> {
     settings! { SyncGroup::default();
-        /// The names of instances, each in one group at most.
+        /// The names of the member instances. An instance can be in only one sync group.
         members: set(text()).required(),
         tracking: tracking(),
         notify: notify(),
@@ -77,7 +81,7 @@ fn director() -> Codec<Candidate> {
         priority: number(1..=255).or("the instance's"),
         /// This director's name for the instance's interface.
         interface: text().or("the instance's"),
-        /// The source address of its adverts.
+        /// The source address of this director's adverts.
         src_ip: ip().or("the interface's first address that is no VIP"),
         notify: notify(),
     }
@@ -90,14 +94,15 @@ fn adverts() -> Settings<Adverts> {
         version: vrrp_version().or("the cluster's"),
         /// The multicast group of this instance's adverts.
         mcast_dst_ip: ip().or("the cluster's"),
-        /// The addresses of all directors. Each sends adverts to all but its own.
+        /// The addresses of all directors. Each director sends adverts to all addresses except its
+        /// own.
         unicast_peer: set(ip()).default_means("multicast"),
         /// The TTL of unicast adverts.
         unicast_ttl: number(1..=255).or("255"),
         /// Leaves the pseudo-header out of the checksum of VRRPv3 over IPv4, as some routers do.
         v3_checksum_as_v2: boolean(),
-        /// The reaction to a router outside the cluster with the same VRID. `"yield"` holds
-        /// nothing while one of higher priority is heard.
+        /// What to do about a VRRP router outside the cluster that has the same VRID. `"yield"`
+        /// gives up the VIPs while that router sends adverts with a higher priority.
         foreign_master: choice([("warn", ForeignMaster::Warn), ("yield", ForeignMaster::Yield)]),
     }
 }
@@ -125,17 +130,19 @@ pub(super) fn garp(prefix: &str) -> Codec<Garp> {
     let keyword = |name| format!("{prefix}_{name}");
     let seconds = || number(0..=86_400);
     settings! { Garp::default();
-        /// The time from a takeover to the second burst of announcements; 0 for no second burst.
+        /// The delay between a takeover and the second burst of announcements; 0 for no second
+        /// burst.
         master_delay_s: seconds().or("5").alias(keyword("master_delay")),
-        /// Announcements of each address in a burst.
+        /// How many times each address is announced in a burst.
         master_repeat: number(1..=1000).or("5").alias(keyword("master_repeat")),
-        /// The time between refreshing announcements by the holder; 0 for none.
+        /// The interval at which the holder repeats its announcements; 0 for never.
         master_refresh_s: seconds().or("0").alias(keyword("master_refresh")),
-        /// Announcements of each address in a refresh.
+        /// How many times each address is announced in a periodic refresh.
         master_refresh_repeat: number(1..=1000).or("1").alias(keyword("master_refresh_repeat")),
-        /// The time from an advert of lower priority to the second burst.
+        /// The delay between receiving an advert of lower priority and the second burst of
+        /// announcements.
         lower_prio_delay_s: seconds().or("`master_delay_s`").alias(keyword("lower_prio_delay")),
-        /// Announcements of each address after an advert of lower priority.
+        /// How many times each address is announced after an advert of lower priority is received.
         lower_prio_repeat:
             number(0..=1000).or("`master_repeat`").alias(keyword("lower_prio_repeat")),
     }
@@ -146,7 +153,7 @@ fn vmac() -> Settings<Vmac> {
     settings! { Vmac::default();
         /// The name of the macvlan interface.
         name: text().or("`vrrp.VRID` or `vrrp6.VRID`"),
-        /// Sends adverts from the underlying interface. Unicast needs this.
+        /// Sends adverts from the underlying interface. Required for unicast adverts.
         xmit_base: boolean().alias("vmac_xmit_base"),
     }
 }
@@ -192,7 +199,7 @@ fn vip_table() -> Codec<Vip> {
     .short_table("a virtual address", Short::Vip)
 }
 
-/// `10.0.0.1/24`, or a bare address with the longest prefix.
+/// Parses `10.0.0.1/24`, or a bare address, which gets the prefix length 32 or 128.
 fn parse_vip(text: &str) -> Option<Vip> {
     if let Some((address, prefix)) = text.split_once('/') {
         return Some(plain_vip(address.parse().ok()?, prefix.parse().ok()?));

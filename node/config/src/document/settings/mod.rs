@@ -1,17 +1,18 @@
 //! Every setting of the document, defined once.
 //!
-//! A row gives the reader, the writer, the JSON Schema, the command word and the manual's row:
+//! One row defines a setting's reader, writer, JSON Schema, command argument and entry in the
+//! manual:
 //!
 //! ```text
 //! settings! { RealServer::new(UNREAD);
-//!     /// Its share of new connections.
+//!     /// The real server's relative share of new connections.
 //!     weight: number(0..=65535),
 //! }
 //! ```
 //!
 //! # Adding a setting
 //!
-//! 1. Give the struct in `leasehold_model` the field. Its value in the constructor is the default.
+//! 1. Add the field to the struct in `leasehold_model`. The constructor sets the default.
 //! 2. Add a row to the struct's table here. [`codec`](super::codec) has the kinds of values.
 //! 3. Run `LEASEHOLD_REWRITE=1 cargo test -p leasehold-node-config --test config` to regenerate
 //!    the schema file and the manual.
@@ -37,7 +38,7 @@ use super::write::Layout::{Section, Sections};
 
 pub(super) static DOCUMENT: LazyLock<Codec<Config>> = LazyLock::new(document);
 
-/// Stands in for an address that could not be read.
+/// The placeholder for an address that could not be read.
 const UNREAD: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 const SOCKET_HINT: &str = "for example \"10.0.0.1:80\" or \"[fd00::1]:80\"";
 
@@ -47,7 +48,7 @@ fn document() -> Codec<Config> {
         global: global::global().table("[global]").layout(Section),
         /// Virtual routers: VIPs that move together.
         instances as "instance": named(instance::instance().table("an instance")).layout(Sections),
-        /// Instances that are held together.
+        /// Groups of instances that always move together.
         sync_groups as "sync_group":
             named(instance::sync_group().table("a sync group")).layout(Sections),
         /// Scripts for `track_script`.
@@ -56,7 +57,7 @@ fn document() -> Codec<Config> {
         processes as "process": named(track::process().table("a process")).layout(Sections),
         /// Files for `track_file` and for file checks.
         files as "file": named(track::file().table("a file")).layout(Sections),
-        /// Sets of addresses and firewall marks that one virtual server serves.
+        /// Sets of addresses and firewall marks, each served by a single virtual server.
         groups as "virtual_server_group": named(virtual_server::group()).layout(Sections),
         /// Load-balanced services.
         virtual_servers as "virtual_server":

@@ -17,11 +17,11 @@ pub(super) fn notify() -> Settings<Notify> {
         notify_fault: script().optional(),
         /// Runs when the daemon stops.
         notify_stop: script().optional(),
-        /// Runs on removal from the configuration.
+        /// Runs when the instance or sync group is removed from the configuration.
         notify_deleted: script().optional(),
-        /// Runs when the holder hears an advert of lower priority from outside the cluster.
+        /// Runs when the holder receives an advert of lower priority from outside the cluster.
         notify_master_rx_lower_pri: script().optional(),
-        /// Notifies of changes of priority too.
+        /// Also sends notifications when the priority changes.
         notify_priority_changes: boolean().or("false"),
         /// Sends mail on changes of state.
         smtp_alert: boolean().or("inherited"),
@@ -30,33 +30,34 @@ pub(super) fn notify() -> Settings<Notify> {
 
 pub(super) fn alerts() -> Settings<Alerts> {
     settings! { Alerts::default();
-        /// The user of scripts that name none.
+        /// The user that runs scripts that have no user of their own.
         script_user: text().or("`keepalived_script`, or else nobody").alias("script_user"),
-        /// The group of scripts that name no user.
+        /// The group that runs scripts that have no user of their own.
         script_group: text().or("the user's"),
-        /// The path of a pipe that every change is written to.
+        /// The path of a FIFO that every state change is written to.
         notify_fifo: text().optional().alias("notify_fifo"),
-        /// Started with the path of `notify_fifo` as its last argument.
+        /// A program that is started with the path of `notify_fifo` as its last argument.
         notify_fifo_script: script().optional().alias("notify_fifo_script"),
-        /// A pipe for changes of instances and sync groups only. It must not be `notify_fifo`.
+        /// A FIFO for changes of instances and sync groups only. Its path must differ from
+        /// `notify_fifo`.
         vrrp_notify_fifo: text().optional().alias("vrrp_notify_fifo"),
-        /// Started with the path of `vrrp_notify_fifo` as its last argument.
+        /// A program that is started with the path of `vrrp_notify_fifo` as its last argument.
         vrrp_notify_fifo_script: script().optional().alias("vrrp_notify_fifo_script"),
-        /// A pipe for changes of real servers and quorums only. It may be `vrrp_notify_fifo`, but
-        /// not `notify_fifo`.
+        /// A FIFO for changes of real servers and quorums only. It may have the same path as
+        /// `vrrp_notify_fifo`, but not as `notify_fifo`.
         lvs_notify_fifo: text().optional().alias("lvs_notify_fifo"),
-        /// Started with the path of `lvs_notify_fifo` as its last argument.
+        /// A program that is started with the path of `lvs_notify_fifo` as its last argument.
         lvs_notify_fifo_script: script().optional().alias("lvs_notify_fifo_script"),
         /// The recipients of mail. Mail needs `smtp_server` too.
         notification_email: set(text()).alias("notification_email"),
         /// The sender of mail.
         notification_email_from:
             text().or("`leasehold@` and the director's name").alias("notification_email_from"),
-        /// `"HOST:PORT"`, or `"HOST"` for port 25.
+        /// The mail relay: `"HOST:PORT"`, or `"HOST"` for port 25.
         smtp_server: relay().optional().alias("smtp_server"),
         /// How long to wait for the mail relay.
         smtp_connect_timeout_ms: number(1..=3_600_000).or("30000").alias("smtp_connect_timeout"),
-        /// The name in the greeting to the mail relay.
+        /// The host name that is sent in the HELO command to the mail relay.
         smtp_helo_name: text().or("the node's name").alias("smtp_helo_name"),
         /// The default `smtp_alert` of instances and sync groups.
         smtp_alert: boolean().alias("smtp_alert").alias("smtp_alert_vrrp"),
@@ -65,19 +66,19 @@ pub(super) fn alerts() -> Settings<Alerts> {
             boolean().or("real servers true, virtual servers false").alias("smtp_alert_checker"),
         /// Sends no mail on entering the FAULT state.
         no_email_faults: boolean().alias("no_email_faults"),
-        /// `http://` URLs. Each gets a POST of every change, in JSON.
+        /// `http://` URLs. Every state change is sent to each URL as a JSON POST request.
         webhook: set(text()),
     }
 }
 
-/// A command line, or a table that also names who runs it.
+/// A command line, or a table that also gives the user and group.
 pub(super) fn script() -> Codec<Script> {
     let long = settings! { command(String::new());
         /// The program and its arguments.
         command: text().essential(),
-        /// The user that runs it.
+        /// The user that runs the command.
         user: text().or("`script_user`"),
-        /// The group that runs it.
+        /// The group that runs the command.
         group: text().or("that of `user`, or else `script_group`"),
     };
     let short = from_str("a command").short_for(command, |script| script.command.clone());

@@ -1,4 +1,4 @@
-//! The routes and rules of an instance: each a line as for `ip`, or a table.
+//! The routes and rules of an instance. Each is either a line in the syntax of `ip`, or a table.
 
 use leasehold_model::{Network, Route, RouteKind, Rule, Scope};
 
@@ -33,7 +33,8 @@ pub(super) fn route() -> Codec<Route> {
         scope: scope().optional(),
         /// The MTU of the path.
         mtu: number(1..=u32::MAX).optional(),
-        /// The gateway need not be in a network of the interface.
+        /// Treats the gateway as directly reachable, even if it is outside the interface's
+        /// networks.
         onlink: boolean(),
     }
     .finish(|route, _| canonical::route(route));
@@ -76,7 +77,7 @@ fn network() -> Codec<Option<Network>> {
     })
 }
 
-/// A line is only read: the canonical form is the table.
+/// The one-line form. It is read but never written, since the canonical form is the table.
 fn line<T: Value>(parse: impl Fn(&[&str]) -> (Option<T>, Vec<Problem>) + Shared) -> Codec<T> {
     let read = move |text: &str, at: &At<'_>| {
         let words: Vec<&str> = text.split_whitespace().collect();

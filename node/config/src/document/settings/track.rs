@@ -27,22 +27,22 @@ pub(super) fn script() -> Settings<TrackScript> {
     settings! { TrackScript::new(command("/unread".to_owned()));
         /// A command with its full path. A bare name is looked up in PATH, with a warning.
         script.command as "script": text().required(),
-        /// For single directors, a command to run instead: `{ ds2 = "/bin/check 10.0.0.2" }`.
+        /// Commands to run instead on individual directors: `{ ds2 = "/bin/check 10.0.0.2" }`.
         script_at: named(text()),
-        /// The user that runs it.
+        /// The user that runs the script.
         script.user: text().or("`script_user`"),
-        /// The group that runs it.
+        /// The group that runs the script.
         script.group: text().or("that of `user`, or else `script_group`"),
-        /// The time from one start to the next.
+        /// The interval between two starts of the script.
         interval_ms: number(INTERVAL_MS),
-        /// After this time it is killed, which counts as a failure.
+        /// After this time the script is killed, which counts as a failure.
         timeout_ms: number(INTERVAL_MS).or("`interval_ms`"),
         weight: weight(Tracked::Script, "0"),
-        /// Successes in a row that make it healthy.
+        /// How many consecutive successes make the script count as healthy.
         rise: number(COUNT),
-        /// Failures in a row that make it failed.
+        /// How many consecutive failures make the script count as failed.
         fall: number(COUNT),
-        /// It counts as failed before its first result.
+        /// The script counts as failed until its first result.
         init_fail: boolean(),
     }
     .finish(|script, _| canonical::track_script(script))
@@ -61,13 +61,13 @@ pub(super) fn process() -> Settings<TrackProcess> {
         /// Compares the command line instead of the kernel's name for the process.
         full_command: boolean(),
         weight: weight(Tracked::Process, "0"),
-        /// The fewest processes that are healthy.
+        /// The minimum number of matching processes that counts as healthy.
         quorum: number(QUORUM),
-        /// The most processes that are healthy.
+        /// The maximum number of matching processes that counts as healthy.
         quorum_max: number(QUORUM).optional(),
-        /// How long enough processes must run before it is healthy.
+        /// How long enough processes must be running before the state becomes healthy.
         fork_delay_ms: number(DELAY_MS),
-        /// How long too few processes must run before it has failed.
+        /// How long too few processes must be running before the state becomes failed.
         terminate_delay_ms: number(DELAY_MS),
     }
     .finish(|process, _| canonical::weight(&mut process.weight, 0))
@@ -79,7 +79,7 @@ pub(super) fn file() -> Settings<TrackFile> {
         /// The path of the file.
         file: text().required(),
         weight: weight(Tracked::File, "1"),
-        /// A number to write at the start if the file does not exist.
+        /// A number that is written to the file at startup if the file does not exist.
         init: number(i32::MIN..=i32::MAX).optional(),
         /// Writes `init` even if the file exists.
         overwrite: boolean(),
@@ -87,7 +87,7 @@ pub(super) fn file() -> Settings<TrackFile> {
     .finish(|file, _| canonical::weight(&mut file.weight, 1))
 }
 
-/// `-20`, `{ weight = -20, reverse = true }` or `{}`.
+/// A reference to a tracked object: `-20`, `{ weight = -20, reverse = true }` or `{}`.
 fn reference(kind: Tracked) -> Codec<Weight> {
     let short = number(-kind.most()..=kind.most())
         .expecting("a weight, or a table of weight and reverse")
@@ -99,7 +99,8 @@ fn reference(kind: Tracked) -> Codec<Weight> {
 
 fn weight(kind: Tracked, default: &'static str) -> Settings<Weight> {
     settings! { Weight::default();
-        /// The effect on the priority. With 0, a failure is a fault.
+        /// The change to the priority. With 0, a failure puts the instance in the FAULT state
+        /// instead.
         weight: number(-kind.most()..=kind.most()).or(default),
         /// Inverts the effect of the weight.
         reverse: boolean(),

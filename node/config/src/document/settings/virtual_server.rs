@@ -20,9 +20,9 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
     let real_server = real_server().short_table("a real server", Short::Identity("address"));
     settings! { VirtualServer::new(Service::Address(UNREAD), Protocol::default());
         service: service(),
-        /// The transport protocol. A firewall mark has none.
+        /// The transport protocol. It does not apply to a firewall mark.
         protocol: choice(Protocol::ALL.map(|protocol| (protocol.name(), protocol))),
-        /// The instance whose holder serves it.
+        /// The instance whose holder serves this virtual server.
         instance: text().or("the one with the address"),
         /// The IPVS scheduler.
         lb_algo: choice(Scheduler::ALL.map(|algo| (algo.name(), algo))).alias("lvs_sched"),
@@ -38,26 +38,27 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         virtualhost: text().optional(),
         /// A real server is down until its checks have passed.
         alpha: boolean(),
-        /// Only the director that serves it runs scripts and sends to pipes, mail and webhooks;
-        /// when it gives the service up, all that is up is reported as down.
+        /// Only the director that serves this virtual server runs scripts and notifies FIFOs, mail
+        /// and webhooks. When the director stops serving it, everything that is up is reported as
+        /// down.
         omega: boolean(),
-        /// A real server that fails keeps its entry, with weight 0.
+        /// A failed real server stays in the kernel's table, with weight 0.
         inhibit_on_failure: boolean(),
         /// The total weight of real servers that must be up.
         quorum: number(1..=u32::MAX),
         /// The quorum is gained at `quorum + hysteresis` and lost below `quorum - hysteresis`.
         hysteresis: number(0..=u32::MAX),
-        /// Run by every director that sees the quorum gained.
+        /// A script that every director runs when it sees that the quorum is gained.
         quorum_up: script().optional(),
-        /// Run by every director that sees the quorum lost.
+        /// A script that every director runs when it sees that the quorum is lost.
         quorum_down: script().optional(),
-        /// Checks pause at a director that does not hold the VIP.
+        /// Pauses the health checks on directors that do not hold the VIP.
         ha_suspend: boolean(),
         /// Sends mail when the quorum is gained or lost.
         smtp_alert: boolean().or("`smtp_alert_checker`, or else false"),
         /// Keeps a flapping real server down.
         damping: damping().optional(),
-        /// Serves in place of the real servers while the quorum is lost.
+        /// A fallback server that replaces the real servers while the quorum is lost.
         sorry_server: sorry_server().optional(),
         /// The servers that get the traffic.
         real_servers as "real_server": list(real_server).layout(Sections),
@@ -74,34 +75,36 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
 pub(super) fn real_server() -> Settings<RealServer> {
     const INHERITED: &str = "the virtual server's";
     settings! { RealServer::new(UNREAD);
-        /// With DR and TUN the port is the service's, or 0 behind a firewall mark or a group.
+        /// The address and port. With DR and TUN the port must be the service's port, or 0 for a
+        /// firewall mark or a group.
         address: socket().required(),
-        /// Its share of new connections.
+        /// The real server's relative share of new connections.
         weight: number(0..=65535),
         /// The forwarding method.
         lb_kind: forward().or(INHERITED).alias("lvs_method"),
-        /// Above this many connections it takes no new ones; 0 for no limit.
+        /// Above this many connections the real server gets no new connections; 0 for no limit.
         uthreshold: number(0..=u32::MAX),
-        /// Below this many it takes new ones again; 0 for three quarters of `uthreshold`.
+        /// Below this many connections the real server gets new connections again; 0 for three
+        /// quarters of `uthreshold`.
         lthreshold: number(0..=u32::MAX),
-        /// When it fails it keeps its entry, with weight 0.
+        /// When the real server fails, it stays in the kernel's table, with weight 0.
         inhibit_on_failure: boolean().default_means(INHERITED),
-        /// It is down until its checks have passed.
+        /// The real server is down until its checks have passed.
         alpha: boolean().default_means(INHERITED),
-        /// The default Host header of its HTTP checks.
+        /// The default Host header of the real server's HTTP checks.
         virtualhost: text().or(INHERITED),
-        /// Run by every director that sees it come up.
+        /// A script that every director runs when it sees the real server come up.
         notify_up: script().optional(),
-        /// Run by every director that sees it go down.
+        /// A script that every director runs when it sees the real server go down.
         notify_down: script().optional(),
-        /// Sends mail when it comes up or goes down.
+        /// Sends mail when the real server comes up or goes down.
         smtp_alert: boolean().or("`smtp_alert_checker`, or else true"),
-        /// Health checks, which must all pass. Without any it is up.
+        /// Health checks, which must all pass. A real server without checks is always up.
         checks as "check": list(check()).layout(Lines),
     }
 }
 
-/// A [`Service`] as the document has it.
+/// The TOML keys that represent a [`Service`].
 #[derive(Clone, Default, PartialEq)]
 struct ServiceKeys {
     address: Option<SocketAddr>,
@@ -112,7 +115,7 @@ struct ServiceKeys {
 
 fn service() -> Settings<Service> {
     settings! { ServiceKeys::default();
-        /// The address that is served. Port 0 is every port, and needs persistence.
+        /// The address and port of the service. Port 0 means every port, and requires persistence.
         address: socket().optional(),
         /// The firewall mark of the packets that are served.
         fwmark: number(1..=u32::MAX).optional(),
@@ -131,7 +134,7 @@ fn service() -> Settings<Service> {
             at.warn_of("family", &format!("has no effect: the {key} says it"), "it is for fwmark");
         }
         if keys.service().is_none() {
-            // The stand-in is an address, whichever key was faulty.
+            // The placeholder for an invalid service is an address, whichever key was invalid.
             at.in_place_of("address").mark_unread();
         }
     })
@@ -178,7 +181,7 @@ fn forward() -> Codec<Forward> {
     either(choice([("NAT", Forward::Nat), ("DR", Forward::Dr), ("TUN", ipip)]), tunnel())
 }
 
-/// A [`Tunnel`] as the document has it: the port of GUE is a key of its own.
+/// The TOML keys that represent a [`Tunnel`]. The GUE port is a separate key.
 #[derive(Clone, PartialEq)]
 struct TunnelKeys {
     tunnel: TunnelKind,
@@ -222,7 +225,7 @@ fn tunnel() -> Codec<Forward> {
     .map(from_keys, to_keys)
 }
 
-/// Three bits, by the scheduler's names for them or by their numbers.
+/// The three scheduler flag bits, written by name or as `flag-N`.
 fn flags(scheduler: Scheduler) -> Codec<SchedulerFlags> {
     let names = canonical::flag_words(scheduler);
     let parse = move |word: &str, at: &At<'_>| {
@@ -246,12 +249,13 @@ fn persistence() -> Settings<Option<Persistence>> {
     let hint = "for example 24 or \"255.255.255.0\"";
     let netmask = formatted("netmask", hint, canonical::prefix_of_mask, |_| None);
     settings! { Persistence { timeout_s: 0, granularity: None, engine: None };
-        /// Seconds for which a client returns to the same real server; 0 for no persistence.
+        /// For how many seconds a client is sent to the same real server; 0 for no persistence.
         timeout_s as "persistence_timeout": number(0..=MAX_LVS_TIMEOUT_S).always_written(),
-        /// Clients that share a prefix of this length, or this IPv4 netmask, count as one.
+        /// Clients in the same network count as one client. The value is a prefix length or an IPv4
+        /// netmask.
         granularity as "persistence_granularity":
             either(number(1..=128), netmask).or("each address"),
-        /// `"sip"` goes by the call's identifier instead of the client's address; UDP only.
+        /// `"sip"` bases persistence on the SIP Call-ID instead of the client's address; UDP only.
         engine as "persistence_engine": text().optional(),
     }
     .finish(|persistence, at| {
@@ -271,11 +275,11 @@ fn persistence() -> Settings<Option<Persistence>> {
 
 fn damping() -> Codec<Damping> {
     settings! { Damping { flaps: 0, window_ms: 0, hold_ms: 0 };
-        /// The limit on changes from up to down within `window_ms`.
+        /// The limit on a real server's changes from up to down within `window_ms`.
         flaps: number(checks::FLAPS).essential(),
-        /// The time in which flaps are counted.
+        /// The time window in which flaps are counted.
         window_ms: number(checks::WINDOW_MS).essential(),
-        /// How long it stays down after the last flap, at least.
+        /// The minimum time for which the real server stays down after its last flap.
         hold_ms: number(checks::HOLD_MS).essential(),
     }
     .table("damping")
@@ -288,7 +292,7 @@ fn sorry_server() -> Codec<SorryServer> {
         address: socket().essential(),
         /// The forwarding method.
         lb_kind: forward().or("the virtual server's").alias("sorry_server_lvs_method"),
-        /// While it does not serve it keeps its entry, with weight 0.
+        /// While the sorry server is not in use, it stays in the kernel's table, with weight 0.
         inhibit: boolean().alias("sorry_server_inhibit"),
     };
     let short = socket().short_for(plain, |server| server.address);
@@ -300,8 +304,9 @@ pub(super) fn group() -> Codec<VirtualServerGroup> {
         "for example \"10.0.0.1:80\", \"10.0.0.1-10.0.0.9:80\", \"[fd00::1]:80\" or \"fwmark 7\"";
     let entry = formatted("entry of a group", hint, parse_entry, |entry| Some(show_entry(entry)));
     settings! { VirtualServerGroup::default();
-        /// `"10.0.0.1:80"`, `"10.0.0.1-10.0.0.9:80"`, `"[fd00::1]:80"`, `"[fd00::1-fd00::9]:80"`,
-        /// `"fwmark 7"` or `"fwmark 7 inet6"`. A range has at most 1024 addresses.
+        /// The addresses, ranges and marks: `"10.0.0.1:80"`, `"10.0.0.1-10.0.0.9:80"`,
+        /// `"[fd00::1]:80"`, `"[fd00::1-fd00::9]:80"`, `"fwmark 7"` or `"fwmark 7 inet6"`. A range
+        /// has at most 1024 addresses.
         entries: list(entry.expecting("a string such as \"10.0.0.1:80\"")).required(),
     }
     .table("a virtual server group")
@@ -326,7 +331,7 @@ fn parse_entry(text: &str) -> Option<GroupEntry> {
             (only, only)
         }
     };
-    // Without the brackets the end of an IPv6 address and a port can't be told apart.
+    // IPv6 needs brackets, because the port would otherwise look like a part of the address.
     let bracketed = first.is_ipv4() || inner.is_some();
     bracketed.then_some(GroupEntry::Range { first, last, port: port.parse().ok()? })
 }
