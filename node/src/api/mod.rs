@@ -1,5 +1,6 @@
-//! The interfaces for operators and their tools: gRPC, HTTP and metrics. A module may import only
-//! the modules that are declared after it.
+//! The interfaces for operators and their tools: HTTP, metrics and gRPC.
+//!
+//! The modules are ranked as in `main.rs`: each uses only those that are listed below it.
 
 pub(crate) mod http;
 

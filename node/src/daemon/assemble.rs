@@ -94,7 +94,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     disk_space::watch(&store, eligibility.clone())?;
     let guarded = guard::Settings {
         data_dir: directory.path().to_owned(),
-        daemon: i32::try_from(std::process::id()).context("this process's id")?,
+        daemon: i32::try_from(std::process::id()).context("converting the process ID")?,
         pin_dir: daemon.pin_dir.clone(),
         watchdog: parts.watchdog,
         hung_after: guard::hung_after(&timing),

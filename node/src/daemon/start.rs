@@ -55,16 +55,17 @@ pub(crate) enum FenceKind {
 pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bail!(
-            "run needs root: it binds addresses and loads the fence; start it as root or by systemd"
+            "`leasehold run` needs root to bind addresses and load the fence; start it as root \
+             or with systemd"
         );
     }
     let mut directory = Directory::open(&settings.data_dir)?;
     crate::support::log::name_node(&directory.settings().name);
     guard::wait_for_predecessor(&settings.data_dir).await?;
     match directory.renew(SystemTime::now()) {
-        Ok(true) => tracing::info!("this node's certificate was made anew"),
+        Ok(true) => tracing::info!("this node's certificate was renewed"),
         Ok(false) => {}
-        Err(error) => tracing::warn!("the certificate is not made anew: {error}"),
+        Err(error) => tracing::warn!("cannot renew this node's certificate: {error}"),
     }
     let timing = member::timing::read(&directory, settings.profile)?;
     let role = directory.settings().role;
@@ -116,7 +117,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     };
     let running = assemble(parts, &settings.operators)?;
     // Spawned as a task, or the main thread would wake at each change of openraft's metrics.
-    tokio::spawn(stop::until_told(running)).await.context("what waits for the daemon's end")?
+    tokio::spawn(stop::until_told(running)).await.context("waiting for the stop signal")?
 }
 
 async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
@@ -160,8 +161,10 @@ fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
         if settings.fence == FenceKind::AddressLifetime && !lifetime::suits(other) {
             return Some("runs with --fence address-lifetime, which needs the profile lifetime");
         }
-        (needs_watchdog && !watchdog::suits(timing, other))
-            .then_some("runs with --watchdog required, and its watchdog would reset it too late")
+        (needs_watchdog && !watchdog::suits(timing, other)).then_some(
+            "runs with --watchdog required, and its watchdog timeout is too long for this \
+                 profile",
+        )
     };
     let named = |profile| Some((profile, why(&Timing::profile(profile))?.to_owned()));
     Profile::ALL.into_iter().filter_map(named).collect()
@@ -172,7 +175,7 @@ fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
 fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
     let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(|error| {
         if matches!(error, FenceError::Load(_)) {
-            anyhow!("{error}; or run with --fence address-lifetime, which promises less")
+            anyhow!("{error}; or run with --fence address-lifetime, which gives weaker guarantees")
         } else {
             error.into()
         }
@@ -187,9 +190,9 @@ fn open_store(directory: &mut Directory) -> anyhow::Result<store::Opened> {
     let path = directory.store();
     if !store::exists(&path)? && directory.settings().incarnation > 0 {
         bail!(
-            "{}: the log of node {} is gone, and without it this node could vote twice; remove it \
-             from the cluster (`leasehold member remove {}` on another member), and join again \
-             into an empty data directory",
+            "{}: the Raft log of node {} is missing, so this node could vote twice; run \
+             `leasehold member remove {}` on another member, then join again with an empty data \
+             directory",
             path.display(),
             directory.settings().node,
             directory.settings().name,

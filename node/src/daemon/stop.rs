@@ -65,12 +65,12 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
             _ = child_ended.recv() => check_guard(&mut running.guard)?,
-            why = running.raft.fatal() => die(&format!("consensus stopped: {why}")),
+            why = running.raft.fatal() => die(&format!("Raft has stopped: {why}")),
             ended = &mut running.serving.peers => return ended.context("the peer service")?,
             ended = &mut running.serving.local => return ended.context("the control service")?,
         }
     }
-    tracing::info!("told to stop: handing over");
+    tracing::info!("received a stop signal; handing over");
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     stop(running).await
 }
@@ -78,8 +78,8 @@ pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
 /// Terminates the daemon if its guard has exited. Without a guard the fence still closes, only
 /// later, but a clean restart is safer than running degraded.
 fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
-    match guard.try_wait().context("asking after the guard")? {
-        Some(status) => die(&format!("the guard ended ({status})")),
+    match guard.try_wait().context("checking the guard process")? {
+        Some(status) => die(&format!("the guard process exited ({status})")),
         None => Ok(()),
     }
 }
@@ -105,11 +105,14 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     let is_director = !threads.is_empty();
     let keeps_connections = is_director && state.borrow().config.global.lvs_sync_daemon.is_some();
     for group in held {
-        orders.send(Order::Surrender(group, Cause::Stopped)).await.context("the lease thread")?;
+        orders
+            .send(Order::Surrender(group, Cause::Stopped))
+            .await
+            .context("sending a command to the lease thread")?;
     }
     let free = state.wait_for(|state: &Arc<State>| state.held_by(node).is_empty());
     if tokio::time::timeout(HANDOVER_WITHIN, free).await.is_err() {
-        tracing::warn!("no leader took the leases back: they end by their ttl");
+        tracing::warn!("could not hand over the leases in time; they will expire after their ttl");
     } else if keeps_connections {
         // Wait while the new holders announce the VIPs, even if this node held none just now: a
         // `drain` may have released them a moment ago.
@@ -119,10 +122,10 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         && let Some(to) = group.successor()
         && let Err(error) = group.transfer_leadership(to).await
     {
-        tracing::warn!(%error, "leadership was not handed over");
+        tracing::warn!(%error, "could not hand over the leadership");
     }
     // The kernel thread ends when the lease thread drops its channels.
-    orders.send(Order::Stop).await.context("the lease thread")?;
+    orders.send(Order::Stop).await.context("sending a command to the lease thread")?;
     join(lease, "lease").await?;
     for (name, thread) in threads {
         join(thread, name).await?;

@@ -94,7 +94,7 @@ pub(crate) fn spawn(
     let (orders, queue) = mpsc::channel(1);
     let (more, listeners) = mpsc::channel(1);
     let bound = [first.local_addr()?].into();
-    more.try_send(first).context("handing the first listener on")?;
+    more.try_send(first).context("passing the listener to the peer service")?;
     let (say, notice) = watch::channel(None);
     let Settings { node, name, incarnation, listen: listens, .. } = directory.settings().clone();
     let identity = directory.identity();
@@ -222,9 +222,12 @@ impl Keeper {
             Step::Tell if notice.is_none() => {
                 self.tell(&peers).await.with_context(|| {
                     let (name, listens) = (&self.name, &self.listens);
-                    format!("{name} listens at {listens}, and the cluster does not know it yet")
+                    format!(
+                        "{name} listens at {listens}, but the cluster has not recorded this \
+                         address yet"
+                    )
                 })?;
-                tracing::info!("the others reach {} at {} now", self.name, self.listens);
+                tracing::info!("the other members now reach {} at {}", self.name, self.listens);
             }
             Step::Tell => {}
         }
@@ -243,7 +246,7 @@ impl Keeper {
         let peers: Vec<String> = peers.iter().map(|(_, address)| address.clone()).collect();
         let look =
             move || own_address::notice(&name, &listens, peers.iter().map(String::as_str), &vips);
-        tokio::task::spawn_blocking(look).await.context("looking at this machine's addresses")
+        tokio::task::spawn_blocking(look).await.context("reading this machine's addresses")
     }
 
     /// The peers' addresses from the log. While the log is empty, uses the addresses saved at the
@@ -305,7 +308,7 @@ impl Keeper {
             ProposeRequest { command: serde_json::to_vec(&started)? },
             ProposeRequest { command: serde_json::to_vec(&command)? },
         ];
-        let mut why = anyhow!("nobody else is known");
+        let mut why = anyhow!("no other member is known");
         for (peer, address) in peers {
             let told = async {
                 let channel = timeout(ANSWER_WITHIN, self.connect(*peer, address)).await??;
@@ -345,7 +348,7 @@ impl Keeper {
         with(&self.directory, |one| one.update(|settings| settings.listen = listen)).await?;
         if let Some(listener) = more {
             self.bound.insert(listener.local_addr()?);
-            self.more.send(listener).await.context("the service of peers has ended")?;
+            self.more.send(listener).await.context("the peer service has stopped")?;
         }
         tracing::info!("{} listens at {address} now", self.name);
         self.listens = address;
@@ -361,6 +364,6 @@ fn accepted(outcome: Outcome) -> anyhow::Result<()> {
         | Outcome::Admitted { .. }
         | Outcome::Conflict { .. }
         | Outcome::Each(_)
-        | Outcome::Stale) => bail!("an unexpected answer: {other:?}"),
+        | Outcome::Stale) => bail!("unexpected reply from the leader: {other:?}"),
     }
 }

@@ -27,10 +27,12 @@ pub(super) async fn keep(
             let now = state.borrow().clone();
             match renew(&dialer, &address, &now).await {
                 Ok(()) => {
-                    tracing::info!("this node's certificate was made anew; the next start uses it");
+                    tracing::info!(
+                        "this node's certificate was renewed; it takes effect at the next restart"
+                    );
                     return;
                 }
-                Err(error) => tracing::warn!("the certificate is not made anew yet: {error:#}"),
+                Err(error) => tracing::warn!("cannot renew this node's certificate yet: {error:#}"),
             }
         }
         tokio::time::sleep(LOOK_AGAIN).await;

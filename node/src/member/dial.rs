@@ -95,7 +95,7 @@ async fn dial(
     limit: Duration,
 ) -> io::Result<TokioIo<Gathered<TcpStream>>> {
     let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
-    let mut failure = io::Error::other(format!("{authority} has no address"));
+    let mut failure = io::Error::other(format!("{authority} does not resolve to an address"));
     for address in lookup_host(authority).await? {
         match tokio::time::timeout(limit, sources.connect(address)).await {
             Ok(Ok(stream)) => {

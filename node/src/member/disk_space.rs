@@ -16,7 +16,9 @@ pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> an
     let room = DiskReserve::open(store)?;
     thread::spawn("room", move || async move {
         loop {
-            let full = room.keep().unwrap_or_else(|error| Some(format!("the Raft log: {error}")));
+            let full = room.keep().unwrap_or_else(|error| {
+                Some(format!("cannot reserve space for the Raft log: {error}"))
+            });
             eligibility.send_if_modified(|one| {
                 let changed = one.full != full;
                 if changed {
@@ -36,6 +38,6 @@ fn tell(full: Option<&str>) {
         Some(why) => {
             tracing::warn!("the disk is full, and the configuration can't be changed: {why}")
         }
-        None => tracing::info!("the disk has room again"),
+        None => tracing::info!("the disk has enough free space again"),
     }
 }

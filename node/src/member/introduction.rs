@@ -60,7 +60,7 @@ async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "no leader has heard of this start yet");
+                tracing::debug!(%error, "cannot record this daemon's start in the log yet");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -83,7 +83,7 @@ async fn repeat(group: &RaftNode, started: Command) {
         let heard = Some((leadership.borrow_and_update().leader, starts));
         if known != heard {
             if !complete && let Err(error) = group.propose(started.clone()).await {
-                tracing::debug!(%error, "no leader has heard what this node reads yet");
+                tracing::debug!(%error, "cannot record this node's log format version yet");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }

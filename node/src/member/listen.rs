@@ -17,7 +17,7 @@ const BACKLOG: u32 = 1024;
 /// Resolves `listen`, and listens on the first of its addresses that can be bound.
 pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
     let addresses = listen.to_socket_addrs();
-    let addresses = addresses.with_context(|| format!("{listen}: the name has no address"))?;
+    let addresses = addresses.with_context(|| format!("cannot resolve {listen}"))?;
     let mut outcome = None;
     for address in addresses {
         outcome = Some(bind_to(address));
@@ -25,14 +25,14 @@ pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
             break;
         }
     }
-    let outcome = outcome.with_context(|| format!("{listen}: the name has no address"))?;
+    let outcome = outcome.with_context(|| format!("cannot resolve {listen}"))?;
     let listener = outcome
         .with_context(|| format!("can't listen on {listen}: is another process using the port?"))?;
     let ip = listener.local_addr()?.ip();
     if !ip.is_unspecified() && !own_addresses().contains(&ip) {
         tracing::warn!(
-            "{ip} is no address of this machine yet: peers can't reach this node before it is; if \
-             it never will be, `listen` in node.json is wrong"
+            "this machine does not have the address {ip} yet, so peers can't reach this node; \
+             add the address, or correct `listen` in node.json"
         );
     }
     Ok(listener)

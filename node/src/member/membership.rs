@@ -98,18 +98,18 @@ fn tell(group: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<Boo
         }
         *since = None;
         let why = match why {
-            Wait::Behind => "it has yet to receive the log".to_owned(),
-            Wait::Silent => "it does not answer: does it run?".to_owned(),
-            Wait::Quorum(missing) => format!("{} first", needed(missing, name)),
+            Wait::Behind => "it has not received the whole log yet".to_owned(),
+            Wait::Silent => "it does not answer; check that it is running".to_owned(),
+            Wait::Quorum(missing) => needed(missing, name),
         };
         let member = step.node().as_ref().map(name).unwrap_or_default();
-        tracing::warn!(%member, "waits to be brought {step}: {why}");
+        tracing::warn!(%member, "the member is waiting to be brought {step}: {why}");
     }
 }
 
 fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> String {
     let names: Vec<_> = missing.iter().map(name).collect();
-    format!("{} must run, or be removed,", names.join(", "))
+    format!("start or remove {} first", names.join(", "))
 }
 
 /// Returns an error message if the remaining voters would have no majority without `node`. Only
@@ -121,11 +121,7 @@ pub(crate) fn needs(group: &RaftNode, within: Duration, node: NodeId) -> Option<
     if missing.is_empty() {
         return Some(format!("{} is the only voter", name(&node)));
     }
-    Some(format!(
-        "without {} there would be no majority: {} first; nothing was changed",
-        name(&node),
-        needed(&missing, name)
-    ))
+    Some(format!("without {} there would be no majority; {}", name(&node), needed(&missing, name)))
 }
 
 /// Carries out one membership change. Returns true on success.
@@ -145,7 +141,7 @@ async fn take(group: &RaftNode, step: Step) -> bool {
     };
     match result {
         Ok(()) => {
-            tracing::info!(%member, "was brought {step}");
+            tracing::info!(%member, "the member was brought {step}");
             true
         }
         // A leader cannot demote or remove itself, so it hands over to another voter.
@@ -153,12 +149,12 @@ async fn take(group: &RaftNode, step: Step) -> bool {
             if let Some(to) = group.successor()
                 && let Err(error) = group.transfer_leadership(to).await
             {
-                tracing::warn!(%error, "leadership stays here, and so does the vote");
+                tracing::warn!(%error, "cannot hand over the leadership, so this node stays a voter");
             }
             false
         }
         Err(error) => {
-            tracing::warn!(%member, %error, "could not be brought {step} yet");
+            tracing::warn!(%member, %error, "the member could not be brought {step} yet");
             false
         }
     }

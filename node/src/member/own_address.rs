@@ -20,7 +20,7 @@ fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
 
 fn resolve(address: &str) -> anyhow::Result<Vec<SocketAddr>> {
     let found = address.to_socket_addrs();
-    Ok(found.with_context(|| format!("{address}: its host has no address"))?.collect())
+    Ok(found.with_context(|| format!("cannot resolve {address}"))?.collect())
 }
 
 /// Returns the IP address of `listen` if this machine does not have it, otherwise `None`.
@@ -35,7 +35,7 @@ pub(crate) fn lacks(listen: &str) -> Option<IpAddr> {
 /// Fails if this machine does not have the address of `listen`.
 pub(crate) fn check_here(listen: &str) -> anyhow::Result<()> {
     if let Some(ip) = lacks(listen) {
-        bail!("this machine does not have {ip}: give it the address first, then try again");
+        bail!("this machine does not have {ip}; add the address, then try again");
     }
     Ok(())
 }
@@ -59,8 +59,8 @@ pub(crate) fn notice<'a>(
         },
     );
     Some(format!(
-        "this machine no longer has {gone}, where the others reach {name}: give it back, or run \
-         `leasehold member address {name} {new}` here"
+        "this machine no longer has {gone}, the address of member {name}; restore the address, \
+         or run `leasehold member address {name} {new}` here"
     ))
 }
 
@@ -95,8 +95,8 @@ mod tests {
         assert_eq!(notice("ds3", "127.0.0.1:7400", [], &BTreeSet::new()), None);
         assert_eq!(
             notice("ds3", ELSEWHERE, ["127.0.0.1:7400"], &BTreeSet::new()).unwrap(),
-            "this machine no longer has 192.0.2.77, where the others reach ds3: give it back, or \
-             run `leasehold member address ds3 HOST:7400` here"
+            "this machine no longer has 192.0.2.77, the address of member ds3; restore the \
+             address, or run `leasehold member address ds3 HOST:7400` here"
         );
         let refused = check_here(ELSEWHERE).unwrap_err().to_string();
         assert!(refused.starts_with("this machine does not have 192.0.2.77"), "{refused}");

@@ -32,19 +32,20 @@ pub(crate) fn stored(state: &State, first: Timing) -> Value {
 /// flag would fail at its next start.
 pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::Result<Timing> {
     let Stored { timing, changed } = serde_json::from_value(directory.settings().timing.clone())
-        .with_context(|| format!("the timing in {}/node.json", directory.path().display()))?;
+        .with_context(|| {
+            format!("reading the timing in {}/node.json", directory.path().display())
+        })?;
     if let Some(profile) = expected.filter(|_| !changed)
         && ![profile, profile.in_first_release()].map(Timing::profile).contains(&timing)
     {
         bail!(
-            "--profile {profile}: the cluster was made with other timing, {timing}, and a lease is \
-             safe only where every node counts alike; leave --profile out, and change the timing \
-             with `leasehold timing {profile}`"
+            "--profile {profile} differs from the cluster's timing, {timing}, and all nodes must \
+             use the same; start without --profile, then run `leasehold timing {profile}`"
         );
     }
     if let Err(unsafe_settings) = timing.check() {
         let list: Vec<_> = unsafe_settings.iter().map(ToString::to_string).collect();
-        bail!("these settings are unsafe: {}", list.join("; "));
+        bail!("the timing settings are unsafe: {}", list.join("; "));
     }
     Ok(timing)
 }

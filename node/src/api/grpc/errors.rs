@@ -17,20 +17,14 @@ pub(crate) fn heard(
             Outcome::Conflict { expected, in_force, origin } => {
                 Err(conflict(*expected, *in_force, origin.as_ref()))
             }
-            Outcome::Stale => Err(Status::aborted("it was about a lease that is over")),
+            Outcome::Stale => Err(Status::aborted("the request refers to a lease that has ended")),
             Outcome::Done
             | Outcome::Applied { .. }
             | Outcome::Admitted { .. }
             | Outcome::Each(_) => Ok(proposed),
         },
-        Err(error) if error.is_definite() => Err(Status::unavailable(format!(
-            "not done, nothing changed: {error}; is a majority of the members up? \
-             `leasehold status` tells"
-        ))),
-        Err(error) => Err(Status::deadline_exceeded(format!(
-            "it is not known whether it was done: {error}; look with `leasehold status` before \
-             you try again"
-        ))),
+        Err(error) if error.is_definite() => Err(Status::unavailable(error.to_string())),
+        Err(error) => Err(Status::deadline_exceeded(error.to_string())),
     }
 }
 
@@ -43,15 +37,18 @@ pub(super) fn invalid(faults: &[String]) -> Status {
         bytes < 4000
     });
     let (told, rest) = faults.split_at(fitting.count().max(1).min(faults.len()));
-    let more =
-        if rest.is_empty() { String::new() } else { format!("\nand {} more faults", rest.len()) };
+    let more = match rest.len() {
+        0 => String::new(),
+        1 => "\nand 1 more fault".to_owned(),
+        count => format!("\nand {count} more faults"),
+    };
     Status::invalid_argument(told.join("\n") + &more)
 }
 
 pub(super) fn named(state: &State, name: &str) -> Result<NodeId, Status> {
     state.node_named(name).map(|(node, _)| node).ok_or_else(|| {
         let known: Vec<_> = state.members.values().map(|one| one.name.as_str()).collect();
-        Status::not_found(format!("no node is called {name}; there are {}", known.join(", ")))
+        Status::not_found(format!("no node is called {name}; the members are {}", known.join(", ")))
     })
 }
 
@@ -64,7 +61,7 @@ pub(crate) fn no_instance(state: &State, name: &str) -> Status {
 /// The error for a revision conflict: who changed the configuration first, when and why.
 pub(crate) fn conflict(expected: Revision, now: Revision, origin: Option<&Origin>) -> Status {
     let meanwhile = match origin {
-        None => "someone changed it meanwhile".to_owned(),
+        None => "it was changed in the meantime".to_owned(),
         Some(Origin { at_unix_ms, note }) => {
             let message = first_line(&note.message);
             let message = if message.is_empty() { "" } else { &format!(", \"{message}\"") };
@@ -72,8 +69,8 @@ pub(crate) fn conflict(expected: Revision, now: Revision, origin: Option<&Origin
         }
     };
     Status::aborted(format!(
-        "the configuration is at revision {now}, not {expected}: {meanwhile}; look with \
-         `leasehold diff {expected}`, and apply your change to what is in force now"
+        "the configuration is at revision {now}, not {expected}: {meanwhile}; run `leasehold \
+         diff {expected}`, then redo your change on the current revision"
     ))
 }
 
@@ -97,7 +94,7 @@ mod tests {
             let note = Note { author, message, bytes: 1 };
             Some(Origin { at_unix_ms: 1_795_271_101_000, note })
         };
-        let to_do = "look with `leasehold diff 7`, and apply your change to what is in force now";
+        let to_do = "run `leasehold diff 7`, then redo your change on the current revision";
         assert_eq!(
             line(origin("more weight\n\nfor Monday")),
             format!(
@@ -105,11 +102,12 @@ mod tests {
                  14:25:01 UTC, \"more weight\"; {to_do}"
             )
         );
-        assert!(line(origin("")).contains("14:25:01 UTC; look"));
+        assert!(line(origin("")).contains("14:25:01 UTC; run"));
         assert_eq!(
             line(None),
             format!(
-                "the configuration is at revision 9, not 7: someone changed it meanwhile; {to_do}"
+                "the configuration is at revision 9, not 7: it was changed in the meantime; \
+                 {to_do}"
             )
         );
         assert_eq!(conflict(Revision(7), Revision(9), None).code(), tonic::Code::Aborted);

@@ -51,7 +51,7 @@ impl ControlService {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
             Err(_) => Err(Status::deadline_exceeded(format!(
-                "{}; `leasehold explain` tells why",
+                "{}; `leasehold explain` shows the reason",
                 otherwise()
             ))),
         }

@@ -68,8 +68,8 @@ async fn bind(address: SocketAddr) -> TcpListener {
             }
             Err(_) if is_told => {}
             Err(error) => tracing::warn!(
-                "no metrics or status page until {address} can be bound ({error}): --http names \
-                 another address, or off"
+                "no metrics or status page until {address} can be bound ({error}); use --http to \
+                 choose another address, or --http off"
             ),
         }
         is_told = true;

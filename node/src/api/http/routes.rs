@@ -48,7 +48,10 @@ impl Site {
             return refusal;
         }
         if is_loopback && !request.headers().get(header::HOST).is_none_or(is_local) {
-            return line(StatusCode::MISDIRECTED_REQUEST, "ask for localhost, or for an address");
+            return line(
+                StatusCode::MISDIRECTED_REQUEST,
+                "use localhost or an IP address in the URL, not a host name",
+            );
         }
         let site = self.clone();
         let (kind, body) = match request.uri().path() {
@@ -70,13 +73,14 @@ impl Site {
             _ => {
                 return line(
                     StatusCode::NOT_FOUND,
-                    "there are /, /metrics, /healthz, /readyz, /status.json and /events.json",
+                    "not found; the paths are /, /metrics, /healthz, /readyz, /status.json and \
+                     /events.json",
                 );
             }
         };
         match body {
             Some(body) => answer(StatusCode::OK, kind, body),
-            None => line(StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be made"),
+            None => line(StatusCode::INTERNAL_SERVER_ERROR, "cannot build the response"),
         }
     }
 

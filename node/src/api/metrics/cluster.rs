@@ -21,7 +21,7 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
     let members = || state.members.iter().map(|(id, one)| ([("member", &*one.name)], *id, one));
     out.gauges(
         "leasehold_member_up",
-        "Whether the member is heard. Absent while this node can't tell.",
+        "Whether the member is reachable. Absent while this node does not know.",
         members().filter_map(|(labels, id, one)| Some((labels, presence.is_up(id, one)?))),
     );
     out.gauges(
@@ -29,7 +29,11 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
         "Whether an operator has drained the member.",
         members().map(|(labels, _, one)| (labels, one.drained)),
     );
-    out.gauge("leasehold_config_revision", "The revision in force.", state.revision.0);
+    out.gauge(
+        "leasehold_config_revision",
+        "The current revision of the configuration.",
+        state.revision.0,
+    );
     out.gauge(
         "leasehold_alerts_silenced",
         "Whether an operator has silenced alerts for maintenance.",
@@ -41,27 +45,43 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
 fn raft(out: &mut Exposition, group: &RaftNode, store: &Path) {
     let (status, has_leader) = (group.status(), group.has_leader());
     let leads = group.leadership().borrow().is_leader && has_leader;
-    out.gauge("leasehold_raft_has_leader", "Whether this node hears a leader.", has_leader);
-    out.gauge("leasehold_raft_is_leader", "Whether this node leads.", leads);
+    out.gauge(
+        "leasehold_raft_has_leader",
+        "Whether this node is in contact with a leader.",
+        has_leader,
+    );
+    out.gauge("leasehold_raft_is_leader", "Whether this node is the Raft leader.", leads);
     out.gauge("leasehold_raft_term", "The current Raft term.", status.term);
-    out.gauge("leasehold_raft_voters", "Members that vote.", group.members().voters.len() as u64);
+    out.gauge(
+        "leasehold_raft_voters",
+        "The number of voting members.",
+        group.members().voters.len() as u64,
+    );
     let [last, committed, applied, snapshot] =
         [status.last_log, status.committed, status.applied, status.snapshot]
             .map(|one| one.unwrap_or(0));
-    out.gauge("leasehold_raft_committed_index", "The last entry known to be committed.", committed);
-    out.gauge("leasehold_raft_applied_index", "The last entry applied here.", applied);
+    out.gauge(
+        "leasehold_raft_committed_index",
+        "The last log index known to be committed.",
+        committed,
+    );
+    out.gauge("leasehold_raft_applied_index", "The last log index applied on this node.", applied);
     let entries = last.saturating_sub(snapshot);
-    out.gauge("leasehold_raft_log_entries", "Entries since the last snapshot.", entries);
+    out.gauge("leasehold_raft_log_entries", "Log entries since the last snapshot.", entries);
     let files = std::fs::read_dir(store).into_iter().flatten().flatten();
     let bytes: u64 = files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
     out.gauge("leasehold_raft_store_bytes", "The size of the log and the snapshot on disk.", bytes);
     for (name, help, latency) in [
         (
             "leasehold_raft_commit_duration_seconds",
-            "From a proposal until it was applied, while this node led.",
+            "Time from proposing a log entry to applying it, measured on the leader.",
             &COMMIT,
         ),
-        ("leasehold_raft_apply_duration_seconds", "Applying one batch of entries.", &APPLY),
+        (
+            "leasehold_raft_apply_duration_seconds",
+            "Time to apply one batch of log entries.",
+            &APPLY,
+        ),
     ] {
         let (counts, sum) = latency.read();
         out.histogram(name, help, &BOUNDS_US.map(Duration::from_micros), &counts, sum);

@@ -45,12 +45,12 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
         || instances.iter().map(|&(name, group, _, lease)| ([(LABEL, name)], group, lease));
     out.gauges(
         "leasehold_instance_held",
-        "Whether this node answers for the instance's VIPs.",
+        "Whether this node holds the instance's VIPs.",
         leases().map(|(labels, group, lease)| (labels, !left(group, lease).is_zero())),
     );
     out.gauges(
         "leasehold_lease_remaining_seconds",
-        "Time until this node's lease ends unless it is renewed; 0 without one.",
+        "Time until this node's lease ends unless it is renewed; 0 if it has no lease.",
         leases().map(|(labels, group, lease)| (labels, left(group, lease))),
     );
     out.gauges(
@@ -60,7 +60,8 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
     );
     out.gauges(
         "leasehold_instance_holder",
-        "The director that the log names as holder: 1, or 0 if it is lost or there is no quorum.",
+        "1 for the director that holds the instance; 0 if that director is unreachable or there \
+         is no quorum.",
         state.instances().chain(state.shared()).filter_map(|(name, _, _, lease)| {
             let holder = state.members.get(&lease.holder?)?;
             Some(([(LABEL, name), ("holder", &holder.name)], presence.is_served(lease)))
@@ -88,7 +89,7 @@ fn moves(out: &mut Exposition, totals: &Totals) {
     );
     out.histogram(
         "leasehold_move_silence_seconds",
-        "How long nobody held an instance that moved, in the whole cluster.",
+        "The outage when an instance changed its holder, for the whole cluster.",
         &SILENCES_MS.map(Duration::from_millis),
         &totals.silences,
         Duration::from_millis(totals.silent_ms),
@@ -110,7 +111,7 @@ fn adverts(out: &mut Exposition, vrrp: &VrrpView) {
     let dropped = all().map(|(instance, one)| (instance, &one.dropped));
     out.counters(
         "leasehold_adverts_dropped_total",
-        "VRRP packets refused. The instance is empty if they match none.",
+        "VRRP packets dropped. The instance label is empty for packets that match no instance.",
         dropped.chain([((LABEL, ""), &vrrp.unknown)]).flat_map(|(instance, counts)| {
             counts
                 .iter()

@@ -56,7 +56,11 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, state: &State, vrrp
     });
     let mut count = |name: &str, of: &dyn Fn(&Router<'_>) -> u64| {
         let samples = routers.iter().map(|router| (router.labels(), of(router)));
-        out.counters(&format!("keepalived_{name}_total"), "As keepalived counts it.", samples);
+        out.counters(
+            &format!("keepalived_{name}_total"),
+            "The same counter as in keepalived-exporter.",
+            samples,
+        );
     };
     count("become_master", &|router| router.tally.became_master);
     count("release_master", &|router| router.tally.released_master);
@@ -92,7 +96,7 @@ fn states(
         let intf = ("intf", router.instance.interface_of(vip, director));
         ([iname, intf, vrid, ("ip_address", address)], router.state())
     });
-    out.gauges(name, "0 INIT, 1 BACKUP, 2 MASTER, 3 FAULT.", samples);
+    out.gauges(name, "The VRRP state: 0 INIT, 1 BACKUP, 2 MASTER, 3 FAULT.", samples);
 }
 
 /// Formats a VIP as keepalived does: without the prefix length if that is /32 or /128.

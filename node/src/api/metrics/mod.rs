@@ -59,11 +59,15 @@ impl Sources {
             [(labels, true)],
         );
         let is_full = view.eligibility.borrow().full.is_some();
-        out.gauge("leasehold_disk_full", "Whether the disk has no room for a change.", is_full);
+        out.gauge(
+            "leasehold_disk_full",
+            "Whether the disk is too full for a configuration change.",
+            is_full,
+        );
         let ends = identity.ends();
         out.gauges(
             "leasehold_certificate_expiry_timestamp_seconds",
-            "When this node's certificate and the CA's expire.",
+            "When this node's certificate and the CA certificate expire.",
             [("node", ends.node), ("ca", ends.ca)].map(|(which, end)| {
                 ([("certificate", which)], end.duration_since(UNIX_EPOCH).unwrap_or_default())
             }),

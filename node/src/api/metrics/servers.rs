@@ -22,7 +22,7 @@ type Figure = (&'static str, &'static str, fn(&Load) -> u64);
 
 const CONNECTIONS: [Figure; 2] = [
     ("active_connections", "Established connections.", |load| load.active.into()),
-    ("inactive_connections", "Opening and closed connections, and UDP.", |load| {
+    ("inactive_connections", "TCP connections that are not established, and UDP flows.", |load| {
         load.inactive.into()
     }),
 ];
@@ -66,7 +66,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     );
     out.gauges(
         "leasehold_real_server_weight",
-        "The weight that counts; 0 if it is down or drained.",
+        "The real server's effective weight; 0 if it is down or drained.",
         reals.iter().map(|real| (real.labels(), u64::from(real.effective.weight))),
     );
     let samples = |of: fn(&Load) -> u64| {

@@ -72,8 +72,5 @@ pub(crate) async fn retry<F: Future<Output = Attempt>>(
         let Some(pause) = pauses.next() else { break };
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    Err(Status::unavailable(
-        "not done, nothing changed: no leader kept its majority for long enough; is a majority of \
-         the members up? `leasehold status` tells",
-    ))
+    Err(Status::unavailable("no leader kept its majority long enough to commit the change"))
 }

@@ -101,7 +101,7 @@ impl ControlService {
 
 fn complete_response(answer: ApplyResponse, outcome: &Outcome) -> Attempt {
     let &Outcome::Applied { revision, changed } = outcome else {
-        return Err(Status::internal("an apply was answered with something else"));
+        return Err(Status::internal("internal error: unexpected result of an apply"));
     };
     Ok(Some(Response::new(ApplyResponse { revision: revision.0, changed, ..answer })))
 }

@@ -46,7 +46,7 @@ pub(crate) fn edited(request: &EditRequest, before: &Config) -> Result<Edited, S
     let edited = edited.map_err(|faults| invalid(&faults.0))?;
     if edited.config.instances.is_empty() && !before.instances.is_empty() && !request.allow_empty {
         return Err(Status::invalid_argument(
-            "it is the last instance, and every VIP would go: if that is meant, say --allow-empty",
+            "removing the last instance would remove every VIP; use --allow-empty to confirm",
         ));
     }
     Ok(edited)
@@ -63,7 +63,7 @@ pub(crate) fn read(request: &EditRequest) -> Result<Edit, Status> {
     let (noun, verb) = request.command.split_once(' ').unwrap_or_default();
     let unknown = || {
         Status::invalid_argument(format!(
-            "{:?} is no editing command, as \"rs set\" is",
+            "unknown editing command {:?}; expected a command such as \"rs set\"",
             request.command
         ))
     };

@@ -14,7 +14,7 @@ use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::reply;
 
 /// The advice in the error message if no leader can be confirmed.
-pub(super) const HISTORY_ELSE: &str = "see what this node has with `leasehold history --local`";
+pub(super) const HISTORY_ELSE: &str = "read this node's copy with `leasehold history --local`";
 
 impl ControlService {
     pub(crate) async fn read_document(
@@ -22,7 +22,7 @@ impl ControlService {
         request: ExportRequest,
     ) -> Result<Response<ExportResponse>, Status> {
         if !request.local {
-            let otherwise = "see what this node has with `leasehold export --local`";
+            let otherwise = "read this node's copy with `leasehold export --local`";
             if let Some(mut leader) = self.proven_leader(otherwise).await?
                 && !self.has_document(&mut leader, request.revision).await?
             {

@@ -16,7 +16,9 @@ pub(super) fn toml_to_json(request: ApplyRequest) -> Result<ApplyRequest, Status
     match (config.is_empty(), toml.is_empty()) {
         (false, true) => return Ok(request),
         (false, false) => {
-            return Err(Status::invalid_argument("toml and config exclude each other: send toml"));
+            return Err(Status::invalid_argument(
+                "the request sets both toml and config; send only toml",
+            ));
         }
         // If both fields are empty, parse the empty TOML: that is a valid configuration.
         (true, _) => {}
@@ -62,7 +64,7 @@ mod tests {
         assert!(why.message().contains("virtual_router_id is missing"), "{}", why.message());
         let many: String = (0..300).map(|nth| format!("[instance.a{nth}]\n")).collect();
         let why = asked(b"", &many).unwrap_err();
-        assert!(why.message().len() < 5000 && why.message().ends_with("more faults"));
-        assert!(asked(b"{}", "x = 1").unwrap_err().message().contains("exclude each other"));
+        assert!(why.message().len() < 5000 && why.message().ends_with(" more faults"));
+        assert!(asked(b"{}", "x = 1").unwrap_err().message().contains("sets both toml and config"));
     }
 }

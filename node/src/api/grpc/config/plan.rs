@@ -67,7 +67,7 @@ fn plan_on_copy(
         }
         Outcome::Refused(why) => return Err(Status::failed_precondition(why)),
         Outcome::Done | Outcome::Admitted { .. } | Outcome::Each(_) | Outcome::Stale => {
-            return Err(Status::internal("an apply was answered with something else"));
+            return Err(Status::internal("internal error: unexpected result of an apply"));
         }
     };
     let holder = |(name, _, _, lease): (&str, _, _, &leasehold_raft::state::Lease)| {

@@ -25,16 +25,16 @@ impl ControlService {
         let config = Config::clone(revised.config);
         if config.instances.is_empty() && !request.allow_empty {
             return Err(Status::failed_precondition(format!(
-                "revision {asked} configures no instance, and would take every VIP away: if that \
-                 is meant, say --allow-empty"
+                "revision {asked} has no instances, so it would remove every VIP; use \
+                 --allow-empty to confirm"
             )));
         }
         if let Some(why) =
             validate::first_error(&config).or(self.validate_in_cluster(&config).await)
         {
             return Err(Status::failed_precondition(format!(
-                "revision {asked} can't be served any more: {why}; `leasehold export --revision \
-                 {asked}` prints it, to be changed and applied"
+                "cannot roll back to revision {asked}: {why}; export it with `leasehold export \
+                 --revision {asked}`, then fix and apply it"
             )));
         }
         let RollbackRequest { if_revision, author, mut message, dry_run, .. } = request;

@@ -19,8 +19,8 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
     }
     if config.instances.is_empty() && !allow_empty {
         return Err(Status::invalid_argument(
-            "the document configures no instance, and would take every VIP away: if that is \
-             meant, set allow_empty",
+            "the configuration has no instances, so it would remove every VIP; set allow_empty \
+             to confirm",
         ));
     }
     Ok(())
@@ -37,13 +37,13 @@ pub(super) fn first_error(config: &Config) -> Option<String> {
 pub(super) fn message(message: &str) -> Result<(), Status> {
     if message.len() > MESSAGE_MAX {
         return Err(Status::invalid_argument(format!(
-            "the message has {} bytes: at most {MESSAGE_MAX} are kept with a revision",
+            "the message is {} bytes long; the limit is {MESSAGE_MAX}",
             message.len()
         )));
     }
     match message.chars().find(|c| c.is_control() && *c != '\n') {
         Some(c) => Err(Status::invalid_argument(format!(
-            "the message has the control character {}: only text and new lines are kept",
+            "the message contains the control character {}; use only text and line breaks",
             c.escape_unicode()
         ))),
         None => Ok(()),
@@ -95,10 +95,10 @@ mod tests {
         let why = |text: &str| message(text).unwrap_err().message().to_owned();
         assert_eq!(
             why(&"x".repeat(MESSAGE_MAX + 1)),
-            "the message has 1025 bytes: at most 1024 are kept with a revision"
+            "the message is 1025 bytes long; the limit is 1024"
         );
         let escape =
-            "the message has the control character \\u{1b}: only text and new lines are kept";
+            "the message contains the control character \\u{1b}; use only text and line breaks";
         assert_eq!(why("\u{1b}[2J"), escape);
         assert!(message("a\rb").is_err());
     }

@@ -52,7 +52,7 @@ impl Watching {
     pub(crate) fn seat(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.seats).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
-                "{WATCHERS} watch this node already: watch another member"
+                "this node already has {WATCHERS} watching clients; connect to another member"
             ))
         })
     }
@@ -71,7 +71,7 @@ pub(crate) async fn until_stop<T>(
         // A dropped sender also means stop.
         _ = ending.wait_for(|ending| *ending) => {}
     }
-    let why = Status::unavailable("this node is stopping: watch another member");
+    let why = Status::unavailable("this node is stopping; connect to another member");
     // If the client is not reading, its stream ends without the error.
     let _ = tokio::time::timeout(FAREWELL, client.send(Err(why))).await;
 }
@@ -260,7 +260,7 @@ mod tests {
         let free = desk.watching.seats.acquire();
         drop(tokio::time::timeout(Duration::from_secs(5), free).await.expect("in time").unwrap());
         desk.end.send_replace(true);
-        assert_eq!(heard(&mut one).await, "this node is stopping: watch another member");
+        assert_eq!(heard(&mut one).await, "this node is stopping; connect to another member");
         assert_eq!(heard(&mut one).await, "the end");
     }
 }

@@ -28,16 +28,14 @@ impl ControlService {
             let why = match (now.leader, now.leader_address) {
                 (Some(node), Some(address)) => match self.peers.reach(node, &address).await {
                     Ok(client) => return Ok(Some(client)),
-                    Err(error) => format!("node {node} leads, and does not answer: {error}"),
+                    Err(error) => format!("the leader, node {node}, does not answer: {error}"),
                 },
                 (Some(_), None) | (None, _) => "no leader is known".to_owned(),
             };
             if Instant::now() >= until {
                 let why =
                     self.view.no_quorum().map_or(why, |lost| format!("no quorum: {}", lost.voters));
-                return Err(Status::unavailable(format!(
-                    "{why}; is a majority of the members up? `leasehold status` tells"
-                )));
+                return Err(Status::unavailable(why));
             }
             let _ = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
         }
@@ -63,7 +61,7 @@ impl ControlService {
             let news = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
             let stays = news.is_err() && leadership.borrow().is_leader && !moved;
             if stays || Instant::now() >= until {
-                let why = format!("{error}: try again, or {otherwise}");
+                let why = format!("{error}; try again, or {otherwise}");
                 return Err(Status::unavailable(why));
             }
         }

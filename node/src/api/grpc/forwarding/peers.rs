@@ -52,7 +52,7 @@ impl Peers {
         }
         // An error without a source came from the peer, so the peer is alive. The forwarded call
         // will return the same error.
-        if let Err(status) = answer.context("it is too busy, or cut off")?
+        if let Err(status) = answer.context("it is overloaded or cut off")?
             && status.source().is_some()
         {
             bail!("{}", crate::member::dial::cause(&status));

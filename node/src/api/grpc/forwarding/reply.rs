@@ -12,8 +12,8 @@ pub(crate) fn change<T>(answer: Result<T, Status>, look: &str) -> Result<T, Stat
     answer.map_err(|status| match status.source() {
         None => status,
         Some(why) => Status::deadline_exceeded(format!(
-            "it is not known whether it was done ({why}): look with `leasehold {look}` before you \
-             try again"
+            "the connection failed ({why}) and the change may have been made; check `leasehold \
+             {look}` before you try again"
         )),
     })
 }
@@ -24,9 +24,9 @@ pub(crate) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
         None => status,
         // Do not invite a retry after a timeout: the client would wait just as long again.
         Some(why) if matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) => {
-            Status::deadline_exceeded(format!("the leader did not answer in time ({why})"))
+            Status::deadline_exceeded(format!("the leader did not reply in time ({why})"))
         }
-        Some(why) => Status::unavailable(format!("the way to the leader broke ({why}): try again")),
+        Some(why) => Status::unavailable(format!("the connection to the leader failed ({why})")),
     })
 }
 
@@ -50,8 +50,8 @@ mod tests {
         assert_eq!(unknown.code(), Code::DeadlineExceeded);
         assert_eq!(
             unknown.message(),
-            "it is not known whether it was done (connection reset): look with `leasehold history` \
-             before you try again"
+            "the connection failed (connection reset) and the change may have been made; check \
+             `leasehold history` before you try again"
         );
         let unanswered = question(broken()).unwrap_err();
         assert_eq!(unanswered.code(), Code::Unavailable);

@@ -53,9 +53,7 @@ impl ControlService {
             let upload = json(&Upload { base: base.revision, changes })?;
             parcel = self.raft.upload(node, &address, upload).await.map_err(|status| {
                 let why = status.message();
-                Status::unavailable(format!(
-                    "not done, nothing changed: the way to the leader broke ({why}); try again"
-                ))
+                Status::unavailable(format!("the upload to the leader failed ({why})"))
             })?;
         }
         // After an upload, `config` is the JSON `null`. An older leader without uploads rejects
@@ -67,7 +65,8 @@ impl ControlService {
     /// Takes the configuration out of a request, or rebuilds it from the upload that the request
     /// names.
     pub(crate) async fn unpack_config(&self, request: &mut ApplyRequest) -> Result<Config, Status> {
-        let invalid = |error| Status::invalid_argument(format!("the configuration: {error}"));
+        let invalid =
+            |error| Status::invalid_argument(format!("cannot parse the configuration: {error}"));
         let json = std::mem::take(&mut request.config);
         let Some(parcel) = request.parcel.take() else {
             let mut config: Config = serde_json::from_slice(&json).map_err(invalid)?;
@@ -80,11 +79,14 @@ impl ControlService {
             Revision(0) => Config::default().with(&changes),
             _ => self.state().revised(base).ok().and_then(|base| base.config.with(&changes)),
         };
-        config.ok_or_else(|| Status::not_found(format!("the leader does not keep revision {base}")))
+        config.ok_or_else(|| {
+            Status::not_found(format!("revision {base} is not in the leader's history"))
+        })
     }
 }
 
 pub(crate) fn json(value: &impl Serialize) -> Result<Vec<u8>, Status> {
-    serde_json::to_vec(value)
-        .map_err(|error| Status::internal(format!("encoding the configuration: {error}")))
+    serde_json::to_vec(value).map_err(|error| {
+        Status::internal(format!("encoding cannot parse the configuration: {error}"))
+    })
 }

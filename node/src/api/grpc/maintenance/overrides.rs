@@ -36,7 +36,9 @@ fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command
             Status::invalid_argument(why)
         })?)),
         Word::Unspecified => {
-            return Err(Status::invalid_argument("enable, drain, disable or weight?"));
+            return Err(Status::invalid_argument(
+                "no action given; specify enable, drain, disable or weight",
+            ));
         }
     };
     let found = servers::find(&state.config, &request.virtual_server, &request.real_server);
@@ -51,12 +53,17 @@ fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command
         (Some(Override::Disable), _) => format!("{real_server} is disabled"),
         (Some(Override::Weight(weight)), _) => format!("{real_server} has weight {weight}"),
         (None, Some(before)) => {
-            format!("{real_server} is as the configuration and its checks say: {before} is over")
+            format!(
+                "{real_server} follows the configuration and its health checks again; the \
+                 override ({before}) is removed"
+            )
         }
-        (None, None) => format!("{real_server} is as the configuration and its checks say"),
+        (None, None) => format!(
+            "{real_server} has no override; it follows the configuration and its health checks"
+        ),
     };
     if word.is_some() && !takes_any(&state.config, &overrides, &real_server) {
-        said += "; now no real server of this virtual server takes any";
+        said += "; no real server of this virtual server takes new connections now";
     }
     Ok((Command::Override { real_server, word }, said))
 }
@@ -64,9 +71,7 @@ fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command
 /// One warning for each override that ends because `config` removes its real server.
 pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
     let ended = overrides.iter().filter(|(name, _)| config.real_server(name).is_none());
-    ended
-        .map(|(name, word)| format!("{name} is removed, and with it an operator's {word}"))
-        .collect()
+    ended.map(|(name, word)| format!("{name} is removed, so its override ({word}) ends")).collect()
 }
 
 /// Whether any real server in the same virtual server as `name` still accepts new connections.
@@ -123,14 +128,14 @@ mod tests {
         for word in [Word::Drain, Word::Disable] {
             let (_, said) = ask(&state, "10.0.0.9:80", word, 0).unwrap();
             assert!(
-                said.ends_with("now no real server of this virtual server takes any"),
+                said.ends_with("no real server of this virtual server takes new connections now"),
                 "{said}"
             );
         }
         let (_, said) = ask(&state, "10.0.0.9:80", Word::Weight, 1).unwrap();
         assert_eq!(said, "10.0.0.9:80 of 192.168.1.100:80 has weight 1");
         let (_, said) = ask(&state, "10.0.0.8:80", Word::Enable, 0).unwrap();
-        assert!(said.ends_with("weight 0 is over"), "{said}");
+        assert!(said.ends_with("the override (weight 0) is removed"), "{said}");
     }
 
     #[test]
@@ -141,7 +146,7 @@ mod tests {
         Arc::make_mut(&mut state.overrides).insert(real_server, word);
         assert!(ended(&state.config, &state.overrides).is_empty());
         let told = ended(&Config::default(), &state.overrides);
-        let line = "10.0.0.8:80 of 192.168.1.100:80 is removed, and with it an operator's weight 5";
+        let line = "10.0.0.8:80 of 192.168.1.100:80 is removed, so its override (weight 5) ends";
         assert_eq!(told, [line]);
     }
 
@@ -153,7 +158,7 @@ mod tests {
         let range = why("10.0.0.8:80", Word::Weight, 65_536);
         assert_eq!(range, "weight 65536 is out of range: 0 to 65535");
         let none = why("10.0.0.8:80", Word::Unspecified, 0);
-        assert_eq!(none, "enable, drain, disable or weight?");
+        assert_eq!(none, "no action given; specify enable, drain, disable or weight");
         let nearest = why("10.0.0.7:80", Word::Drain, 0);
         assert!(nearest.contains("the nearest is 10.0.0."), "{nearest}");
     }

@@ -34,8 +34,8 @@ impl ControlService {
         };
         let pending = || {
             format!(
-                "{instance} has not reached {to} yet, and will go there as soon as {to} can hold \
-                 it: `leasehold unpin {instance}` or `drain {to}` calls that off"
+                "{instance} has not moved yet, and will move as soon as {to} can hold it; to \
+                 cancel, run `leasehold unpin {instance}` or `leasehold drain {to}`"
             )
         };
         self.wait(there, pending).await?;
@@ -54,7 +54,7 @@ impl ControlService {
             return Err(Status::failed_precondition(why));
         }
         self.propose_for(&author, command).await?;
-        Ok(done(format!("priorities decide where {instance} is")))
+        Ok(done(format!("{instance} is unpinned; priorities decide which director holds it")))
     }
 
     pub(crate) async fn drain_node(
@@ -72,9 +72,11 @@ impl ControlService {
         // has.
         let empty =
             |state: &Arc<State>| state.applied >= entry.index && state.held_by(node).is_empty();
-        let why = || format!("{name} is drained, and still holds what no other director can");
+        let why = || {
+            format!("{name} is drained, but still holds instances that no other director can take")
+        };
         self.wait(empty, why).await?;
-        Ok(done(format!("{name} holds nothing and will be given nothing")))
+        Ok(done(format!("{name} is drained; it holds no instances and will get none")))
     }
 }
 
@@ -83,8 +85,8 @@ fn movable(state: &State, name: &str) -> Result<GroupId, Status> {
     let group = state.group_named(name).ok_or_else(|| no_instance(state, name))?;
     if state.owner(group).is_some() {
         return Err(Status::failed_precondition(format!(
-            "{name} is shared: every fit director serves it, so it can't be moved; `leasehold \
-             drain` takes a director out"
+            "{name} is shared by all eligible directors, so it can't be moved; use `leasehold \
+             drain` to take a director out of service"
         )));
     }
     Ok(group)

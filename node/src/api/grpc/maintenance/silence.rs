@@ -19,10 +19,10 @@ impl ControlService {
     ) -> Result<Response<Done>, Status> {
         let SilenceRequest { seconds, message } = request;
         if seconds > SECONDS_MAX {
-            return Err(Status::invalid_argument("a silence lasts 7 days at most"));
+            return Err(Status::invalid_argument("alerts can be silenced for at most 7 days"));
         }
         if message.len() > MESSAGE_MAX || message.contains(char::is_control) {
-            let why = format!("the message is one line of at most {MESSAGE_MAX} bytes");
+            let why = format!("the message must be one line of at most {MESSAGE_MAX} bytes");
             return Err(Status::invalid_argument(why));
         }
         let until_unix_ms = unix_ms() + seconds * 1000;
@@ -33,8 +33,8 @@ impl ControlService {
         }
         self.propose_for(author, command).await?;
         Ok(done(match seconds {
-            0 => "mail and alerts are sent again".to_owned(),
-            _ => format!("mail and alerts wait until {}", utc(until_unix_ms)),
+            0 => "mail and alerts are enabled again".to_owned(),
+            _ => format!("mail and alerts are silenced until {}", utc(until_unix_ms)),
         }))
     }
 }

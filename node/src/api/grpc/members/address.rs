@@ -60,7 +60,7 @@ impl ControlService {
             return answer;
         }
         heard(self.raft.propose(command).await)?;
-        Ok(done(format!("{name} is looked for at {address} now")))
+        Ok(done(format!("the other members now connect to {name} at {address}")))
     }
 
     /// Forwards the request to the member itself. `None` if it is unreachable at its old address.
@@ -84,11 +84,11 @@ impl ControlService {
             state.members.get(&node).is_some_and(|member| member.address == address)
         });
         match tokio::time::timeout(RECORDED_WITHIN, there).await {
-            Ok(Ok(_)) => format!("{name} is reached at {address}"),
+            Ok(Ok(_)) => format!("{name} now has the address {address}"),
             Ok(Err(_)) | Err(_) => self.view.address.notice().unwrap_or_else(|| {
                 format!(
-                    "{name} listens at {address}, and tells the others as soon as a majority of \
-                     the members can be reached"
+                    "{name} listens at {address}; it will notify the other members as soon as a \
+                     majority is reachable"
                 )
             }),
         }
@@ -99,7 +99,8 @@ impl ControlService {
 fn older_leader(status: Status) -> Status {
     if status.code() == Code::InvalidArgument && status.message() == UNSPECIFIED {
         return Status::failed_precondition(
-            "the leader runs a version that changes no addresses: upgrade it first",
+            "the leader's version is too old to change a member's address; upgrade the leader \
+             first",
         );
     }
     status

@@ -61,11 +61,12 @@ impl AdmissionService {
             |error: &dyn std::fmt::Display| Status::failed_precondition(error.to_string());
         // Run all other checks before the token is used, so that a failed join does not consume it.
         self.identity.authority().map_err(|error| refused(&error))?;
-        let busy = |_| Status::resource_exhausted("too many machines are joining: try again");
+        let busy =
+            |_| Status::resource_exhausted("too many machines are joining at once; try again");
         let _slot = self.at_once.try_acquire().map_err(busy)?;
         let token: Token = request.token.parse().map_err(|error| refused(&error))?;
         if token.ca() != self.identity.ca_fingerprint() {
-            return Err(Status::failed_precondition("the token is of another cluster"));
+            return Err(Status::failed_precondition("the token belongs to another cluster"));
         }
         check_name(&request.name).map_err(|error| refused(&error))?;
         check_address(&request.address).map_err(|error| refused(&error))?;
@@ -83,7 +84,7 @@ impl AdmissionService {
         };
         let proposed = heard(self.raft.propose(command).await)?;
         let Outcome::Admitted { node, role } = proposed.outcome else {
-            return Err(Status::internal("an admission was answered with something else"));
+            return Err(Status::internal("internal error: unexpected result of a join"));
         };
         let mut state = self.raft.state();
         let state = state
@@ -123,7 +124,7 @@ impl AdmissionService {
         match tokio::time::timeout(KNOWN_WITHIN, known).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
-            Err(_) => Err(Status::failed_precondition("the token is unknown, or was used before")),
+            Err(_) => Err(Status::failed_precondition("the token is unknown or was already used")),
         }
     }
 }

@@ -35,12 +35,12 @@ impl ControlService {
             Change::Promote => {
                 self.propose_for(author, Command::Vote { node, votes: true }).await?;
                 self.membership(node, true).await?;
-                Ok(done(format!("{name} votes")))
+                Ok(done(format!("{name} is now a voter")))
             }
             Change::Demote | Change::Remove if self.raft.node() == node => {
                 self.let_go(&name).await?;
                 let mut leader = self.leader().await?.ok_or_else(|| {
-                    Status::aborted(format!("{name} was elected once more: try again"))
+                    Status::aborted(format!("{name} was elected leader again; try again"))
                 })?;
                 reply::change(leader.change_member(request).await, "status")
             }
@@ -48,14 +48,15 @@ impl ControlService {
                 self.patiently(|asked| self.can_lose(node, asked)).await?;
                 self.propose_for(author, Command::Vote { node, votes: false }).await?;
                 self.membership(node, false).await?;
-                Ok(done(format!("{name} no longer votes")))
+                Ok(done(format!("{name} is no longer a voter")))
             }
             Change::Remove => {
                 self.patiently(|asked| self.can_lose(node, asked)).await?;
                 let drained = self.vacate(node, author).await?;
                 self.propose_for(author, Command::Remove { node }).await.map_err(|status| {
                     let why = status.message();
-                    let kept = format!("{name} is drained: `leasehold undrain {name}` ends that");
+                    let kept =
+                        format!("{name} remains drained until you run `leasehold undrain {name}`");
                     if drained {
                         Status::new(status.code(), format!("{why}; {kept}"))
                     } else {
@@ -64,8 +65,8 @@ impl ControlService {
                 })?;
                 self.membership(node, false).await?;
                 Ok(done(format!(
-                    "{name} is no member any more: wipe its data directory, which holds keys of \
-                     the cluster"
+                    "{name} was removed from the cluster; delete its data directory, which \
+                     contains cluster keys"
                 )))
             }
             Change::Address | Change::Unspecified => {
@@ -81,15 +82,16 @@ impl ControlService {
         let Some(to) = self.raft.successor() else {
             return Err(Status::failed_precondition(format!("{name} is the only voter")));
         };
-        self.raft
-            .transfer_leadership(to)
-            .await
-            .map_err(|error| Status::failed_precondition(format!("{name} leads: {error}")))?;
+        self.raft.transfer_leadership(to).await.map_err(|error| {
+            Status::failed_precondition(format!(
+                "{name} is the leader and could not hand over: {error}"
+            ))
+        })?;
         let elsewhere = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != node));
         match tokio::time::timeout(DONE_WITHIN, elsewhere).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Status::failed_precondition(format!(
-                "{name} leads, and no other voter took over: nothing was changed"
+                "{name} is the leader, and no other voter took over the leadership"
             ))),
         }
     }
@@ -130,7 +132,8 @@ impl ControlService {
         let limit = membership::settled(&self.raft.timing()) + DONE_WITHIN;
         tokio::time::timeout(limit, settled).await.map_err(|_| {
             Status::deadline_exceeded(
-                "it is recorded, and will be done as soon as the member has caught up",
+                "the change is recorded, and will take effect when the member has caught up with \
+                 the log",
             )
         })
     }

@@ -22,12 +22,12 @@ impl ControlService {
             "director" => Role::Director,
             "witness" => Role::Witness,
             other => {
-                let why = format!("role {other}: a token is for a director or a witness");
+                let why = format!("unknown role {other}; use director or witness");
                 return Err(Status::invalid_argument(why));
             }
         };
         if !(1..=TOKEN_SECONDS_MAX).contains(&request.ttl_seconds) {
-            let why = format!("a token is good for 1 to {TOKEN_SECONDS_MAX} seconds");
+            let why = format!("a token's lifetime must be 1 to {TOKEN_SECONDS_MAX} seconds");
             return Err(Status::invalid_argument(why));
         }
         let token = Token::new(self.ca);

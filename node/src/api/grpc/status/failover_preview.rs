@@ -15,7 +15,7 @@ const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 impl ControlService {
     pub(crate) fn read_outlook(&self) -> Result<Response<OutlookResponse>, Status> {
         let outlook =
-            self.own_outlook().ok_or_else(|| Status::unavailable("this node does not lead"))?;
+            self.own_outlook().ok_or_else(|| Status::unavailable("this node is not the leader"))?;
         let json =
             serde_json::to_string(&outlook).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(OutlookResponse { json }))

@@ -30,8 +30,8 @@ pub(super) fn read(config: &Config) -> Result<Value, Error> {
 
 pub(super) fn refusal(error: &Error) -> String {
     if matches!(error, Error::NoIpvs) {
-        return "this kernel has no IPVS, so nftables balances the load unless `dataplane` says \
-                otherwise: see `leasehold status` or `nft list ruleset`; for IPVS, load the module ip_vs"
+        return "this kernel has no IPVS, so by default nftables balances the load; see `leasehold \
+             status` or `nft list ruleset`, or load the module ip_vs to use IPVS"
             .to_owned();
     }
     error.to_string()

@@ -37,7 +37,7 @@ impl ControlService {
         // A leader that has lost its quorum still considers itself the leader.
         if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
             return Err(Status::unavailable(format!(
-                "this node can't hold {}, and without a quorum nobody can: {}",
+                "no director can hold {} without a quorum: {}",
                 request.instance, lost.voters
             )));
         }

@@ -123,14 +123,15 @@ impl Presence {
         if let Some(lost) = &self.no_quorum {
             return Some(format!("no quorum: {}", lost.voters));
         }
-        let lost = lease.holder.map(|node| format!("{} is lost", self.state.name_of(node)));
+        let lost = lease.holder.map(|node| format!("{} is unreachable", self.state.name_of(node)));
         let next = match prospect {
-            Some(Prospect::Next(next)) => format!("{next} is about to get it"),
+            Some(Prospect::Next(next)) => format!("{next} is about to take over"),
             Some(Prospect::Nobody(bars)) if bars.is_empty() => {
                 "there is no other director".to_owned()
             }
             Some(Prospect::Nobody(bars)) => format!("no director is eligible ({bars})"),
-            None => "the leader has given it to nobody; `leasehold explain` tells why".to_owned(),
+            None => "the leader has not assigned a director; `leasehold explain` shows the reason"
+                .to_owned(),
         };
         Some(lost.map_or_else(|| next.clone(), |lost| format!("{lost}, and {next}")))
     }

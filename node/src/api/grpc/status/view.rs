@@ -254,7 +254,7 @@ impl View {
             return Err(no_instance(&state, instance));
         };
         let told = self.governor.explain(group).await;
-        let told = told.ok_or_else(|| Status::unavailable("this node does not lead any more"))?;
+        let told = told.ok_or_else(|| Status::unavailable("this node is no longer the leader"))?;
         let disagreements = self.disagreements(&state, group);
         let encoded = serde_json::to_value(&told).and_then(|mut json| {
             json["disagreements"] = serde_json::to_value(&disagreements)?;

@@ -31,12 +31,13 @@ impl ControlService {
         let index = self.propose_for(author, self.retime(timing, choice)).await?.index;
         let mut said = format!("the timing is {timing}");
         if timeout(DONE_WITHIN + current.ttl, self.until_in_force(index)).await.is_err() {
-            said += "; the longer ttl counts until every holder has it: `leasehold timing` tells";
+            said += "; the longer ttl applies until every holder has the new timing (see \
+                 `leasehold timing`)";
         }
         if choice == Choice::Auto {
-            said += "; from now on it follows what the leader measures";
+            said += "; from now on it is adjusted automatically";
         } else if timing.slack < survey.slack_needed() && bears != profile {
-            said += &format!("; as measured now, this site bears {bears}");
+            said += &format!("; current measurements recommend the profile {bears}");
         }
         Ok(done(said))
     }

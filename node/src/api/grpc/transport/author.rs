@@ -28,7 +28,9 @@ impl Authors {
     ) -> Result<String, Status> {
         if let Some(local) = request.extensions().get::<UdsConnectInfo>() {
             let Some(peer) = local.peer_cred else {
-                return Err(Status::unauthenticated("the kernel does not tell who calls"));
+                return Err(Status::unauthenticated(
+                    "cannot get the caller's credentials from the socket",
+                ));
             };
             return Ok(self.user(peer.uid()).await);
         }
@@ -36,7 +38,9 @@ impl Authors {
             Some(Caller::Client(name, _)) => Ok(format!("client {name}")),
             Some(Caller::Node(node)) if passed_on.is_empty() => Ok(format!("node {node}")),
             Some(Caller::Node(_)) => Ok(passed_on.to_owned()),
-            Some(Caller::Local) | None => Err(Status::unauthenticated("nobody says who calls")),
+            Some(Caller::Local) | None => {
+                Err(Status::unauthenticated("the caller is not authenticated"))
+            }
         }
     }
 

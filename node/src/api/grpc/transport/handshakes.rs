@@ -73,7 +73,7 @@ mod tests {
         let mut guard = HandshakeStep::default();
         poll_fn(|cx| guard.poll(&turns, [192, 0, 2, 2].into(), cx)).await;
         while crowd.try_join_next().is_some() {}
-        assert!(crowd.len() > 100, "{} of the crowd are left", crowd.len());
+        assert!(crowd.len() > 100, "{} handshakes are left", crowd.len());
         while !crowd.is_empty() {
             yield_now().await;
             let steps = std::iter::from_fn(|| crowd.try_join_next()).count();

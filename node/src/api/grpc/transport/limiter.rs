@@ -112,7 +112,7 @@ async fn accept(
         let (stream, theirs) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a connection was not accepted");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
@@ -204,7 +204,7 @@ impl Inside {
         let Some(ends) = theirs.min_by_key(|(_, seat)| seat.nth).map(|(ends, _)| *ends) else {
             return;
         };
-        tracing::debug!(from = %ends.1, ?whose, "too many connections: the oldest goes");
+        tracing::debug!(from = %ends.1, ?whose, "too many connections; closing the oldest");
         self.seats.remove(&ends);
     }
 }
@@ -250,7 +250,10 @@ impl Permit {
             self.shown_out |= self.pass.is_strangers();
         }
         if self.shown_out {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "shown out"));
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "closed by the connection limiter",
+            ));
         }
         Ok(())
     }
@@ -344,12 +347,15 @@ mod tests {
         let mut many: Vec<_> = (0..STRANGERS + 10)
             .map(|nth| door.let_in(ends(2 + u8::try_from(nth / 50).expect("an address"), nth)))
             .collect();
-        assert!(few.iter_mut().all(is_inside), "it was not they who were too many");
+        assert!(few.iter_mut().all(is_inside), "the address with few connections keeps them");
         assert_eq!(
             many.iter_mut().filter_map(|one| is_inside(one).then_some(())).count(),
             STRANGERS - 10
         );
-        assert!(is_inside(many.last_mut().expect("a pass")), "the newest is never turned away");
+        assert!(
+            is_inside(many.last_mut().expect("a connection")),
+            "the newest connection is never refused"
+        );
     }
 
     #[test]
@@ -382,10 +388,10 @@ mod tests {
             door.recognise(pass.ends, &node(7));
         }
         assert!(connections[1..].iter_mut().all(is_inside));
-        assert!(door.inside().strangers().is_empty(), "none of them counts as a stranger's");
+        assert!(door.inside().strangers().is_empty(), "all connections count as authenticated");
         let mut newest = door.let_in(ends(1, 1000));
         door.recognise(newest.ends, &node(7));
-        assert!(!is_inside(&mut connections[1]), "the oldest of its own makes room");
+        assert!(!is_inside(&mut connections[1]), "the member's oldest connection is closed");
         assert!(is_inside(&mut newest) && is_inside(&mut other));
     }
 
@@ -411,13 +417,16 @@ mod tests {
         let address = listener.local_addr().expect("an address");
         let mut guests = open(only(listener), door.clone());
         let _open = [(); 2].map(|()| std::net::TcpStream::connect(address).expect("connected"));
-        let mut come = async || guests.next().await.expect("a guest").expect("a connection");
+        let mut come = async || guests.next().await.expect("an open stream").expect("a connection");
         let (mut member, mut stranger) = (come().await, come().await);
         door.recognise(member.pass.ends, &node(7));
         let out = tokio::time::timeout(stay * 50, stranger.read_u8()).await;
-        let error = out.expect("not for ever").expect_err("nothing was sent");
+        let error = out.expect("closed in time").expect_err("nothing was sent");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
-        assert!(tokio::time::timeout(stay * 3, member.read_u8()).await.is_err(), "it waits on");
+        assert!(
+            tokio::time::timeout(stay * 3, member.read_u8()).await.is_err(),
+            "the member's connection stays open"
+        );
     }
 
     #[tokio::test]
@@ -427,7 +436,7 @@ mod tests {
         let mut guests = open(only(listener), ConnectionLimiter::default());
         let connect = || std::net::TcpStream::connect(address).expect("connected");
         let _first = connect();
-        let mut first = guests.next().await.expect("a guest").expect("a connection");
+        let mut first = guests.next().await.expect("an open stream").expect("a connection");
         let read = tokio::spawn(async move { first.read_u8().await });
         let mut later = Vec::new();
         for _ in 0..EACH {

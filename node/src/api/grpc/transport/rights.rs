@@ -34,12 +34,13 @@ fn check(caller: Option<&Caller>, path: &str) -> Result<(), Status> {
         (Some(Caller::Client(name, rights)), needed) if *rights < needed => {
             Err(Status::permission_denied(format!(
                 "the certificate of client {name} has the role {rights}, and {call} needs \
-                 {needed}: `leasehold member certificate --role {needed}` issues one"
+                 {needed}; issue a certificate with `leasehold member certificate --role \
+                 {needed}`"
             )))
         }
         // A node that forwards a call has already checked its client's rights.
         (Some(Caller::Client(..) | Caller::Node(_) | Caller::Local), _) => Ok(()),
-        (None, _) => Err(Status::unauthenticated("nobody says who calls")),
+        (None, _) => Err(Status::unauthenticated("the caller is not authenticated")),
     }
 }
 

@@ -109,8 +109,10 @@ pub(crate) async fn local(
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     // Re-register the listener on this runtime, so that it does not wake Raft's threads.
-    let listener =
-        listener.into_std().and_then(UnixListener::from_std).context("the control socket")?;
+    let listener = listener
+        .into_std()
+        .and_then(UnixListener::from_std)
+        .context("registering the control socket")?;
     let control = ControlServer::new(control).max_decoding_message_size(MESSAGE_LIMIT);
     Server::builder()
         .add_service(control)

@@ -30,7 +30,7 @@ pub(crate) fn health(
     // Set the status before the first request. Nothing else holds the status lock yet, so the
     // future completes at once.
     let looked = look().now_or_never();
-    debug_assert!(looked.is_some(), "the first look waited");
+    debug_assert!(looked.is_some(), "the first health update had to wait");
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::spawn(async move {
@@ -48,7 +48,7 @@ pub(super) fn reflection() -> anyhow::Result<ServerReflectionServer<impl ServerR
         .register_encoded_file_descriptor_set(DESCRIPTORS)
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .build_v1()
-        .context("describing the control API")
+        .context("setting up gRPC reflection")
 }
 
 #[cfg(test)]

@@ -41,8 +41,8 @@ pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<Str
 
 fn taken(address: IpAddr, instance: &str, member: &str) -> String {
     format!(
-        "{address} of instance {instance} is the address by which its peers reach {member}: give \
-         the instance one that no machine has"
+        "VIP {address} of instance {instance} is the address at which the other members reach \
+         {member}; choose an unused address for the VIP"
     )
 }
 
@@ -50,7 +50,7 @@ fn taken(address: IpAddr, instance: &str, member: &str) -> String {
 pub(crate) fn refuse_member(config: &Config, address: &str) -> Option<String> {
     let ip = address.parse::<SocketAddr>().ok()?.ip().to_canonical();
     let instance = config.homes().of(ip)?;
-    Some(format!("{ip} is a VIP of instance {instance}: give an address that stays on the machine"))
+    Some(format!("{ip} is a VIP of instance {instance}; use a permanent address of the machine"))
 }
 
 /// Warns of VIPs that a director reports as its machine's own address.
@@ -65,8 +65,8 @@ pub(crate) fn warn<'a>(
         report.own_addresses.iter().filter_map(|address| {
             let (name, instance) = (&member.name, homes.of(*address)?);
             Some(format!(
-                "{address} of instance {instance} is {name}'s own address already: {name} answers \
-                 nobody there while another director holds it"
+                "VIP {address} of instance {instance} is {name}'s own address already; {name} is \
+                 unreachable at that address while another director holds the VIP"
             ))
         })
     });

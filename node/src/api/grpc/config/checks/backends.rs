@@ -31,7 +31,7 @@ pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
     Some(match what_nftables_lacks(config) {
         Some(why) => format!("the kernel of {}{BEYOND_NFTABLES}\n{why}", member.name),
         None => format!(
-            "the kernel of {} has no IPVS: install its module ip_vs, or set dataplane = \"auto\"",
+            "the kernel of {} has no IPVS; install the module ip_vs, or set dataplane = \"auto\"",
             member.name
         ),
     })

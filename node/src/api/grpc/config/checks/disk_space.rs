@@ -10,7 +10,7 @@ pub(crate) fn refuse<'a>(
 ) -> Option<String> {
     state.members.iter().find_map(|(node, member)| {
         let why = report(*node)?.full.as_ref()?;
-        Some(format!("the disk of {} has no room for another configuration: {why}", member.name))
+        Some(format!("the disk of {} is too full for a configuration change: {why}", member.name))
     })
 }
 
@@ -25,8 +25,8 @@ mod tests {
         let state = state("192.0.2.12:7400");
         assert_eq!(refuse(&state, |_| Some(&report)), None);
         report.full = Some("free 3 MiB at /var/lib/leasehold".to_owned());
-        let why = "the disk of ds2 has no room for another configuration: free 3 MiB at \
-                   /var/lib/leasehold";
+        let why = "the disk of ds2 is too full for a configuration change: free 3 MiB at \
+             /var/lib/leasehold";
         assert_eq!(refuse(&state, |_| Some(&report)).as_deref(), Some(why));
         assert_eq!(refuse(&state, |_| None), None);
     }
