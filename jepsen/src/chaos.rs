@@ -52,7 +52,7 @@ pub(super) fn run(asked: Chaos) -> Result<Sum, LabError> {
     let kinds = if asked.nemesis.is_empty() { all.to_vec() } else { asked.nemesis };
     let settings = Settings {
         binary: if asked.keepalived.is_some() { PathBuf::new() } else { find_binary()? },
-        // A seed of its own for each run: the clock's last digits differ.
+        // By default, derive a new seed from the low digits of the clock.
         seed: asked.seed.unwrap_or_else(|| now_ns() % 1_000_000_007),
         seconds: asked.seconds,
         directors: asked.directors.into(),

@@ -1,4 +1,4 @@
-//! Many virtual routers on one director: how evenly it advertises them, and what that costs.
+//! Measures advert jitter and resource use with many virtual routers on one director.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -28,13 +28,13 @@ const INSTANCES_MAX: usize = 10 * PER_INTERFACE;
 /// Timeout for one director to hold every instance. Binding so many is slow on a busy machine.
 const ALL_HELD: Duration = Duration::from_secs(120);
 
-/// Announcements after a takeover, five seconds later by default, are over after this.
+/// The wait for takeover announcements to finish. By default they are repeated after five seconds.
 const SETTLED: Duration = Duration::from_secs(10);
 
 /// The client's host number on each network. The intended holder is 1, and its peer is 2.
 const CLIENT: u16 = 50;
 
-/// What was measured of one system.
+/// The measurements of one system.
 #[derive(Clone, Debug)]
 pub struct Row {
     pub system: &'static str,
@@ -45,7 +45,7 @@ pub struct Row {
     renewals: Option<Renewals>,
 }
 
-/// What the holder cost, and how even its adverts were.
+/// The holder's resource use and advert jitter.
 #[derive(Clone, Debug)]
 struct Measured {
     cpu_percent: f64,
@@ -129,7 +129,7 @@ fn vip((interface, vrid): Router) -> Ipv4Addr {
     Ipv4Addr::new(10, 90 + interface as u8, 100, vrid)
 }
 
-/// Another network for each interface but the first.
+/// Creates a network for each interface except the first.
 fn more_networks(instances: usize) -> Result<Vec<Lan>> {
     let one = |nth| Lan::new(&format!("more{nth}"), &subnet(nth), None);
     (1..interfaces(instances)).map(one).collect()
@@ -218,7 +218,7 @@ fn leasehold_config(instances: usize, script: bool) -> String {
     text
 }
 
-/// Three directors, of which the first is to hold everything.
+/// A cluster of three directors, in which the first is preferred for every instance.
 struct Leasehold {
     cluster: Cluster,
     more: Vec<Lan>,

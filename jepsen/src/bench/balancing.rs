@@ -1,5 +1,5 @@
-//! What clients see of a failover under load: short connections without pause, and downloads that
-//! were under way.
+//! Measures what clients see of a failover under load. The load is a steady stream of short
+//! connections, plus long downloads.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,11 +16,11 @@ const VIP: &str = "192.168.1.100";
 const INSTANCE: &str = "VI_1";
 const DOWNLOADS: usize = 20;
 
-/// A connection that is not made by then has failed.
+/// A connection attempt fails after this timeout.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 const DOWNLOAD_WITHIN: Duration = Duration::from_secs(60);
 
-/// How long before the fault the load begins, and how long it goes on.
+/// How long the load runs before the change, and how long after it.
 const BEFORE: Duration = Duration::from_secs(4);
 const AFTER: Duration = Duration::from_secs(6);
 
@@ -43,7 +43,7 @@ pub enum Change {
     Kill,
 }
 
-/// What the clients saw.
+/// The results of the clients' requests and downloads.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub requests: usize,
@@ -60,7 +60,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Adds another run.
+    /// Adds the results of another run to these.
     pub fn add(&mut self, run: Seen) {
         self.requests += run.requests;
         self.silent += run.silent;
@@ -77,7 +77,7 @@ impl Seen {
     }
 }
 
-/// A site of one kind, with or without connection sync.
+/// A cluster with real servers, set up for one forwarding method, with or without connection sync.
 #[derive(Debug)]
 pub struct Site {
     cluster: Cluster,
@@ -93,7 +93,8 @@ impl Site {
             ""
         };
         let mut plan = plan(NatSite::SUBNET, "eth0")?;
-        // User Mode Linux keeps `wan`: it stalls for longer than the default ttl when a daemon starts.
+        // User Mode Linux keeps the `wan` profile, because starting a daemon stalls that machine
+        // for longer than the default ttl.
         if !inside() {
             plan.profile = "default";
         }
@@ -181,7 +182,7 @@ impl Site {
             silent: count(Failure::Silent),
             refused: count(Failure::Refused),
             cut: count(Failure::Cut),
-            // Milliseconds with a fraction: nothing here is near 2^52 ns.
+            // The conversion to `f64` is exact, as the gap is far below 2^52 ns.
             longest_gap_ms: gap as f64 / 1e6,
             downloads: DOWNLOADS,
             survived: survived.into_inner(),
@@ -262,7 +263,7 @@ fn request(path: &str, within: Duration) -> std::result::Result<(), Failure> {
     }
 }
 
-/// The length of the body, where all of it is there.
+/// The length of the HTTP body, or `None` if the response is incomplete.
 fn complete(answer: &[u8]) -> Option<usize> {
     let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&answer[..end]).to_lowercase();

@@ -1,4 +1,4 @@
-//! Thousands of checks a second by one director: how late they come, and what they cost.
+//! Measures lateness and resource use when one director runs thousands of health checks a second.
 //!
 //! Debian's keepalived checks the same real servers in the same run. The receiving kernel
 //! timestamps the probes.
@@ -23,13 +23,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 const PER_VIRTUAL_SERVER: usize = 100;
 
-/// As many as the network of real servers has addresses, with room to spare.
+/// The most real servers that a run may have. Their subnet has addresses for more.
 const CHECKS_MAX: usize = 50_000;
 
 /// The real servers' subnet. One host answers for all of its addresses.
 const REAL_SERVERS: &str = "10.200.0.0/16";
 
-/// The network between that host and the director.
+/// The subnet between the director and the host of the real servers.
 const SUBNET: &str = "10.90.0.0/24";
 const TARGET: u16 = 60;
 const VIP: [u8; 4] = [10, 90, 0, 100];
@@ -48,7 +48,7 @@ pub enum Kind {
     Http,
 }
 
-/// What is to be measured.
+/// The benchmark's parameters.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub kind: Kind,
@@ -57,11 +57,12 @@ pub struct Plan {
     pub span: Duration,
     /// Pins the system under test to one CPU, and the benchmark to the others.
     pub one_core: bool,
-    /// The director also forwards to the real servers; keepalived always does, if it can.
+    /// Whether the director also forwards traffic to the real servers. keepalived always does so if
+    /// the kernel has IPVS.
     pub held: bool,
 }
 
-/// What was measured of one system.
+/// The measurements of one system.
 #[derive(Clone, Debug)]
 pub struct Row {
     pub system: &'static str,
@@ -137,7 +138,7 @@ pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()
     Ok(())
 }
 
-/// What is to be checked, and how long it is watched.
+/// The parameters of one measurement.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     kind: Kind,
@@ -155,7 +156,7 @@ struct Target {
 }
 
 impl Target {
-    /// Joins `lan`, and gives `askers` a route to the real servers.
+    /// Joins `lan`, and gives the hosts that run the checks a route to the real servers.
     fn start(lan: &Lan, kind: Kind, askers: &[&Host]) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", TARGET)?;
@@ -192,7 +193,7 @@ impl Load {
         Ok(row)
     }
 
-    /// One director: it leads, it holds a lease, and it checks.
+    /// Measures a single director, which is the leader, holds a lease and runs the checks.
     fn leasehold(self, binary: PathBuf) -> Result<Row> {
         let plan =
             cluster::Plan { subnet: SUBNET, directors: 1, ..cluster::Plan::as_shipped(binary) };

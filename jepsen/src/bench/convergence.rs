@@ -1,4 +1,4 @@
-//! Daemon and guard killed while they change a thousand services, again and again.
+//! Repeatedly kills the daemon and its guard while the daemon changes a thousand IPVS services.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,17 +14,17 @@ const SERVICES: u16 = 1000;
 const VIP: &str = "192.168.1.100";
 const FOREIGN: &str = "-A -t 192.168.1.200:80 -s sh";
 
-/// The kill comes within so long after the change was asked for.
+/// The longest delay between requesting the change and the kill.
 const WITHIN: Duration = Duration::from_millis(2000);
 
-/// What one round found.
+/// The results of one round.
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
-    /// From the change to the kill.
+    /// The time from requesting the change until the kill.
     pub killed_after: Duration,
     /// IPVS table lines at the restart that belong to neither the old nor the new configuration.
     pub left: usize,
-    /// From the start of the next daemon to the right table.
+    /// The time from starting the next daemon until the IPVS table is correct.
     pub converged_after: Duration,
 }
 
@@ -46,7 +46,7 @@ pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Resul
             let due = begun + nanos(killed_after);
             until("the instant of the kill", WITHIN * 2, || (now_ns() >= due).then_some(()))?;
             cluster.daemon(0)?.kill_tree()?;
-            // Whether it was acknowledged does not matter: it is applied again.
+            // The result of the change does not matter, because it is applied again below.
             let _ = change.join();
             Ok::<(), LabError>(())
         })?;

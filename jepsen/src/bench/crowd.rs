@@ -12,19 +12,20 @@ use super::{pass, spread};
 const WATCHED: &str = "VI_1";
 const SOON: Duration = Duration::from_secs(60);
 
-/// A link has room for 255 virtual routers.
+/// Instances per link. VRRP allows at most 255.
 const PER_LINK: usize = 250;
 
-/// No multiple of a second, so that moves meet every phase of the daemons' periodic work.
+/// The pause between moves. It is not a multiple of a second, so that the moves fall at different
+/// phases of the daemons' periodic work.
 const PAUSE: Duration = Duration::from_millis(730);
 
 pub const HEAD: &str =
     "| instances | silence of a move in ms: min / median / max | duplicates |\n| --- | --- | --- |";
 
-/// Moves one of `instances` from director to director; returns a row of the table.
+/// Moves one of `instances` instances from director to director. Returns a row of the table.
 ///
 /// # Errors
-/// Where the cluster does not come up, or the VIP does not arrive.
+/// If the cluster does not start, or the VIP does not reach the next director.
 pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
     let vip = IpAddr::from([192, 168, 1, 100]);
     let cluster = Cluster::start(&Plan::as_shipped(binary))?;
@@ -34,7 +35,7 @@ pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
     let crowd: String = (0..others).map(bystander).collect();
     cluster.apply("toml", &(instance(WATCHED, 88, &[vip]) + &crowd))?;
     let mut holder = cluster.wait_for_holder(WATCHED)?;
-    // Until the first takeovers have been announced.
+    // Wait for the announcements of the first takeovers to finish.
     pass(Duration::from_secs(8))?;
     let (mut silences, mut duplicates) = (Vec::new(), 0);
     for _ in 0..moves {
@@ -62,7 +63,8 @@ fn link(cluster: &Cluster, nth: usize) -> Result<Lan> {
     Ok(lan)
 }
 
-/// An instance that stays where it is. Each director is preferred for a third of them.
+/// Configures an instance that is never moved. Each director is preferred for a third of these
+/// instances.
 fn bystander(nth: usize) -> String {
     let (link, vrid, director) = (nth / PER_LINK, nth % PER_LINK + 1, nth % 3 + 1);
     format!(

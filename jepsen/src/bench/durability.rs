@@ -7,22 +7,22 @@ use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::{LabError, Result};
 use leasehold_random::Random;
 
-/// What was tried and what was lost.
+/// Counts of the rounds, the acknowledged changes and the violations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub rounds: usize,
     pub acknowledged: usize,
     /// Rounds after which the configuration was older than the last one acknowledged.
     pub lost: usize,
-    /// Revisions that did not grow from one acknowledgement to the next.
+    /// Acknowledged changes whose revision was not higher than the previous change's.
     pub reordered: usize,
 }
 
-/// Each round applies up to `per_round` configurations, each telling its own number, and kills
-/// every process of every member while some are under way.
+/// Each round applies up to `per_round` numbered configurations. At a random point during these
+/// writes, it kills every process of every member.
 ///
 /// # Errors
-/// Where the cluster does not come up again.
+/// If the cluster does not start or restart.
 pub fn run(
     binary: PathBuf,
     rounds: usize,
@@ -46,7 +46,7 @@ pub fn run(
             });
             for step in 0..per_round {
                 if step == stop_at {
-                    // The killer may be done already.
+                    // The send fails if the killer thread has already finished.
                     let _ = told.send(());
                 }
                 number += 1;
@@ -108,7 +108,7 @@ fn numbered(export: &str) -> Result<usize> {
     }
 }
 
-/// From "revision 17 is in force".
+/// Parses the revision from the output of `apply`, where it is the second word.
 fn revision_of(answer: &str) -> Result<u64> {
     let word = answer.split_whitespace().nth(1).and_then(|word| word.parse().ok());
     word.ok_or_else(|| LabError::Argument(format!("no revision in {answer:?}")))

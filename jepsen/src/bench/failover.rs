@@ -1,4 +1,4 @@
-//! What a client sees of each fault: the outage, and replies from two directors.
+//! Measures the outage and the duplicate replies that a client sees for each fault.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -112,7 +112,7 @@ fn pair() -> Result<Pair> {
     Ok(Pair { lan, master, backup, client, port })
 }
 
-/// The outage in ms, and the number of duplicate replies.
+/// Injects `fault` into a new pair. Returns the outage in ms and the number of duplicate replies.
 fn keepalived_once(
     version: u8,
     advert_int: f64,

@@ -1,4 +1,5 @@
-//! The README's table: Leasehold beside keepalived, for each fault of the director that has the VIP.
+//! Produces the README's table, which compares Leasehold with keepalived for each fault of the
+//! holder.
 
 use std::path::PathBuf;
 
@@ -18,7 +19,7 @@ const FAULTS: [(Fault, &str); 4] = [
     (Fault::Terminate, "clean stop"),
 ];
 
-/// Reports a row for each fault. Returns whether Leasehold always had one answerer.
+/// Reports a row for each fault. Returns true if Leasehold never gave duplicate replies.
 ///
 /// # Errors
 /// If the cluster or keepalived does not start.
@@ -34,7 +35,8 @@ pub fn run(binary: PathBuf, runs: usize, mut report: impl FnMut(String)) -> Resu
     Ok(own.iter().all(|results| results.with_duplicates() == 0))
 }
 
-/// While two machines answer there is no outage to measure, so its length would mislead.
+/// Formats a table cell. If two machines replied at once, the cell says so, because a short outage
+/// would look like a good result.
 fn cell(results: &Runs) -> String {
     match results.with_duplicates() {
         0 => format!("down for {} ms", spread(&results.outages_ms)),

@@ -1,4 +1,5 @@
-//! What each member of an idle cluster costs, beside a keepalived master with the same VIPs.
+//! Measures the resource use of each member of an idle cluster, and of a keepalived master with the
+//! same VIPs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,18 +12,18 @@ use super::pass;
 use super::steady::{Wire, addresses, held_by_first};
 use super::usage::{Meter, anonymous_mib, rss_mib};
 
-/// Longer than gratuitous ARP is repeated after a takeover.
+/// The wait after a takeover, long enough for the repeated gratuitous ARP to finish.
 const SETTLE: Duration = Duration::from_secs(8);
 const SPAN: Duration = Duration::from_secs(20);
 
 pub const HEAD: &str = "| VIPs | who | CPU % | RSS MiB | anonymous MiB | packets/s |\n\
                         | --- | --- | --- | --- | --- | --- |";
 
-/// Gives a table row for each member, and one for keepalived. CPU time is that of all their processes,
-/// and memory that of the largest.
+/// Reports a table row for each member, and one for keepalived. CPU time is summed over a member's
+/// processes. Memory is that of its largest process.
 ///
 /// # Errors
-/// Where the cluster or keepalived does not come up.
+/// If the cluster or keepalived does not start.
 pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()> {
     let addresses = addresses(vips);
     let (lan, host) = (Lan::new("peer", "10.99.0.0/16", None)?, Host::new("ka")?);
@@ -30,7 +31,8 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
     let vrrp =
         Vrrp { interface: "eth0", version: 2, advert_int: 1.0, priority: 100, vips: &addresses };
     let keepalived = Keepalived::start(&host, &vrrp.config())?;
-    // Its takeover of many addresses can stall the whole machine for seconds, so it goes first.
+    // Let keepalived finish first: its takeover of many addresses can stall the whole machine for
+    // seconds.
     pass(SETTLE * 3)?;
     let cluster = held_by_first(binary, &addresses)?;
     let serves = |this: &Cluster| this.leader().filter(|one| *one != 0);

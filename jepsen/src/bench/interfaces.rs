@@ -1,4 +1,4 @@
-//! What a holder costs on a host where containers come and go, and whether it keeps answering.
+//! Measures a holder's resource use and outages while container interfaces are added and deleted.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,10 +16,11 @@ const SPAN: Duration = Duration::from_secs(10);
 const HEAD: &str = "| host | CPU % | RSS MiB | pins | longest silence ms |\n\
                         | --- | --- | --- | --- | --- |";
 
-/// Gives a table, line by line, with a row for each phase. Each veth has its other end in a container's namespace.
+/// Reports a table line by line, with a row for each phase. The peer of each veth is in a
+/// container's namespace.
 ///
 /// # Errors
-/// Where the cluster does not come up, or interfaces can't be made.
+/// If the cluster does not start, or the interfaces can't be created.
 pub fn run(binary: PathBuf, veths: u16, mut row: impl FnMut(String)) -> Result<()> {
     let vips = addresses(1);
     let cluster = held_by_first(binary, &vips)?;

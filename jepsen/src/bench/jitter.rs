@@ -8,21 +8,21 @@ use leasehold_lab::{Advert, Mac};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Jitter {
     pub(super) adverts: usize,
-    /// |gap - advert_int| of every two adverts in a row of one router.
+    /// The median of |gap - advert_int|, over the gaps between consecutive adverts of each router.
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) max_ms: f64,
     pub(super) longest_gap_ms: f64,
     /// Adverts that were due and did not come.
     pub(super) lost: u64,
-    /// Adverts by anybody but the holder, or of priority 0.
+    /// Unexpected adverts: those not sent by the holder, for an unknown router, or with priority 0.
     pub(super) strange: usize,
 }
 
-/// A router: its interface and number.
+/// A virtual router: its interface index and VRID.
 pub(super) type Router = (usize, u8);
 
-/// The span in which adverts were counted, and how often each router was to send one.
+/// The span in which adverts were counted, and the configured advert interval.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) from_ns: u64,
@@ -42,7 +42,7 @@ impl Jitter {
         let mut arrivals: BTreeMap<Router, Vec<u64>> =
             routers.iter().map(|router| (*router, Vec::new())).collect();
         let mut jitter = Jitter::default();
-        // What came after the end is not judged.
+        // Ignore adverts that arrived outside the span.
         for advert in adverts.iter().filter(|a| (from_ns..until_ns).contains(&a.received_ns)) {
             let times = arrivals.get_mut(&(advert.interface, advert.vrid));
             match times.filter(|_| {
@@ -74,7 +74,7 @@ impl Jitter {
 /// How many of a router's adverts were due and did not come.
 fn lost(times: &[u64], span: Span) -> u64 {
     let interval = span.advert_int_ns;
-    // Nearly twice the interval is one missed, not two late ones.
+    // Round to the nearest interval: a gap of nearly two intervals counts as one lost advert.
     let within = |gap: u64| ((gap + interval / 2) / interval).saturating_sub(1);
     let (Some(first), Some(last)) = (times.first(), times.last()) else {
         return (span.until_ns - span.from_ns) / interval;

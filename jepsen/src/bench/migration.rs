@@ -1,4 +1,4 @@
-//! A live keepalived pair gives its VIP to a cluster that joined beside it, and takes it back.
+//! Measures moving a VIP from a running keepalived pair to a cluster on the same network, and back.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use super::{pass, spread};
 const VIP: &str = "192.168.1.100";
 const VRID: u8 = 51;
 
-/// As long as a takeover or a first lease may take on a busy machine.
+/// Timeout for a takeover or a first lease, generous enough for a busy machine.
 const SOON: Duration = Duration::from_secs(30);
 
-/// How long to observe after each step: several adverts, and every announcement.
+/// How long to observe after each step. This covers several adverts and all announcements.
 const AFTERMATH: Duration = Duration::from_secs(4);
 
 /// The priorities of the keepalived pair, then of the directors, which are all lower.
@@ -28,10 +28,10 @@ const MASTER: u8 = 150;
 const BACKUP: u8 = 100;
 const DIRECTORS: [u8; 3] = [90, 80, 70];
 
-/// As many as there are priorities for.
+/// The most directors that a run may have: one for each priority in `DIRECTORS`.
 pub const DIRECTORS_MAX: usize = DIRECTORS.len();
 
-/// What is done, in order; each round does all of it.
+/// The steps of a round, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     Join,
@@ -57,48 +57,49 @@ impl Step {
 /// What the client saw of one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Seen {
-    /// The longest time without an answer from anybody.
+    /// The longest time without a reply from any host.
     pub outage_ms: f64,
-    /// The outage's longest time without a probe: the part that the observer may have caused.
+    /// The longest pause between probes during that outage. The observer may have caused this part.
     pub unasked_ms: f64,
     /// Probes answered by two directors of the cluster, or by a director that had lost the VIP.
     pub duplicates: usize,
-    /// How often the answers passed from one director of the cluster to another.
+    /// How often the VIP moved from one director of the cluster to another.
     pub moves: usize,
-    /// Answers by the cluster while keepalived was to answer alone.
+    /// Replies from the cluster while only keepalived should have replied.
     pub intruders: usize,
-    /// How the answers passed from one to the other, where the step hands over.
+    /// The handover between keepalived and the cluster, if this step has one.
     pub handover: Option<Handover>,
 }
 
 impl Seen {
-    /// Whether only one director answered throughout, and none while keepalived was to answer
-    /// alone.
+    /// Whether the cluster behaved correctly: no duplicate replies, no moves between directors, and
+    /// no replies while keepalived was master.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.duplicates == 0 && self.moves == 0 && self.intruders == 0
     }
 }
 
-/// From the old answerer to the new.
+/// Measurements of a handover from the old holder to the new one.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Handover {
     /// From the old holder's last reply to the new holder's first; 0 if they overlapped.
     pub silence_ms: f64,
     /// From the new holder's first reply to the old holder's last; 0 if they did not overlap.
     pub both_ms: f64,
-    /// Probes that both answered.
+    /// Probes that both holders replied to.
     pub both: usize,
-    /// Announcements between the last answer of one and the first of the other.
+    /// Announcements between the old holder's last reply and the new holder's first.
     pub claims_between: usize,
     /// Announcements by the old holder after the new holder's first reply.
     pub claims_late: usize,
 }
 
-/// Rounds on one cluster; each starts with a pair of keepalived and nothing of the cluster's.
+/// Runs the rounds on one cluster. Each round starts with a keepalived pair and an empty cluster
+/// configuration.
 ///
 /// # Errors
-/// Where either does not come up, or does not take over.
+/// If keepalived or the cluster does not start, or does not take over the VIP.
 pub fn run(
     binary: PathBuf,
     directors: usize,
@@ -124,7 +125,7 @@ pub fn run(
     Ok(all)
 }
 
-/// A row for each step: minimum, median and maximum of its rounds.
+/// Formats a table row for each step, with the minimum, median and maximum over all rounds.
 #[must_use]
 pub fn rows(all: &[(Step, Seen)]) -> Vec<String> {
     let row = |step: Step| {
@@ -153,7 +154,7 @@ pub fn rows(all: &[(Step, Seen)]) -> Vec<String> {
     Step::ALL.into_iter().map(row).collect()
 }
 
-/// What the columns of [`rows`] are.
+/// The table heading for [`rows`].
 pub const HEAD: &str = "| step | outage ms, min / median / max | of it unasked, at most ms | \
     silence between the two, ms | both answered, ms | questions both answered | \
     announcements between | late announcements by the old | answers beside keepalived | \
@@ -186,7 +187,7 @@ impl Site {
         self.cluster.lan.observe(&self.cluster.client, &[self.vip])
     }
 
-    /// Brings the pair up, alone.
+    /// Starts the keepalived pair, and waits until its master replies for the VIP.
     fn pair(&mut self) -> Result<()> {
         let observer = self.observe()?;
         self.master = Some(Keepalived::start(&self.hosts[0].0, &keepalived("MASTER", MASTER))?);
@@ -290,7 +291,8 @@ fn within(
     for record in only.records.values_mut() {
         record.answers.retain(|one| ours.contains(&one.mac));
     }
-    // A cluster that yields may pass the VIP to and fro: that is bad, but not two at a time.
+    // A yielding cluster may move the VIP back and forth. That counts as moves, not as duplicates,
+    // so check the replies against the grants.
     let duplicates = only.duplicates(vip, Returns::Granted(grants)).len();
     (duplicates, only.reigns(vip).len().saturating_sub(1))
 }

@@ -1,4 +1,4 @@
-//! Figures that anyone can measure again, beside keepalived in the same run.
+//! Reproducible benchmarks. Where a comparison makes sense, keepalived is measured in the same run.
 
 pub mod adverts;
 pub mod balancing;
@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use leasehold_lab::{Result, nanos, now_ns, until};
 
-/// Lets so much time pass.
+/// Waits for `span`.
 fn pass(span: Duration) -> Result<()> {
     let end = now_ns() + nanos(span);
     until("time to pass", span * 2, || (now_ns() >= end).then_some(()))
 }
 
-/// Minimum, median and maximum of what was measured.
+/// Formats the minimum, median and maximum of `values`.
 #[must_use]
 pub fn spread(values: &[f64]) -> String {
     let mut sorted = values.to_vec();

@@ -1,4 +1,5 @@
-//! Kills two of three directors and restarts one: when the VIP goes silent, and when it returns.
+//! Kills two of three directors and restarts one. Measures when the VIP goes down and when it
+//! returns.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -9,11 +10,11 @@ use leasehold_lab::{LabError, Result, Returns, now_ns};
 
 const INSTANCE: &str = "VI_1";
 
-/// How long the last director's VIP went on after its quorum was gone, how long after one member
-/// came back it was answered for again, both in ms, and duplicates.
+/// Returns the time in ms from the loss of quorum to the last reply, the time in ms from the
+/// restart to the first reply, and the number of duplicate replies.
 ///
 /// # Errors
-/// Where a wait fails: the VIP was not silent, or not back, in time.
+/// If the VIP does not go down in time, or does not return in time.
 pub fn lose_and_regain(binary: PathBuf) -> Result<(f64, f64, usize)> {
     let vip: IpAddr =
         "192.168.1.100".parse().map_err(|error| LabError::Argument(format!("{error}")))?;

@@ -1,5 +1,5 @@
-//! How late the lease renewal thread woke up in a span, from the difference between two readings of
-//! the director's own histogram.
+//! Measures how late the lease renewal thread woke up, by subtracting two readings of the
+//! director's own histogram.
 
 use std::fmt;
 
@@ -67,7 +67,7 @@ impl fmt::Display for Renewals {
     }
 }
 
-/// Formats a table cell: a dash for keepalived, which has no such figure.
+/// Formats a table cell. keepalived has no such figure, and gets a dash.
 pub(super) fn shown(renewals: Option<Renewals>) -> String {
     renewals.map_or_else(|| "-".to_owned(), |one| one.to_string())
 }

@@ -1,6 +1,7 @@
 //! A rolling upgrade under open flows, with every frame from a VIP judged against the grants.
 //!
-//! Each member holds the VIPs, and has every kind of flow open, when its old daemon is ended.
+//! When a member's old daemon is stopped, the member holds the VIPs and has every kind of flow
+//! open.
 
 use std::fmt;
 use std::path::Path;
@@ -11,7 +12,8 @@ use leasehold_lab::{LabError, Result, Signal, now_ns, until};
 
 use super::pass;
 
-/// How long a member is observed after its upgrade: several retransmissions of its old flows.
+/// How long a member is observed after its upgrade. This covers several retransmissions on its old
+/// flows.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// How the old daemon is ended.
@@ -23,12 +25,12 @@ pub enum Ending {
     DrainKill,
 }
 
-/// What was seen of one member's upgrade.
+/// The measurements of one member's upgrade.
 #[derive(Clone, Debug)]
 pub struct Row {
     ending: Ending,
     member: String,
-    /// From the old daemon's end until the new one answers.
+    /// The time from the old daemon's exit until the new daemon responds.
     down_ns: u64,
     silence_ns: u64,
     frames: usize,
@@ -60,10 +62,10 @@ impl fmt::Display for Row {
     }
 }
 
-/// Starts three directors with `old`, and gives one after the other `new`.
+/// Starts three directors with the binary `old`, and upgrades them to `new` one at a time.
 ///
 /// # Errors
-/// If a step can't be done, or flows are not answered after it.
+/// If a step fails, or the flows get no replies after it.
 pub fn run(old: &Path, new: &Path, ending: Ending, mut row: impl FnMut(&Row)) -> Result<()> {
     let unusable = |error| LabError::Argument(format!("{}: {error}", old.display()));
     let mut cluster =
@@ -99,7 +101,8 @@ fn upgrade(cluster: &mut Cluster, index: usize, new: &Path, ending: Ending) -> R
     cluster.run(index)?;
     let down_ns = now_ns() - ended_ns;
     cluster.wait_for_voters()?;
-    // Before `undrain`, which may bring the VIPs back: the old flows must stay silent meanwhile.
+    // Observe before `undrain`, which may bring the VIPs back. Until then the member must send
+    // nothing on its old flows.
     pass(AFTERMATH)?;
     if ending == Ending::DrainKill {
         cluster.cli(index, &["undrain", &member])?;

@@ -1,4 +1,4 @@
-//! What holding VIPs costs, and how long taking many over takes.
+//! Measures the resource use of holding VIPs, and the time to take them all over.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -16,21 +16,21 @@ const SPAN: Duration = Duration::from_secs(10);
 /// How long netlink requests are counted.
 const TRACED: Duration = Duration::from_secs(5);
 
-/// VRRP can name no more in one advert.
+/// VIPs per instance. A VRRP advert can carry at most 255.
 const PER_INSTANCE: usize = 250;
 
-/// One director's cost with so many VIPs held.
+/// One director's resource use while it holds `vips` VIPs.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
     pub vips: u16,
     pub cpu_percent: f64,
     pub rss_mib: f64,
-    /// Packets in and out, a second: renewals, heartbeats and their acknowledgements by TCP.
+    /// Packets sent and received per second: renewals, heartbeats and their TCP acknowledgements.
     pub packets: f64,
     pub kilobytes: f64,
-    /// Requests to the kernel by netlink, a second. Absent without strace.
+    /// Netlink requests per second; `None` if strace is not installed.
     pub netlink: Option<f64>,
-    /// From kill -9 of the daemon to the last VIP's answer by the next holder.
+    /// The longest outage of a probed VIP after kill -9 of the daemon.
     pub takeover_ms: f64,
     pub duplicates: usize,
 }
@@ -39,13 +39,13 @@ pub(super) fn addresses(count: u16) -> Vec<IpAddr> {
     (0..count).map(|nth| IpAddr::from([10, 99, 100 + (nth >> 8) as u8, nth as u8])).collect()
 }
 
-/// Three directors, of which the first is to hold these VIPs.
+/// Starts three directors, with the first one preferred for all of `addresses`.
 pub(super) fn held_by_first(binary: PathBuf, addresses: &[IpAddr]) -> Result<Cluster> {
     let plan = Plan { subnet: "10.99.0.0/16", ..Plan::as_shipped(binary) };
     let cluster = Cluster::start(&plan)?;
     let mut text = String::new();
     for (nth, some) in (1_u8..).zip(addresses.chunks(PER_INSTANCE)) {
-        // ds1 holds them all: the cost is one director's.
+        // Prefer ds1 for every instance, so that one director carries the whole cost.
         text += &instance(&format!("many{nth}"), nth, some).replace("/24", "/16");
         text += &format!("[instance.many{nth}.director.ds1]\npriority = 200\n");
     }
@@ -53,10 +53,10 @@ pub(super) fn held_by_first(binary: PathBuf, addresses: &[IpAddr]) -> Result<Clu
     Ok(cluster)
 }
 
-/// Measures with so many VIPs, held by one director.
+/// Measures one director that holds `vips` VIPs.
 ///
 /// # Errors
-/// Where the cluster does not come up or the VIPs do not move.
+/// If the cluster does not start, or the VIPs do not move.
 pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
     let addresses = addresses(vips);
     let cluster = held_by_first(binary, &addresses)?;
@@ -102,7 +102,7 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
     })
 }
 
-/// What has passed a host's interface, both ways.
+/// The traffic counters of a host's interface, summed over both directions.
 pub(super) struct Wire {
     pub(super) packets: u64,
     bytes: u64,
@@ -122,8 +122,8 @@ impl Wire {
     }
 }
 
-/// Counts what the daemon sends on netlink sockets, by a tracer that slows it: not while its cost
-/// is measured.
+/// Counts the daemon's netlink sends per second with strace. Tracing slows the daemon, so do not
+/// call this while measuring its CPU use.
 fn netlink_rate(cluster: &Cluster, holder: usize) -> Result<Option<f64>> {
     let pid = cluster.daemon(holder)?.pid().to_string();
     let seconds = TRACED.as_secs().to_string();

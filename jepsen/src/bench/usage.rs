@@ -1,4 +1,4 @@
-//! What processes cost, as the kernel keeps account of it in /proc.
+//! Reads the CPU and memory use of processes from /proc.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ impl Meter {
     pub(super) fn start(process: &Process) -> Meter {
         // Take the time after listing the processes, which is slower than reading their counters.
         let (tree, at_ns) = (process.tree(), now_ns());
-        // A process that ends meanwhile is in its parent's account from then on.
+        // If a process exits meanwhile, its time is added to its parent's counters.
         let one = |pid| Some((pid, ticks_with_ended(pid).ok()?));
         Meter { at_ns, ticks: tree.into_iter().filter_map(one).collect() }
     }
 
-    /// Percent of one CPU since the start, scripts that came and went included.
+    /// Percent of one CPU used since the start, including scripts that have exited.
     pub(super) fn cpu_percent(&self, process: &Process) -> f64 {
         let now = Meter::start(process);
         100.0 * self.seconds_until(&now) / ((now.at_ns - self.at_ns) as f64 / 1e9)
@@ -58,7 +58,7 @@ pub(super) fn ticks(pid: i32) -> Result<u64> {
     Ok(times(pid)?[..2].iter().sum())
 }
 
-/// The same with its children that have ended (fields 16 and 17).
+/// Like [`ticks`], plus the time of the children that have exited (fields 16 and 17).
 fn ticks_with_ended(pid: i32) -> Result<u64> {
     Ok(times(pid)?.iter().sum())
 }
@@ -81,7 +81,7 @@ pub(super) fn anonymous_mib(pid: i32) -> Result<f64> {
     memory_mib(pid, "RssAnon:")
 }
 
-/// The most that a process has had resident since its start.
+/// The peak resident memory of a process.
 pub(super) fn peak_mib(pid: i32) -> Result<f64> {
     memory_mib(pid, "VmHWM:")
 }

@@ -17,7 +17,7 @@ use leasehold_lab::{LabError, find_binary};
 pub(super) use args::Bench;
 use args::{Balancing, Narrow, Profile};
 
-/// True where no promise was broken.
+/// Runs a benchmark. Returns true if no guarantee was violated.
 pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
     let binary = find_binary()?;
     match bench {

@@ -1,4 +1,4 @@
-//! How long nobody answered for a VIP after each fault and after each heal.
+//! Checks how long each VIP was down after each fault and after each heal.
 //!
 //! A client sees the time between two replies. The proven outage is shorter: from the first
 //! unanswered probe to the last. Only the proven outage can violate a limit, so a delayed observer
@@ -13,29 +13,30 @@ use leasehold_lab::observer::observation::Record;
 use super::{Judged, Run, Violation, ms, spans};
 use crate::history::{Limits, Nanos};
 
-/// A fault begins, or is healed.
+/// The start or the heal of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub at_ns: Nanos,
     /// The kind of the fault.
     pub kind: String,
     pub is_heal: bool,
-    /// No other fault is, or may be, in force.
+    /// True if no other fault can have been active at that time.
     pub alone: bool,
 }
 
-/// The longest time without an answer after one event and before the next.
+/// The longest time without a reply between one event and the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outage {
     pub event: Event,
     pub vip: IpAddr,
     /// The observer's name.
     pub witness: String,
-    /// The answer before it, or the event.
+    /// The time of the last reply before the outage, or else of the event.
     pub from_ns: Nanos,
-    /// The answer after it, or the next event, or the observation's end.
+    /// The time of the first reply after the outage, or else of the next event or the end of the
+    /// observation.
     pub until_ns: Nanos,
-    /// Whether an answer ended it.
+    /// Whether a reply ended the outage.
     pub ended: bool,
     /// The time from this event to the next, which bounds the outage that can be measured.
     pub window_ns: Nanos,
@@ -156,7 +157,8 @@ fn events(run: &Run) -> Vec<Event> {
     events
 }
 
-/// The longest gap between two answers in a time: from, until, and whether an answer ended it.
+/// The longest gap between replies within a time range: its start, its end, and whether a reply
+/// ended it.
 fn longest(record: &Record, from_ns: Nanos, until_ns: Nanos) -> Option<(Nanos, Nanos, bool)> {
     if from_ns >= until_ns {
         return None;
@@ -183,7 +185,7 @@ fn proven(seen: &Observation, record: &Record, from_ns: Nanos, until_ns: Nanos) 
     }
 }
 
-/// Longest silences by kind of event, in the order of names.
+/// Summarizes the longest outages, with one line for each kind of event, sorted by name.
 fn table(outages: &[Outage]) -> Vec<String> {
     let mut by_name: BTreeMap<String, Vec<Nanos>> = BTreeMap::new();
     for outage in outages {
@@ -208,8 +210,8 @@ mod tests {
     use crate::check::{Doubt, Verdict};
     use crate::history::{Effect, Fault};
 
-    /// ds1 answers, falls silent at 1,000 ms, and answers again from `back_ms` to 3,000 ms. Asked
-    /// every 2 ms; a fault lasts from 1,000 to 1,500 ms.
+    /// A run in which ds1 replies until 1,000 ms, and again from `back_ms` to 3,000 ms. The VIP is
+    /// probed every 2 ms. A fault lasts from 1,000 to 1,500 ms.
     fn run_back_at(back_ms: Nanos) -> Run {
         let mut made = Made::default();
         let kill = Fault::new(1, "kill").with(Effect::down(&["ds1"]));

@@ -1,4 +1,4 @@
-//! Operations as intervals: each invocation with its completion.
+//! Pairs each invocation in a history with its completion.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::history::{F, Kind, Op, Process};
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
     pub invoked: &'a Op,
-    /// `None`: it was still under way when the history ended.
+    /// `None` if the operation was still in flight when the history ended.
     pub completed: Option<&'a Op>,
 }
 
@@ -25,13 +25,14 @@ impl<'a> Call<'a> {
         self.completed.map_or(Kind::Info, |op| op.kind)
     }
 
-    /// It took place after this index.
+    /// The history index after which the operation took effect.
     #[must_use]
     pub fn after(&self) -> u64 {
         self.invoked.index
     }
 
-    /// It took place before this index; one in doubt may do so at any time.
+    /// The history index before which the operation took effect. An operation in doubt has no such
+    /// bound, and gives `u64::MAX`.
     #[must_use]
     pub fn before(&self) -> u64 {
         match (self.kind(), self.completed) {
@@ -41,7 +42,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The operations of all clients, by the order of invocation.
+/// The operations of all clients, in the order of their invocation.
 ///
 /// # Errors
 /// If the history is malformed: a process has two operations open, continues after one in doubt, or

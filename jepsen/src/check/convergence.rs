@@ -1,4 +1,4 @@
-//! The kernels end as planned: addresses, fence and IPVS table.
+//! Checks that each kernel ends with the expected addresses, fence and IPVS table.
 //!
 //! Judged once, after the last heal and a quiet time chosen by the caller. The kernels are read one
 //! by one, so a VIP that moves meanwhile looks wrong: the caller should retry on a violation.
@@ -80,7 +80,8 @@ mod tests {
 
     const LINE: &str = "TCP 192.0.2.1:80 wrr -> 10.0.0.1:80 masq 1";
 
-    /// ds1 holds the VIP and serves; ds2's fence knows the VIP and is closed, ds3's does not.
+    /// A correct final state. ds1 holds and serves the VIP. ds2's fence is closed for the VIP, and
+    /// ds3's fence has no entry for it.
     fn good() -> Final {
         let set = |line: &str| BTreeSet::from([line.to_owned()]);
         let kernel = |node: &str, gates: &[u64]| Kernel {
@@ -107,7 +108,7 @@ mod tests {
         judge(&run)
     }
 
-    /// What is changed, and what must be said of it.
+    /// A change to the final state, and the text that the checker must report for it.
     type Deviation = (fn(&mut Final), &'static str);
 
     #[test]

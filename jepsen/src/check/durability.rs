@@ -1,4 +1,4 @@
-//! What was acknowledged is in the history of every member, at the end.
+//! Checks that every acknowledged change is in every member's history at the end of the run.
 //!
 //! A revision is proven to exist if a read or write returned it, or a successful `cas` named it.
 //! Every member must keep each such revision with the value that was written, or report it as
@@ -246,7 +246,7 @@ mod tests {
     fn a_revision_that_a_conflict_named_was_in_force_and_may_not_be_lost() {
         for kind in [Kind::Fail, Kind::Ok] {
             let mut made = Made::default();
-            // Refused because of 5, or made upon 5.
+            // The `cas` either fails because revision 5 is current, or succeeds on revision 5.
             let (named, answer) = if kind == Kind::Fail { (1, 5) } else { (5, 6) };
             made.invoke_write(1, 10);
             made.info_write(1, 10);

@@ -1,10 +1,11 @@
-//! Epochs of a group strictly increase, and each has one holder.
+//! Checks that the epochs of a group strictly increase, and that each epoch has one holder.
 //!
 //! Members learn of a grant at different times, so their reports may differ at any instant. Three
-//! things must hold. All reports of an epoch name the same holder. Epochs never decrease within one
-//! channel of one run of a daemon. Since holders never overlap, epochs begin to be served in order
-//! across all members. The holder timestamps that beginning; two timestamps closer than the stated
-//! error count as unordered.
+//! things must hold:
+//! - All reports of an epoch name the same holder.
+//! - Epochs never decrease within one channel of one run of a daemon.
+//! - Across all members, holders begin to serve in epoch order, since holders never overlap. Each
+//!   holder timestamps that beginning. Timestamps closer than the stated error count as unordered.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! When each fault certainly held, and when it may have.
+//! Computes, for each fault, when it was certainly active and when it was possibly active.
 //!
 //! Checkers use the certain interval to prove a violation, and the possible one to excuse it.
 
@@ -7,19 +7,21 @@ use std::ops::Range;
 
 use crate::history::{F, Fault, Kind, Nanos, Op, Process};
 
-/// A fault's life.
+/// The time span of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     pub fault: Fault,
-    /// From its confirmed injection until its heal began. `None` if it was never confirmed.
+    /// When the fault was certainly active: from its confirmed injection until its heal began.
+    /// `None` if the injection was never confirmed.
     pub certain: Option<Range<Nanos>>,
-    /// It may have been: from when it was begun, until it was seen to be healed.
+    /// When the fault was possibly active: from the start of its injection until its confirmed
+    /// heal.
     pub possible: Range<Nanos>,
-    /// When it was seen to be healed.
+    /// When the heal was confirmed.
     pub healed_ns: Option<Nanos>,
 }
 
-/// Every fault that was not skipped, in the order of its beginning. What has no heal lasts for ever.
+/// Every fault that was not skipped, in the order of injection. A fault without a heal never ends.
 #[must_use]
 pub fn spans(history: &[Op]) -> Vec<Span> {
     let mut found: BTreeMap<u64, Span> = BTreeMap::new();

@@ -1,12 +1,14 @@
-//! Configurations are linearizable, by stateright's search.
+//! Checks that the configuration is linearizable, using stateright's search.
 //!
-//! `LinearizabilityTester` is independent code that knows nothing of version orders: it tries every
-//! order that real time allows. That takes time exponential in the number of overlapping operations
-//! and can't be interrupted, so the history is cut into bounded windows at points where no answered
-//! operation is in flight. A later window starts from an unknown configuration, at least as new as
-//! every revision seen before. So this checker may miss a violation that spans windows, which
-//! [`versions`](super::versions) finds, but it reports no false ones. Operations in doubt are open
-//! in every later window whose revisions they may explain.
+//! `LinearizabilityTester` is independent code that knows nothing of revision order: it tries every
+//! order that real time allows. That takes time exponential in the number of overlapping
+//! operations, and can't be interrupted. The history is therefore cut into bounded windows, at
+//! points where no answered operation is in flight.
+//!
+//! A later window starts from an unknown configuration, at least as new as every revision seen
+//! before. This checker may thus miss a violation that spans windows, which
+//! [`versions`](super::versions) finds, but it reports no false violations. An operation in doubt
+//! is added to every later window whose revisions it may explain.
 
 mod register;
 #[cfg(test)]
@@ -27,11 +29,11 @@ const WINDOW: usize = 8;
 /// The maximum number of operations in doubt per window: each may take effect anywhere, or never.
 const DOUBTS: usize = 2;
 
-/// An operation as the tester takes it.
+/// An operation in the form that `LinearizabilityTester` needs.
 #[derive(Clone, Debug)]
 struct Step {
     after: u64,
-    /// `None`: in doubt.
+    /// The history index of the completion; `None` if the operation is in doubt.
     before: Option<u64>,
     ask: Ask,
     answer: Option<Answer>,
@@ -108,7 +110,7 @@ fn windows(answered: &[Step]) -> Vec<&[Step]> {
     windows
 }
 
-/// Whether some order of these, begun in this state, explains every answer.
+/// Whether some order of the operations, starting from `start`, explains every reply.
 fn is_linearizable(start: Register, answered: &[Step], doubtful: &[Step]) -> bool {
     let mut events: Vec<(u64, usize, bool)> = Vec::new();
     let all: Vec<&Step> = answered.iter().chain(doubtful).collect();
@@ -119,8 +121,8 @@ fn is_linearizable(start: Register, answered: &[Step], doubtful: &[Step]) -> boo
     events.sort_unstable();
     let mut tester = LinearizabilityTester::new(start);
     for (_, thread, begins) in events {
-        // One operation a thread: real time alone orders them, as one process's own order is real
-        // time too.
+        // Each operation gets its own thread. Real time alone then orders the operations, which
+        // also preserves the order within each process.
         let step = all[thread];
         let taken = match (begins, step.answer) {
             (true, _) => tester.on_invoke(thread, step.ask),
@@ -199,7 +201,7 @@ impl Step {
         Some(Step { after: call.after(), before, ask, answer, at_ns })
     }
 
-    /// The revisions that it speaks of.
+    /// The revisions that this step proves to exist.
     fn revisions(&self) -> Vec<Revision> {
         let named = match self.ask {
             Ask::Cas { if_revision, .. } if matches!(self.answer, Some(Answer::Made(_))) => {
@@ -220,7 +222,7 @@ impl Step {
     }
 }
 
-/// The whole of a short history in one window.
+/// Checks a short history as a single window.
 #[cfg(test)]
 pub(super) fn is_linearizable_whole(first: Version, calls: &[Call<'_>]) -> bool {
     let steps = calls.iter().filter_map(Step::of);

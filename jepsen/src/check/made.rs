@@ -14,7 +14,7 @@ use crate::history::{
 
 pub(super) const MS: Nanos = 1_000_000;
 
-/// Writes operations one after the other.
+/// Builds a history one operation at a time.
 #[derive(Default)]
 pub(super) struct Made {
     ops: Vec<Op>,
@@ -96,7 +96,7 @@ impl Made {
         self.client(process, kind, F::Cas(Cas { if_revision, value, revision }));
     }
 
-    /// Invoked and answered at once: `kind` is the answer.
+    /// Adds a `cas` and its completion, which is of `kind`.
     pub(super) fn cas_at_once(
         &mut self,
         process: u64,
@@ -124,7 +124,8 @@ impl Made {
         self.push(Process::Nemesis, Kind::Info, F::Stop(fault.clone().told(outcome)));
     }
 
-    /// A fault in force from the one instant to the other, begun and healed within a nanosecond.
+    /// Adds a fault that is active from `from_ns` to `until_ns`. Its injection and its heal take a
+    /// nanosecond each.
     pub(super) fn fault(&mut self, fault: &Fault, from_ns: Nanos, until_ns: Nanos) {
         self.at(from_ns - 1).invoke_start(fault);
         self.at(from_ns).done_start(fault, Outcome::Installed);
@@ -146,7 +147,7 @@ pub(super) fn mac(director: u8) -> Mac {
     Mac([2, 0, 0, 0, 0, director])
 }
 
-/// Three directors, all voters, a ttl of 1 s, drift 1 %, an observer right to 1 ms.
+/// Three directors, all voters, with a ttl of 1 s, a drift of 1 % and a timestamp error of 1 ms.
 pub(super) fn setup() -> Setup {
     let name = |number: u8| format!("ds{number}");
     Setup {
@@ -183,7 +184,8 @@ pub(super) fn seen(answers: &[(Nanos, Nanos, u8)]) -> Observations {
     }
 }
 
-/// A director answers every 2 ms, each within 1 ms, from the one instant until before the other.
+/// Replies from director `by` to a probe every 2 ms, from `from_ns` to before `until_ns`. Each
+/// reply takes 0.5 ms.
 pub(super) fn reign(by: u8, from_ns: Nanos, until_ns: Nanos) -> Vec<(Nanos, Nanos, u8)> {
     let steps = (until_ns - from_ns) / (2 * MS);
     (0..steps).map(|nth| from_ns + nth * 2 * MS).map(|at| (at, at + MS / 2, by)).collect()
@@ -199,7 +201,7 @@ pub(super) fn run(history: Vec<Op>, observations: Observations) -> Run {
     Run { setup: setup(), history, observations, end: None }
 }
 
-/// The violations of a verdict that must have some.
+/// The violations in a verdict. Panics if there are none.
 pub(super) fn violations(judged: &Judged) -> &[Violation] {
     match &judged.verdict {
         Verdict::Invalid(violations) => violations,

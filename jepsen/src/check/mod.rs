@@ -30,7 +30,7 @@ pub use faults::{Span, spans};
 pub use one_answerer::{Doubled, doubled};
 pub use told::{Sum, sum, tell};
 
-/// All that is known of a run.
+/// All the records of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
     pub setup: Setup,
@@ -40,11 +40,11 @@ pub struct Run {
     pub end: Option<Final>,
 }
 
-/// What a judge found.
+/// A checker's conclusion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Valid,
-    /// At least one violation, in the order of time.
+    /// At least one violation, sorted by time.
     Invalid(Vec<Violation>),
     Unknown(Doubt),
 }
@@ -58,23 +58,23 @@ pub enum Doubt {
     Unclear(String),
 }
 
-/// A broken promise.
+/// A violation of a guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// When it showed; 0 where it has no instant.
+    /// When the violation was observed; 0 if it has no particular time.
     pub at_ns: Nanos,
     pub what: String,
 }
 
-/// A verdict, with what it rests on.
+/// A verdict, with notes on the evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judged {
     pub verdict: Verdict,
-    /// How much was judged, how finely, and what was left aside.
+    /// How much was checked, at what resolution, and what was skipped.
     pub notes: Vec<String>,
 }
 
-/// A judge, by name.
+/// A named checker.
 #[derive(Clone, Copy)]
 pub struct Checker {
     pub name: &'static str,
@@ -83,7 +83,7 @@ pub struct Checker {
     pub judge: fn(&Run) -> Judged,
 }
 
-/// All of them.
+/// Every checker.
 pub const CHECKERS: [Checker; 8] = [
     Checker {
         name: "one-answerer",
@@ -131,7 +131,7 @@ impl Run {
     /// Reads a saved run.
     ///
     /// # Errors
-    /// Where a file of the folder can't be read.
+    /// If a file in the folder can't be read.
     pub fn read(folder: &Folder) -> Result<Run, FolderError> {
         Ok(Run {
             setup: folder.setup()?,
@@ -142,7 +142,7 @@ impl Run {
     }
 }
 
-/// Lets every judge look at a run.
+/// Runs every checker on `run`.
 #[must_use]
 pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
     CHECKERS.iter().map(|checker| (*checker, one(checker, run))).collect()
@@ -214,7 +214,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Milliseconds, for people.
+/// Formats nanoseconds as milliseconds.
 fn ms(ns: Nanos) -> String {
     format!("{:.1} ms", ns as f64 / 1e6)
 }

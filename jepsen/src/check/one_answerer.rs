@@ -1,18 +1,18 @@
-//! At most one director answers for a VIP at any instant.
+//! Checks that at most one director replies for a VIP at any instant.
 //!
 //! A reply was sent at some time between the sending of its probe and its own arrival. So a reply
 //! *certainly precedes* another only if it arrived, timestamp error included, before the other's
 //! probe was sent. There are four proofs of a violation:
-//! 1. one question answered by two directors;
-//! 2. an answer that no grant explains: answers in certain order must fall to epochs in order, and
-//!    after a newer epoch was known to anybody, or its holder's own end of it was said, nobody
-//!    answers by an older one. Each answer takes the oldest epoch of its director that these allow;
-//!    constraints only bound epochs from below, so if that fails every other choice fails too;
-//! 3. a director that comes back, after another answered, sooner than an address can move there
-//!    and back: for records without grants;
-//! 4. any frame with the VIP as its source that no grant explains, as in 2.
+//! 1. Two directors reply to the same probe.
+//! 2. No grant explains a reply. Replies that are certainly ordered must have their epochs in the
+//!    same order. No reply may use an epoch after its holder has reported its end, or after any
+//!    member has reported a newer one. Each reply is assigned the oldest epoch of its director that
+//!    these rules allow. The rules only give lower bounds, so if that choice fails, all choices do.
+//! 3. A director replies again, after another director did, sooner than a VIP can move away and
+//!    back. This proof is for records that lack grants.
+//! 4. No grant explains a frame whose source is the VIP, by the rules of proof 2.
 //!
-//! An answer that a fault may have held back proves nothing by 1, but still by 2.
+//! Proof 1 does not apply to a reply that a fault may have delayed, but proof 2 still does.
 
 mod frames;
 mod granted;
@@ -37,7 +37,7 @@ use crate::history::{Nanos, Setup};
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Answer {
     sent_ns: Nanos,
-    /// The latest instant at which it can have been given: arrival, plus the dating's error.
+    /// The latest time at which the reply can have been sent: its arrival plus the timestamp error.
     until_ns: Nanos,
     by: String,
 }
@@ -48,12 +48,12 @@ impl Answer {
     }
 }
 
-/// What was found of one VIP.
+/// The findings for one VIP.
 #[derive(Default)]
 struct Found {
     violations: Vec<Violation>,
     doubts: Vec<String>,
-    /// Frames that were not judged, because a fault had put their sender's fence out of action.
+    /// Frames that were not checked, because a fault had disabled their sender's fence.
     unfenced: usize,
 }
 
@@ -229,7 +229,7 @@ fn is_misdated(answer: &Dated) -> bool {
     answer.received_ns < answer.sent_ns
 }
 
-/// A virtual router's MAC, which every director of it uses (RFC 9568, section 7.3).
+/// Whether `mac` is a VRRP virtual MAC, which all directors share (RFC 9568, section 7.3).
 fn is_shared(mac: Mac) -> bool {
     matches!(mac.0, [0, 0, 0x5e, 0, 1 | 2, _])
 }

@@ -1,4 +1,4 @@
-//! Nobody answers for long without a quorum.
+//! Checks that a director stops replying soon after it loses its quorum.
 //!
 //! A lease ends `ttl` after its renewal was sent, on the holder's clock, and a renewal needs a
 //! leader that the holder reaches and that reaches a majority. So a director cut off from every
@@ -34,7 +34,8 @@ pub(super) fn judge(run: &Run) -> Judged {
                     let inside: Vec<_> = own
                         .filter(|it| it.sent_ns >= cut.start)
                         .filter(|it| it.received_ns + setup.error_bound_ns < cut.end)
-                        // A step of the wall clock misdates arrivals: it may have come later.
+                        // Skip replies misdated by a wall clock step: they may have arrived after
+                        // the heal.
                         .filter(|it| it.received_ns >= it.sent_ns)
                         .collect();
                     let last_ns = inside.iter().map(|it| it.sent_ns - cut.start).max();
@@ -73,13 +74,14 @@ pub(super) fn judge(run: &Run) -> Judged {
     Judged::by(violations, &[], vec![note])
 }
 
-/// The longest that an answer may follow the loss of the quorum.
+/// How long a director may keep replying after it loses its quorum.
 fn bound_ns(setup: &Setup) -> Nanos {
     let ttl = u128::from(setup.ttl_ns) * u128::from(1_000_000 + setup.drift_ppm) / 1_000_000;
     u64::try_from(ttl).unwrap_or(Nanos::MAX).saturating_add(setup.error_bound_ns)
 }
 
-/// For each instant of change, every set of voters that may be in force from then on.
+/// For each change of membership: its time, and every set of voters that may be current from then
+/// on.
 fn electorates(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> {
     let mut now = vec![setup.voters.clone()];
     let mut all = vec![(0, now.clone())];
@@ -87,7 +89,7 @@ fn electorates(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> 
         match (&op.f, op.kind) {
             (F::Voters(to), Kind::Invoke) => now.push(to.voters.clone()),
             (F::Voters(to), Kind::Ok) => now = vec![to.voters.clone()],
-            // After a failed or doubtful change, either set may be in force, now or later.
+            // After a change that failed or is in doubt, either set may be current, now or later.
             (F::Voters(_), Kind::Fail | Kind::Info) => continue,
             (
                 F::Read(_)
@@ -105,7 +107,7 @@ fn electorates(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> 
     all
 }
 
-/// The longest times in which `holder` certainly could renew nothing.
+/// The maximal periods in which `holder` certainly could not renew a lease.
 fn without_quorum(
     holder: &str,
     spans: &[Span],
@@ -136,8 +138,8 @@ fn without_quorum(
     found
 }
 
-/// Whether some voter can lead a majority and answer `holder`: packets must pass both ways, since
-/// a renewal has an answer, and a connection acknowledges.
+/// Whether some voter can lead a majority and reply to `holder`. Packets must pass in both
+/// directions, since a renewal needs a reply and TCP needs acknowledgements.
 fn can_renew(
     holder: &str,
     voters: &[String],
@@ -165,7 +167,8 @@ mod tests {
 
     const CUT: Nanos = 5_000 * MS;
     const HEAL: Nanos = 9_000 * MS;
-    /// ttl 1 s, drift 1 %, error 1 ms.
+    /// The last instant at which a reply is allowed, for a ttl of 1 s, a drift of 1 % and an error
+    /// of 1 ms.
     const LAST: Nanos = CUT + 1_011 * MS;
 
     fn isolated() -> Fault {
@@ -178,7 +181,7 @@ mod tests {
         judge_made(&made, until_ns)
     }
 
-    /// ds1 answers until then, and somebody asks on.
+    /// Checks a run in which ds1 replies until `until_ns`, and the probes continue after that.
     fn judge_made(made: &Made, until_ns: Nanos) -> Judged {
         let mut observations = seen(&reign(1, 4_000 * MS, until_ns));
         let witness = observations.neighbours.get_mut("client").expect("made so");
@@ -206,7 +209,7 @@ mod tests {
         let other = Fault::new(1, "other-side").with(Effect::split(&["ds3"], &["ds1", "ds2"]));
         let others = judged(&other, HEAL);
         assert_eq!(others.verdict, Verdict::Valid, "only ds3 lost its quorum, and it was silent");
-        // A bridge: ds2 is reached by both, who do not reach each other.
+        // A bridge partition: ds1 and ds3 both reach ds2, but not each other.
         let bridge = Fault::new(1, "bridge").with(Effect::split(&["ds1"], &["ds3"]));
         let judged = judged(&bridge, HEAL);
         assert!(matches!(judged.verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
@@ -261,7 +264,7 @@ mod tests {
 
     #[test]
     fn while_voters_change_either_majority_will_do() {
-        // ds1 alone votes, or is about to: it needs nobody.
+        // ds1 may already be the only voter, and then needs no other member.
         let mut made = Made::default();
         made.at(MS).voters(Kind::Invoke, &["ds1"]);
         made.fault(&isolated(), CUT, HEAL);

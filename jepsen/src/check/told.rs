@@ -1,4 +1,4 @@
-//! Verdicts as text, and as a number for scripts.
+//! Summarizes the verdicts as text, and as an exit code for scripts.
 
 use std::fmt::Write as _;
 
@@ -7,19 +7,19 @@ use super::{Checker, Doubt, Judged, Verdict};
 /// The maximum number of violations printed for one checker.
 const VIOLATIONS_MAX: usize = 20;
 
-/// All verdicts together.
+/// The overall verdict of all checkers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sum {
-    /// No promise was broken, and whatever there was to judge was judged.
+    /// No guarantee was violated, and no checker was inconclusive.
     Good,
-    /// Something could not be judged.
+    /// A checker was inconclusive.
     Unclear,
-    /// A promise was broken.
+    /// A guarantee was violated.
     Broken,
 }
 
 impl Sum {
-    /// As Jepsen's: 0, 1 for broken, 2 for unclear.
+    /// The same exit codes as Jepsen's: 0 for valid, 1 for violated, 2 for inconclusive.
     #[must_use]
     pub fn exit_code(self) -> u8 {
         match self {
@@ -39,11 +39,11 @@ pub fn sum(judged: &[(Checker, Judged)]) -> Sum {
         Verdict::Unknown(Doubt::Unclear(_)) => Sum::Unclear,
         Verdict::Invalid(_) => Sum::Broken,
     });
-    // Without a single judge there is no verdict.
+    // An empty list of verdicts is inconclusive.
     each.max().unwrap_or(Sum::Unclear)
 }
 
-/// A line for each judge, with what its verdict rests on below it.
+/// Formats each checker's verdict as one line, followed by its notes and violations.
 #[must_use]
 pub fn tell(judged: &[(Checker, Judged)]) -> String {
     let mut out = String::new();

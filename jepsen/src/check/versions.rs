@@ -1,19 +1,22 @@
-//! Configurations are linearizable, by the order of their revisions.
+//! Checks that the configuration is linearizable, using the order of its revisions.
 //!
-//! Every change has a revision, unique and totally ordered, so the order in which changes took
-//! effect needs no search. Let `p(r)` be the instant at which revision `r` came into force; these
-//! instants must increase with `r`, and
-//! - the write that made `r` was in flight at `p(r)`;
-//! - a call that returned `r` was in flight at some instant from `p(r)` to before `p(next)`,
-//!   which, all else given, is: it ended after `p(r)` and began before `p(next)`;
-//! - a `cas` that succeeded on `r` was answered with `r`, and its own revision is the next known.
+//! Every change has a unique revision, and revisions are totally ordered, so the order in which
+//! changes took effect needs no search. Let `p(r)` be the instant at which revision `r` took
+//! effect. These instants must increase with `r`, and:
+//! - the write that created `r` was in flight at `p(r)`;
+//! - a call that returned `r` ended after `p(r)`, and began before `p(next)`;
+//! - a `cas` that succeeded on `r` counts as a call that returned `r`, and the revision that it
+//!   created is the next known one.
 //!
-//! So every `p(r)` has a latest instant, the earliest end of any operation that knows `r` or a
-//! later one, and an earliest, some operation's beginning. The latest never decrease with `r`, so
-//! instants that increase exist if and only if no single earliest lies after the latest of the
-//! same revision: one look at each operation. What nobody saw never helps an explanation, so an
-//! operation in doubt counts only if a revision that was seen has no other maker. This is the
-//! version order of Elle (Kingsbury and Alvaro, VLDB 2020) where versions are known outright.
+//! Each `p(r)` thus has an upper bound: the earliest end of an operation that saw `r` or a later
+//! revision. Its lower bounds are the starts of operations. The upper bounds never decrease with
+//! `r`. Increasing instants therefore exist if and only if no lower bound is later than the upper
+//! bound of the same revision, which takes one pass over the operations to check.
+//!
+//! A revision that no client saw is never needed to explain a history. An operation in doubt
+//! therefore counts only if no other write can have created a revision that was seen.
+//!
+//! This is Elle's version order (Kingsbury and Alvaro, VLDB 2020), with versions known directly.
 
 mod makers;
 #[cfg(test)]
@@ -32,13 +35,13 @@ enum Part {
     Made,
     /// The call applied this revision's document, so it either created or found the revision.
     Applied,
-    /// The call found the revision in force.
+    /// The call found the revision to be current.
     Saw,
     /// A local read found the revision on a member that may have been behind.
     SawLocally,
 }
 
-/// A revision, with everything that was said of it.
+/// A revision, with every call that mentions it.
 #[derive(Debug, Default)]
 struct Known<'a> {
     value: Option<(u64, &'a Op)>,
@@ -114,7 +117,7 @@ impl<'a> Order<'a> {
                 self.say(*found, Part::Saw, call);
             }
             (F::Write(_) | F::Cas(_), Kind::Info | Kind::Invoke) => self.doubt(call),
-            // Nothing happened, or nothing is known of it.
+            // The call had no effect, or reveals nothing about the configuration.
             (
                 F::Write(_) | F::Cas(_) | F::Read(_),
                 Kind::Ok | Kind::Fail | Kind::Info | Kind::Invoke,
@@ -130,7 +133,7 @@ impl<'a> Order<'a> {
         self.say(cas.if_revision, Part::Saw, call);
         self.value(revision, cas.value, call);
         if revision == cas.if_revision {
-            // Applying the document that is already in force makes no new revision.
+            // Applying the current document again creates no new revision.
             return;
         }
         if revision < cas.if_revision {
@@ -182,8 +185,9 @@ impl<'a> Order<'a> {
         accusations.into_iter().for_each(|(call, what)| self.accuse(call, what));
     }
 
-    /// For each revision but the first: the earliest-ending call that knows it or a newer revision,
-    /// and the revision that call knows. The revision was in force by the end of that call.
+    /// For each revision except the first, finds the earliest-ending call that saw this revision or
+    /// a newer one. The revision had taken effect by the end of that call. The value is the call,
+    /// and the revision that it saw.
     fn latest(&self) -> BTreeMap<Revision, (Call<'a>, Revision)> {
         let mut latest = BTreeMap::new();
         let mut least: Option<(Call<'a>, Revision)> = None;
@@ -197,7 +201,7 @@ impl<'a> Order<'a> {
         latest
     }
 
-    /// Calls that found a revision in force although they began after a newer one was known.
+    /// Calls that found a revision to be current although they began after a newer one was known.
     fn out_of_order(
         &self,
         latest: &BTreeMap<Revision, (Call<'a>, Revision)>,
@@ -245,7 +249,7 @@ impl<'a> Order<'a> {
     }
 }
 
-/// An operation, for people.
+/// Describes an operation for a violation message.
 fn describe(call: &Call<'_>) -> String {
     let what = match call.f() {
         F::Read(Read { local: Some(node), .. }) => format!("local read at {node}"),

@@ -1,13 +1,14 @@
-//! A history in Jepsen's own format, for its tools: one EDN map a line.
+//! Writes a history in the format that Jepsen's tools read: one EDN map per line.
 //!
-//! Differences to the JSON lines follow Jepsen's habits: time counts from the first operation, and
-//! all that its nemesis does is of type `:info`, at the beginning as at the end.
+//! Two things differ from the JSON lines, following Jepsen's conventions. Time counts from the
+//! first operation. Every nemesis operation has the type `:info`, both its invocation and its
+//! completion.
 
 use std::fmt::Write as _;
 
 use super::{F, Fault, Kind, Op, Outcome, Process, Version};
 
-/// One map a line.
+/// Formats a history as one EDN map per line.
 #[must_use]
 pub fn to_edn(history: &[Op]) -> String {
     let began_ns = history.first().map_or(0, |op| op.time_ns);
@@ -102,7 +103,8 @@ fn list(words: &[String]) -> String {
     format!("[{}]", words.join(" "))
 }
 
-/// A string of EDN (github.com/edn-format/edn, "Strings"), without control characters.
+/// Quotes text as an EDN string (github.com/edn-format/edn, "Strings"), escaping or replacing
+/// control characters.
 fn text(plain: &str) -> String {
     let mut out = String::from("\"");
     for one in plain.chars() {

@@ -2,29 +2,29 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One fault, at its start and at its stop.
+/// A fault, as recorded at its start and at its stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// The same at start and stop; never used again in a run.
+    /// Identifies the fault within a run. Its start and its stop have the same id.
     pub id: u64,
     /// The nemesis's name for it: `partition-halves`, `kill-daemon`, `clock-rate`.
     pub kind: String,
     /// The affected nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// What it takes away while it lasts; a stop need not repeat it.
+    /// The fault's effect while it is active. A stop need not repeat it.
     #[serde(default, skip_serializing_if = "Effect::is_none")]
     pub effect: Effect,
     /// Set only in the completion, not in the invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
-    /// Whatever a reader of the timeline should know: lengths, rates, arguments.
+    /// Details for a reader of the timeline: lengths, rates, arguments.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
 }
 
-/// What is gone while a fault lasts. Say only what is certain: a checker takes it as proven from
-/// the completion of the start, if that says `installed`, to the invocation of the stop.
+/// The effect of a fault while it is active. Record only what is certain. If the start completes as
+/// `installed`, checkers take the effect as proven from then until the stop is invoked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effect {
     /// The directed paths on which all packets are dropped.
@@ -36,26 +36,27 @@ pub struct Effect {
     /// Nodes that run, but that clients can't reach.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
-    /// The longest that a packet of the service network may be held back, so that an answer tells
-    /// less about when it was given.
+    /// The longest delay of a packet on the service network. A delay makes it less certain when a
+    /// reply was sent.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub delay_ns: u64,
     /// Packets of the service network may arrive twice.
     #[serde(default, skip_serializing_if = "is_false")]
     pub duplicates: bool,
-    /// The fence of the fault's nodes is out of action; their daemons have so long to restore it.
+    /// If not 0, the fault disables the fence of its nodes, and their daemons have this long to
+    /// restore it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unfenced_ns: u64,
 }
 
-/// Packets from one to the other.
+/// A directed path from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Direction {
     pub from: String,
     pub to: String,
 }
 
-/// What became of an attempt to break or heal.
+/// The result of an attempt to inject or heal a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
@@ -63,7 +64,7 @@ pub enum Outcome {
     Installed,
     /// Nothing was done.
     Skipped { reason: String },
-    /// It may be in effect or not.
+    /// The attempt may or may not have taken effect.
     Indeterminate { reason: String },
 }
 
@@ -91,7 +92,7 @@ impl Fault {
         self
     }
 
-    /// Whether it certainly came into effect.
+    /// Whether the fault certainly took effect.
     #[must_use]
     pub fn is_installed(&self) -> bool {
         self.outcome == Some(Outcome::Installed)
@@ -105,13 +106,13 @@ impl Fault {
 }
 
 impl Effect {
-    /// Takes nothing away that a checker knows of.
+    /// Whether the fault has no effect that checkers know about.
     #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Effect::default()
     }
 
-    /// No packet passes between the two sides; either way.
+    /// All packets between the two sides are dropped, in both directions.
     #[must_use]
     pub fn split(one: &[&str], other: &[&str]) -> Effect {
         let mut cut = Vec::new();
@@ -124,14 +125,14 @@ impl Effect {
         Effect { cut, ..Effect::default() }
     }
 
-    /// No packet passes from the one side to the other; back they do.
+    /// Packets from the nodes in `from` to those in `to` are dropped. The reverse direction works.
     #[must_use]
     pub fn one_way(from: &[&str], to: &[&str]) -> Effect {
         let ways = from.iter().flat_map(|from| to.iter().map(move |to| Direction::new(from, to)));
         Effect { cut: ways.collect(), ..Effect::default() }
     }
 
-    /// These daemons do not run.
+    /// The daemons of `nodes` do not run.
     #[must_use]
     pub fn down(nodes: &[&str]) -> Effect {
         Effect { down: nodes.iter().map(|node| (*node).to_owned()).collect(), ..Effect::default() }

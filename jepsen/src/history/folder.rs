@@ -1,4 +1,4 @@
-//! The folder that a run leaves behind: the one place where histories meet the disk.
+//! Reads and writes the folder in which a run is saved.
 
 use std::fs;
 use std::io;
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Final, LineError, Observations, Op, Setup, from_lines, to_edn, to_lines};
 
-/// A kept run, by its folder.
+/// The folder of a saved run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folder(PathBuf);
 
@@ -25,7 +25,7 @@ pub enum FolderError {
 }
 
 impl Folder {
-    /// Where the files are, or will be.
+    /// Refers to the folder at `path`, which need not exist yet.
     pub fn new(path: impl Into<PathBuf>) -> Folder {
         Folder(path.into())
     }
@@ -35,43 +35,43 @@ impl Folder {
         &self.0
     }
 
-    /// `setup.json`.
+    /// Writes `setup.json`.
     ///
     /// # Errors
-    /// Where it can't be written.
+    /// If the file can't be written.
     pub fn write_setup(&self, setup: &Setup) -> Result<(), FolderError> {
         self.write_json("setup.json", setup)
     }
 
-    /// `history.jsonl`, and `history.edn` for Jepsen's tools.
+    /// Writes `history.jsonl`, and `history.edn` for Jepsen's tools.
     ///
     /// # Errors
-    /// Where one can't be written.
+    /// If either file can't be written.
     pub fn write_history(&self, history: &[Op]) -> Result<(), FolderError> {
         self.write("history.jsonl", &to_lines(history))?;
         self.write("history.edn", &to_edn(history))
     }
 
-    /// `observations.jsonl`.
+    /// Writes `observations.jsonl`.
     ///
     /// # Errors
-    /// Where it can't be written.
+    /// If the file can't be written.
     pub fn write_observations(&self, seen: &Observations) -> Result<(), FolderError> {
         self.write("observations.jsonl", &seen.to_lines())
     }
 
-    /// `final.json`.
+    /// Writes `final.json`.
     ///
     /// # Errors
-    /// Where it can't be written.
+    /// If the file can't be written.
     pub fn write_final(&self, end: &Final) -> Result<(), FolderError> {
         self.write_json("final.json", end)
     }
 
-    /// Any other file: a report, a log.
+    /// Writes any other file, such as a report or a log.
     ///
     /// # Errors
-    /// Where it can't be written.
+    /// If the file can't be written.
     pub fn write(&self, name: &str, text: &str) -> Result<(), FolderError> {
         let path = self.0.join(name);
         let disk = |error| FolderError::Disk { path: path.clone(), error };
@@ -80,20 +80,20 @@ impl Folder {
     }
 
     /// # Errors
-    /// Where it can't be read.
+    /// If `setup.json` can't be read or parsed.
     pub fn setup(&self) -> Result<Setup, FolderError> {
         self.read_json("setup.json")
     }
 
     /// # Errors
-    /// Where it can't be read, naming the line.
+    /// If `history.jsonl` can't be read or parsed. A parse error names the line.
     pub fn history(&self) -> Result<Vec<Op>, FolderError> {
         let (path, text) = self.read("history.jsonl")?;
         from_lines(&text).map_err(|error| FolderError::Line { path, error })
     }
 
     /// # Errors
-    /// Where it can't be read, naming the line.
+    /// If `observations.jsonl` can't be read or parsed. A parse error names the line.
     pub fn observations(&self) -> Result<Observations, FolderError> {
         let (path, text) = self.read("observations.jsonl")?;
         Observations::from_lines(&text).map_err(|error| FolderError::Line { path, error })

@@ -1,4 +1,4 @@
-//! A history as JSON lines: one operation a line, to be read again by this and by anybody else.
+//! Reads and writes a history as JSON lines, with one operation per line.
 
 use super::Op;
 
@@ -16,7 +16,7 @@ impl LineError {
     }
 }
 
-/// One JSON object a line.
+/// Formats a history as one JSON object per line.
 #[must_use]
 pub fn to_lines(history: &[Op]) -> String {
     let mut out = String::new();
@@ -27,11 +27,11 @@ pub fn to_lines(history: &[Op]) -> String {
     out
 }
 
-/// What [`to_lines`] wrote. Checkers may rely on what is checked here: indices count from 0, time
-/// never runs back.
+/// Parses the output of [`to_lines`]. Checkers may rely on what is validated here: indices count up
+/// from 0, and time never decreases.
 ///
 /// # Errors
-/// Names the first line that is no operation, or that is out of order.
+/// If a line is not an operation, or is out of order. The error names the first such line.
 pub fn from_lines(text: &str) -> Result<Vec<Op>, LineError> {
     let mut history: Vec<Op> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {

@@ -1,13 +1,15 @@
 //! The record of a run, as written by its clients, its nemesis and its observer.
 //!
-//! A history is a list of [`Op`]s in the order of one clock: every host of a run is a namespace of
-//! one kernel, so CLOCK_BOOTTIME is one clock for all. An operation is an `invoke` and at most one
-//! completion by the same process. `ok` happened, `fail` certainly did not, `info` may have, then
-//! or at any later instant: a process whose operation ends so is given up, and its client goes on
-//! under [a fresh number](Recorder::fresh_process). When in doubt, `info` is always true.
+//! A history is a list of [`Op`]s in time order. All hosts of a run are namespaces of one kernel,
+//! so they share CLOCK_BOOTTIME.
 //!
-//! It comes with what the observer saw on the wire and what members reported of leases
-//! ([`Observations`]), what was under test ([`Setup`]), and what was found at the end ([`Final`]).
+//! An operation is an `invoke` and at most one completion by the same process. `ok` means that it
+//! happened, and `fail` that it certainly did not. `info` means that it may have happened, or may
+//! still happen, so it is always a safe choice. After an `info` the process is retired, and its
+//! client continues under [a new number](Recorder::fresh_process).
+//!
+//! A run also records the observed packets and the members' lease reports ([`Observations`]), the
+//! test setup ([`Setup`]), and the final state ([`Final`]).
 
 mod edn;
 mod fault;
@@ -32,23 +34,23 @@ pub use observations::{Observations, Source, Told, Word};
 pub use recorder::{Recorder, Refused};
 pub use setup::{Config, Director, Final, Gate, Kernel, Limits, Member, Planned, Setup};
 
-/// Nanoseconds of CLOCK_BOOTTIME, as `leasehold_lab::now_ns` tells them.
+/// Nanoseconds of CLOCK_BOOTTIME, as returned by `leasehold_lab::now_ns`.
 pub type Nanos = u64;
 
-/// The index of the log entry that put a configuration in force.
+/// The index of the log entry that activated a configuration.
 pub type Revision = u64;
 
 /// One line of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Op {
-    /// From 0, without gaps.
+    /// The position in the history, counted from 0 without gaps.
     pub index: u64,
     pub time_ns: Nanos,
     pub process: Process,
     pub kind: Kind,
     #[serde(flatten)]
     pub f: F,
-    /// Why it failed, or is in doubt.
+    /// Why the operation failed, or is in doubt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -63,22 +65,23 @@ pub enum Process {
     Nemesis,
 }
 
-/// Where an operation stands.
+/// Whether an entry is an invocation or a completion, and with what result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// It was begun.
+    /// The operation began.
     Invoke,
-    /// It happened, between its invocation and now.
+    /// The operation took effect between its invocation and now.
     Ok,
-    /// It certainly did not happen and never will.
+    /// The operation certainly did not take effect, and never will.
     Fail,
-    /// It may have happened, or may yet. For the nemesis: finished, with the outcome in the fault.
+    /// The operation may have taken effect, or may still do so. For the nemesis, this means that it
+    /// has finished, and the fault holds the outcome.
     Info,
 }
 
-/// What is done, and with what: the invocation says what is asked, the completion repeats it with
-/// what was answered.
+/// An operation and its arguments (`:f` in Jepsen). The invocation holds the request. The
+/// completion repeats it, and adds the reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 pub enum F {
@@ -90,18 +93,19 @@ pub enum F {
     Cas(Cas),
     /// One request through a VIP.
     Get(Get),
-    /// An operator command that is no read or write: `move`, `drain`, `member promote`.
+    /// An operator command other than a read or write: `move`, `drain`, `member promote`.
     Command(Command),
     /// A fault begins.
     Start(Fault),
-    /// A fault is healed; the same number as its start.
+    /// A fault is healed. It has the same id as at its start.
     Stop(Fault),
-    /// Who votes: at the start of a run, and around every change of it.
+    /// The set of voters, recorded at the start of a run, and before and after each membership
+    /// change.
     Voters(Voters),
 }
 
-/// The configuration in force. One number, which the workload writes into the document, identifies
-/// its content; 0 is the document before the first write.
+/// A version of the configuration. The workload writes a number into each document, and that number
+/// identifies its content. 0 is the document before the first write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     pub revision: Revision,
@@ -110,11 +114,11 @@ pub struct Version {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Read {
-    /// The member whose own applied state was asked for (`--local`), which may be behind. `None`:
-    /// whatever is in force in the cluster.
+    /// For a `--local` read, the member whose applied state was read, which may be behind. `None`
+    /// for a read of the cluster's current configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<String>,
-    /// The answer.
+    /// The version that the read returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<Version>,
 }
@@ -122,7 +126,8 @@ pub struct Read {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
     pub value: u64,
-    /// The answer: the revision in force with this document. The same document again makes none.
+    /// The reply: the revision that has this document. Writing the current document again creates
+    /// no new revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<Revision>,
 }
@@ -131,7 +136,7 @@ pub struct Write {
 pub struct Cas {
     pub if_revision: Revision,
     pub value: u64,
-    /// The reply: for `ok` the new revision, for `fail` the revision that was in force instead.
+    /// The reply: for `ok` the new revision, for `fail` the revision that was current instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<Revision>,
 }
@@ -139,7 +144,7 @@ pub struct Cas {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Get {
     pub vip: IpAddr,
-    /// What was answered: the name of who served, or a digest.
+    /// The reply: the name of the server that handled the request, or a digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
 }
@@ -152,14 +157,14 @@ pub struct Command {
     pub node: Option<String>,
 }
 
-/// A change of voters: `invoke` before it is requested, `ok` once it is known to be in force.
+/// A change of voters: `invoke` before it is requested, `ok` once it is known to have taken effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voters {
     pub voters: Vec<String>,
 }
 
 impl F {
-    /// What Jepsen calls it.
+    /// The operation's name in Jepsen's format.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -185,7 +190,7 @@ impl fmt::Display for Process {
 }
 
 impl Kind {
-    /// What Jepsen calls it.
+    /// The type's name in Jepsen's format.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -197,7 +202,7 @@ impl Kind {
     }
 }
 
-/// A process as JSON has it: a number or a word, as Jepsen writes it.
+/// The JSON form of a process: a number or a string, as in Jepsen.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum ProcessText {

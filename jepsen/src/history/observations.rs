@@ -1,4 +1,4 @@
-//! What was seen from outside: answers on the wire, and what members told of their leases.
+//! Observations from outside the cluster: replies on the network, and the members' lease reports.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,14 +20,14 @@ pub struct Observations {
     pub neighbours: BTreeMap<String, Observation>,
     /// The results of echo probes, sent as a client would. Their replies identify no director.
     pub echoes: BTreeMap<String, Observation>,
-    /// What members said, in the order in which it was read.
+    /// The members' lease reports, in the order in which they were read.
     pub told: Vec<Told>,
 }
 
-/// What a member said of a lease.
+/// A member's report about a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    /// When the member reported it or, if that is unknown, when the report was read.
+    /// When the member made the report or, if that is unknown, when the report was read.
     pub seen_ns: Nanos,
     pub source: Source,
     pub word: Word,
@@ -36,17 +36,18 @@ pub struct Told {
     pub holder: String,
 }
 
-/// One run of one member's daemon, by one channel.
+/// The source of a report: a member, a run of its daemon, and a channel.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Source {
     pub node: String,
-    /// Counts the starts of its daemon: one that restarts applies its log again.
+    /// Counts the starts of the member's daemon. A restarted daemon applies its log again, so it
+    /// may repeat old epochs.
     pub run: u64,
-    /// `status`, `log`, `notify`: each keeps its own order, and no order with the others.
+    /// `status`, `log` or `notify`. Reports are ordered within a channel, but not across channels.
     pub channel: String,
 }
 
-/// What was said.
+/// What a lease report states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Word {
@@ -54,12 +55,12 @@ pub enum Word {
     Holds,
     /// The holder began to serve, at its first confirmed renewal. Reported once per epoch.
     Serves,
-    /// The holder itself serves no more.
+    /// The holder reports that it has stopped serving.
     Ended,
 }
 
 impl Observations {
-    /// As JSON lines.
+    /// Formats the observations as JSON lines.
     #[must_use]
     pub fn to_lines(&self) -> String {
         let mut out = String::new();
@@ -78,10 +79,10 @@ impl Observations {
         out
     }
 
-    /// What [`to_lines`](Self::to_lines) wrote.
+    /// Parses the output of [`to_lines`](Self::to_lines).
     ///
     /// # Errors
-    /// Names the first line that can't be parsed, and why.
+    /// If a line can't be parsed. The error names the first such line, and the reason.
     pub fn from_lines(text: &str) -> Result<Observations, LineError> {
         let mut read = Observations::default();
         for (number, line) in (1..).zip(text.lines()) {
@@ -146,8 +147,8 @@ enum Medium {
     Echoes,
 }
 
-/// A line of the file. Timestamps of one kind and director are batched, since there are some every
-/// millisecond.
+/// A line of the file. Timestamps arrive about every millisecond, so those of one kind and director
+/// are batched.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "lowercase")]
 enum Line {

@@ -4,8 +4,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::{F, Kind, Nanos, Op, Process};
 
-/// Writes a history down. An operation takes a lock and one reading of the clock; the lock makes
-/// the order of indices that of time.
+/// Records a history. Each entry reads the clock under a lock, so indices and timestamps have the
+/// same order.
 #[derive(Debug)]
 pub struct Recorder {
     limit: usize,
@@ -20,7 +20,7 @@ struct Book {
     refused: u64,
 }
 
-/// The history is full: end the run, since what is not written down can't be judged.
+/// The history is full. The run must end, since unrecorded operations can't be checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the history holds {limit} operations and takes no more: end the run, or raise its limit")]
 pub struct Refused {
@@ -34,60 +34,63 @@ impl Recorder {
         Recorder { limit, clock, book: Mutex::default() }
     }
 
-    /// A number for a client that has none, or whose last operation ended in doubt.
+    /// Allocates a process number for a new client, or for a client whose last operation ended in
+    /// doubt.
     pub fn fresh_process(&self) -> Process {
         let mut book = self.book();
         book.processes += 1;
         Process::Client(book.processes - 1)
     }
 
-    /// An operation begins. Call it before anything is sent.
+    /// Records that an operation begins. Call this before sending the request.
     ///
     /// # Errors
-    /// Where the history is full; do not begin it then.
+    /// If the history is full. The operation must not be started then.
     pub fn invoke(&self, process: Process, f: F) -> Result<(), Refused> {
         self.write(process, Kind::Invoke, f, None)
     }
 
-    /// It happened. Call it after the answer came.
+    /// Records that an operation succeeded. Call this after the reply has arrived.
     ///
     /// # Errors
-    /// Where the history is full.
+    /// If the history is full.
     pub fn ok(&self, process: Process, f: F) -> Result<(), Refused> {
         self.write(process, Kind::Ok, f, None)
     }
 
-    /// It certainly did not happen.
+    /// Records that an operation certainly had no effect.
     ///
     /// # Errors
-    /// Where the history is full.
+    /// If the history is full.
     pub fn fail(&self, process: Process, f: F, why: &str) -> Result<(), Refused> {
         self.write(process, Kind::Fail, f, Some(why.to_owned()))
     }
 
-    /// It may have happened, or may yet. A client takes [a fresh number](Self::fresh_process) then.
+    /// Records that an operation may have taken effect, or may still do so. The client must then
+    /// take [a new process number](Self::fresh_process).
     ///
     /// # Errors
-    /// Where the history is full.
+    /// If the history is full.
     pub fn info(&self, process: Process, f: F, why: &str) -> Result<(), Refused> {
         self.write(process, Kind::Info, f, Some(why.to_owned()))
     }
 
-    /// The nemesis has done what it invoked; the fault says with what outcome.
+    /// Records that a nemesis operation has finished. The fault in `f` holds the outcome.
     ///
     /// # Errors
-    /// Where the history is full.
+    /// If the history is full.
     pub fn done(&self, f: F) -> Result<(), Refused> {
         self.write(Process::Nemesis, Kind::Info, f, None)
     }
 
-    /// What was written so far.
+    /// A copy of the history so far.
     #[must_use]
     pub fn history(&self) -> Vec<Op> {
         self.book().ops.clone()
     }
 
-    /// How many lines were refused: must be zero, else the history is no evidence.
+    /// How many entries were refused. Unless this is zero, the history is incomplete and proves
+    /// nothing.
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.book().refused
@@ -111,7 +114,7 @@ impl Recorder {
     }
 
     fn book(&self) -> MutexGuard<'_, Book> {
-        // A thread that died while it wrote left whole lines behind it: a push is the last step.
+        // Poisoning is harmless: the push is the last step, so a panic leaves no partial entry.
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

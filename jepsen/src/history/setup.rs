@@ -1,4 +1,4 @@
-//! What was under test, and what was found at its end.
+//! The setup of a run, and its final state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Nanos, Revision, Version};
 
-/// What a verdict needs to know of a run beside its history.
+/// What the checkers need to know about a run, apart from its history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
     /// The command that repeats the run.
@@ -16,20 +16,20 @@ pub struct Setup {
     pub command: String,
     pub seed: u64,
     pub profile: String,
-    /// Of the profile: how long a lease lasts from the sending of its renewal.
+    /// The profile's ttl: how long a lease lasts from the sending of its renewal.
     pub ttl_ns: Nanos,
-    /// Of the settings: by how much clocks may differ in rate, in millionths.
+    /// The configured maximum difference between clock rates, in parts per million.
     pub drift_ppm: u64,
     /// The maximum error of the observer's timestamps; this is not its probe interval.
     pub error_bound_ns: Nanos,
-    /// Who can hold a VIP.
+    /// The members that can hold a VIP.
     pub directors: Vec<Director>,
-    /// Who votes when the run begins, witness included.
+    /// The voters at the start of the run, including a witness.
     pub voters: Vec<String>,
-    /// Which group holds each VIP.
+    /// The group that each VIP belongs to.
     pub vips: BTreeMap<IpAddr, String>,
-    /// That [`Observations::told`](super::Observations::told) misses no grant, so that an answer
-    /// that no grant explains proves a violation, not a gap in the record.
+    /// True if the lease reports include every grant. A reply that no grant explains is then a
+    /// violation, and not a gap in the record.
     #[serde(default)]
     pub grants_complete: bool,
     /// The least time in which a VIP can move away and back. Used if grant reports are incomplete.
@@ -39,7 +39,7 @@ pub struct Setup {
     pub first: Version,
     #[serde(default)]
     pub limits: Limits,
-    /// Operations that found no room in the history.
+    /// The number of operations that were not recorded because the history was full.
     #[serde(default)]
     pub refused: u64,
 }
@@ -56,15 +56,15 @@ pub struct Director {
 /// How long a VIP may go unanswered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// After the last fault in force was healed, until every VIP is answered for. `None`: no limit.
+    /// The limit from the heal of the last active fault until every VIP replies. `None`: no limit.
     #[serde(default)]
     pub after_heal_ns: Option<Nanos>,
-    /// After a fault of this kind began with no other in force.
+    /// By kind of fault, the limit after such a fault begins while no other fault is active.
     #[serde(default)]
     pub after_fault_ns: BTreeMap<String, Nanos>,
 }
 
-/// What was found after the last heal, when all was quiet.
+/// The state of the cluster after the last heal, once it has settled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Final {
     pub members: Vec<Member>,
@@ -72,19 +72,19 @@ pub struct Final {
     pub plan: Planned,
 }
 
-/// What a member's own applied state says: `history` and `export --local`.
+/// A member's applied state, from `history` and `export --local`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub name: String,
     pub in_force: Version,
     /// The revisions that the member keeps, in any order.
     pub history: Vec<Config>,
-    /// Revisions up to this one are not kept; 0: all are.
+    /// The member has dropped the revisions up to this one; 0 if it has dropped none.
     #[serde(default)]
     pub dropped_up_to: Revision,
 }
 
-/// A kept revision, with the number in its document where that was read too.
+/// A revision in a member's history, with its document's number if that is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     pub revision: Revision,
@@ -92,33 +92,33 @@ pub struct Config {
     pub value: Option<u64>,
 }
 
-/// What one director's kernel has.
+/// The state of one director's kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kernel {
     pub node: String,
     pub taken_ns: Nanos,
-    /// Of the VIPs, those bound here.
+    /// The VIPs that are bound on this director.
     pub addresses: BTreeSet<IpAddr>,
-    /// Lines of the IPVS table, each in one agreed form: `TCP 192.0.2.1:80 wrr -> 10.0.0.1:80 masq 1`.
+    /// The lines of the IPVS table, in this form: `TCP 192.0.2.1:80 wrr -> 10.0.0.1:80 masq 1`.
     pub services: BTreeSet<String>,
-    /// The fence, by VIP.
+    /// The fence's entry for each VIP.
     pub gates: BTreeMap<IpAddr, Gate>,
 }
 
 /// Whether the fence lets a VIP's traffic pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gate {
-    /// It passes before this instant.
+    /// The fence lets the traffic pass until this instant.
     pub deadline_ns: Nanos,
 }
 
-/// What the kernels should have.
+/// The expected state of the kernels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
-    /// Who holds each VIP; a VIP that nobody should hold is not in it.
+    /// The holder of each VIP. A VIP that should have no holder is left out.
     pub holders: BTreeMap<IpAddr, String>,
-    /// What each director's IPVS table should say, in the same form; a director that should have
-    /// none need not be in it.
+    /// The expected lines of each director's IPVS table, in the form of [`Kernel::services`]. A
+    /// director with an empty table may be left out.
     pub services: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -131,7 +131,7 @@ impl Setup {
     }
 }
 
-/// An Ethernet address as text.
+/// Serializes a MAC address as text.
 pub(super) mod mac_text {
     use leasehold_lab::Mac;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -145,7 +145,7 @@ pub(super) mod mac_text {
     }
 }
 
-/// A list of Ethernet addresses as text.
+/// Serializes a list of MAC addresses as text.
 mod macs_text {
     use leasehold_lab::Mac;
     use serde::{Deserialize, Deserializer, Serializer};

@@ -1,4 +1,5 @@
-//! What is written is read again as it was; and what is no history is refused by its line.
+//! Tests that records survive a write and a read, and that a malformed history is rejected with its
+//! line number.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ fn ticking() -> Nanos {
     })
 }
 
-/// One operation of every kind, with all that it can carry.
+/// A history with an operation of every kind, and with the optional fields set.
 fn everything() -> Vec<Op> {
     let recorder = Recorder::new(100, ticking);
     let one = recorder.fresh_process();

@@ -1,4 +1,4 @@
-//! The faults that are in force, each until its time has come.
+//! Tracks the active faults, and heals each when its time is up.
 
 use leasehold_lab::{LabError, nanos, now_ns};
 
@@ -14,11 +14,11 @@ pub struct Noted {
     pub nodes: Vec<String>,
     pub outcome: Outcome,
     pub from_ns: u64,
-    /// 0 while it lasts.
+    /// When the fault ended; 0 while it is active.
     pub until_ns: u64,
 }
 
-/// What is broken now, and what was.
+/// The active faults, and a record of every fault attempted so far.
 #[derive(Debug, Default)]
 pub struct Active {
     lasting: Vec<Lasting>,
@@ -37,10 +37,10 @@ struct Lasting {
 }
 
 impl Active {
-    /// Breaks something, and writes down what came of it.
+    /// Injects a fault, and records the outcome.
     ///
     /// # Errors
-    /// Where the history is full; it is broken nevertheless, and will be healed.
+    /// If the history is full. A fault that was already injected stays active, and will be healed.
     pub fn inject(&mut self, planned: Planned, world: &mut World) -> Result<(), LabError> {
         let Planned { kind, length, mut package, .. } = planned;
         let id = self.noted.len() as u64;
@@ -68,7 +68,7 @@ impl Active {
     /// Heals the faults whose time is up, and runs the periodic work that is due.
     ///
     /// # Errors
-    /// Where something can't be undone.
+    /// If a fault can't be healed.
     pub fn turn(&mut self, world: &mut World) -> Result<(), LabError> {
         for place in (0..self.lasting.len()).rev() {
             let now = now_ns();
@@ -114,7 +114,7 @@ impl Active {
         };
         if let Some(noted) = self.noted.iter_mut().find(|noted| noted.id == one.fault.id) {
             noted.until_ns = now_ns();
-            // Some faults show only at their heal whether they took effect.
+            // For some faults, only the heal reveals whether they took effect.
             if noted.outcome == Outcome::Installed && outcome != Outcome::Installed {
                 noted.outcome = outcome;
             }

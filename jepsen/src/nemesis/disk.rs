@@ -1,4 +1,4 @@
-//! Disks that are full, that stand still, are slow, fail, and lose their power.
+//! Disk faults: a full disk, stalled or slow I/O, I/O errors, and power loss.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ fn ill(ill: Ill, random: &mut Random, site: &Site) -> Box<dyn Package> {
 #[derive(Clone, Copy, Debug)]
 enum Ill {
     Full,
-    /// Writes and syncs wait.
+    /// Writes and syncs block.
     Stalled,
     SlowSyncs(Duration),
     FailingSyncs(Syncs),
@@ -89,7 +89,7 @@ impl Ill {
     }
 }
 
-/// The disk of a member's data does not do as it should.
+/// A fault of the disk that holds a member's data directory.
 #[derive(Debug)]
 struct IllDisk {
     ill: Ill,
@@ -118,7 +118,7 @@ impl Package for IllDisk {
         if let Some(disk) = world.cluster.nodes()[member].disk() {
             failed = self.ill.leave(disk)?;
         }
-        // A daemon that can't keep its log ends.
+        // A daemon exits if it can't write its log, so restart it if needed.
         world.revive(member)?;
         Ok(match self.ill {
             Ill::FailingSyncs(_) if failed == self.failed => {
@@ -133,8 +133,8 @@ impl Package for IllDisk {
     }
 }
 
-/// kill -9 of all of a member's processes amid a sync; unsynced data is lost or torn. With
-/// `machine`, a power loss: the kernel also loses its addresses and the fence.
+/// Kills all of a member's processes during a sync, so that unsynced data is lost or torn. With
+/// `machine` set, it simulates a power loss: the kernel also loses its addresses and the fence.
 #[derive(Debug)]
 struct Cut {
     unsynced: Unsynced,

@@ -1,6 +1,7 @@
 //! Puts a program that accepts everything ahead of a holder's fence, then kills daemon and guard.
 //!
-//! The kill leaves the addresses bound. Only a fence that is first again keeps them silent.
+//! The kill leaves the VIPs bound. Their traffic stops only if the daemon has moved its fence back
+//! to the front by then.
 
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ impl Package for ProgramAhead {
     fn tick(&mut self, world: &mut World) {
         let Some((member, _)) = self.attached else { return };
         if let Ok(daemon) = world.cluster.daemon(member) {
-            // What survives is ended before the next start.
+            // Ignore errors: any surviving process is killed before the next start.
             let _ = daemon.kill_tree();
         }
         world.hold(member);

@@ -1,7 +1,7 @@
 //! A stateful firewall at the leader that admits only ssh.
 //!
-//! The leader's own connections work, so its heartbeats are answered and no follower stands for
-//! election. Connections to it do not, so no renewal arrives and every lease runs out. The leader
+//! The leader's outgoing connections work, so its heartbeats get replies and no follower starts an
+//! election. Incoming connections fail, so no renewal arrives and every lease expires. The leader
 //! is drained first: otherwise it would serve the VIPs itself, and clients would notice nothing.
 
 use std::time::Duration;
@@ -24,8 +24,8 @@ const RULES: &str = "add table inet ssh_only
 /// The limit for each step that prepares the fault.
 const STEP_WITHIN: Duration = Duration::from_secs(8);
 
-/// How long a VIP may be silent under the firewall: a ttl each to notice it, to elect another
-/// leader and to wait out the old leases, and a second for a busy machine.
+/// How long a VIP may be down under the firewall. It allows one ttl each to detect the fault, to
+/// elect another leader and to wait out the old leases, plus a second for a busy machine.
 #[must_use]
 pub fn firewall_silence_max(ttl: Duration) -> Duration {
     ttl * 3 + Duration::from_secs(1)
@@ -72,8 +72,8 @@ impl Package for Firewall {
     }
 }
 
-/// Rules out the silences that earlier faults may have left: a VIP that is out of the
-/// configuration, and members that are still down or drained.
+/// Waits until every VIP is configured and every member is up. Otherwise an outage left by an
+/// earlier fault would be blamed on the firewall.
 fn wait_until_whole(world: &World) -> Result<(), Skipped> {
     let order = world.orders.as_ref().and_then(|all| all.place(Change::Wander { to: Some(0) }));
     let order = order.ok_or_else(|| Skipped::because("the configuration can't be changed"))?;

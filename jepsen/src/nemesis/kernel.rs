@@ -17,7 +17,7 @@ pub(super) fn fence_detached(random: &mut Random, site: &Site) -> Box<dyn Packag
     Box::new(FenceDetached { target: Target::director(random, site) })
 }
 
-/// `ip addr del` of a VIP where it is held.
+/// Deletes a VIP on its holder with `ip addr del`.
 #[derive(Debug)]
 struct AddressRemoved {
     instance: usize,
@@ -42,7 +42,7 @@ impl Package for AddressRemoved {
     }
 }
 
-/// The fence's programs taken off a director's interfaces.
+/// Detaches the fence's programs from a director's interfaces.
 #[derive(Debug)]
 struct FenceDetached {
     target: Target,

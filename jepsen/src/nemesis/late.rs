@@ -34,27 +34,27 @@ pub(super) fn answers(random: &mut Random, site: &Site) -> Box<dyn Package> {
     })
 }
 
-/// What becomes of the holder while the last answers are under way.
+/// What happens to the holder while the last replies are in flight.
 #[derive(Clone, Copy, Debug)]
 enum Then {
-    /// All its packets to its peers are dropped.
+    /// All the holder's packets to its peers are dropped.
     CutOff,
     StopDaemon,
-    /// Its daemon and its guard are both stopped.
+    /// The holder's daemon and guard are both stopped.
     StopAll,
 }
 
-/// Delays the members' packets to a holder; then the holder falls silent.
+/// Delays the other members' packets to a holder, then cuts the holder off or stops it.
 #[derive(Debug)]
 struct LateAnswers {
     target: Target,
     late: Duration,
     then: Then,
-    /// How long replies are delayed before the holder falls silent.
+    /// How long the delay lasts before the holder is cut off or stopped.
     after: Duration,
     seed: u64,
     member: Option<usize>,
-    /// From the holder to its peers, and from each of them to it.
+    /// The relay from the holder to its peers. `back` has the relays from each peer to the holder.
     out: Vec<Relay>,
     back: Vec<Relay>,
     stopped: Option<Vec<i32>>,

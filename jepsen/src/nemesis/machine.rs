@@ -22,7 +22,7 @@ pub(super) fn memory_pressure(random: &mut Random, site: &Site) -> Box<dyn Packa
 }
 
 pub(super) fn clock_jump(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    // A step of NTP's, a wrong time zone, a battery that was empty.
+    // The largest jump imitates an NTP step, a wrong time zone or an empty clock battery.
     let longest = random.pick(&[10, 12 * 3600, 400 * 24 * 3600]);
     let by = random.between(Duration::from_millis(100), Duration::from_secs(longest));
     let backwards = random.chance(50);
@@ -61,7 +61,7 @@ impl What {
     }
 }
 
-/// All processes of a member under a limit.
+/// Puts all of a member's processes under a CPU or memory limit.
 #[derive(Debug)]
 struct Scarce {
     what: What,
@@ -97,14 +97,14 @@ impl Package for Scarce {
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         if let Some((member, cage)) = self.cage.take() {
             drop(cage);
-            // The kernel may have ended it.
+            // The OOM killer may have killed the daemon.
             world.revive(member)?;
         }
         Ok(Outcome::Installed)
     }
 }
 
-/// A group of processes with a limit. Dropping it lets them out.
+/// A cgroup with a limit. On drop, its processes are moved back out.
 #[derive(Debug)]
 struct Cage {
     outside: PathBuf,
@@ -145,7 +145,7 @@ impl Drop for Cage {
     fn drop(&mut self) {
         let inside = fs::read_to_string(self.inside.join("cgroup.procs")).unwrap_or_default();
         for pid in inside.lines() {
-            // It may have ended meanwhile.
+            // Ignore errors: the process may have exited.
             let _ = fs::write(self.outside.join("cgroup.procs"), pid);
         }
         // A dying process can make the removal fail; a leftover empty cgroup is harmless.
@@ -158,9 +158,9 @@ impl Drop for Cage {
 struct ClockJump {
     by: Duration,
     backwards: bool,
-    /// One member, or all alike.
+    /// The member whose clock jumps; `None` for all members.
     target: Option<Target>,
-    /// Whose clock was put forward, by how much.
+    /// The members whose clocks were shifted, each with its offset in ns.
     shifted: Vec<(usize, i64)>,
 }
 

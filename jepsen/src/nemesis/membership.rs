@@ -6,7 +6,7 @@ use leasehold_random::Random;
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, F, Outcome, Process, Voters};
 
-/// How often a member tries to come back.
+/// The maximum number of attempts to rejoin or promote a member.
 const TRIES_MAX: usize = 5;
 
 pub(super) fn rejoin(random: &mut Random, site: &Site) -> Box<dyn Package> {
@@ -17,8 +17,8 @@ pub(super) fn demote(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(Member { removed: false, target: Target::draw(random, site), gone: None })
 }
 
-/// Removed for good, its data wiped, and joined anew under the same name; or its vote taken and
-/// given back.
+/// With `removed`, removes a member, wipes its data and joins it again under the same name.
+/// Otherwise demotes the member and promotes it again.
 #[derive(Debug)]
 struct Member {
     removed: bool,

@@ -1,8 +1,8 @@
-//! The nemesis injects faults. Each fault is a package with a name, a duration, an injection and a
-//! heal.
+//! The nemesis injects faults. Each fault has a name, a duration, an injection and a heal.
 //!
-//! A [`Kind`] draws a [`Package`] from a seed: with all its choices made, but for what only the
-//! running cluster knows, such as who holds an address. The end of a run undoes all of them.
+//! A [`Kind`] draws an [`Injector`] from a seed. This fixes all its random choices, except what
+//! only the running cluster knows, such as which director holds a VIP. All faults are healed at the
+//! end of a run.
 
 mod active;
 mod disk;
@@ -37,7 +37,7 @@ pub use world::{Subject, Target, World};
 /// The time that a daemon has to restore its fence. It checks the fence once a second.
 const FENCE_RESTORED_WITHIN: Duration = Duration::from_secs(2);
 
-/// What can be done to a cluster.
+/// The kinds of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Kind {
     KillDaemon,
@@ -94,17 +94,19 @@ impl Kind {
         Kind::value_variants()
     }
 
-    /// As the command line has it.
+    /// The kind's name on the command line.
     #[must_use]
     pub fn name(self) -> String {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// Whether this fault must not overlap with others. An operator changes membership only in a
-    /// healthy cluster. Detaching or displacing the fence *and* stopping the processes that would
-    /// restore it leaves no guarantee to test. A relay's frames bypass other partitions. An address
-    /// moves in time only in a quiet cluster. The silence under a firewall is judged only while no
-    /// other fault could explain it.
+    /// Whether this fault must not overlap with others. The reasons are:
+    /// - An operator changes membership only in a healthy cluster.
+    /// - No guarantee is left to test if the fence is detached or displaced *and* the processes
+    ///   that would restore it are stopped.
+    /// - Frames that pass through a relay bypass other partitions.
+    /// - An address moves between groups in time only if the cluster is healthy.
+    /// - The outage under a firewall is judged only while no other fault could explain it.
     #[must_use]
     pub fn stands_alone(self) -> bool {
         match self {
@@ -156,12 +158,13 @@ impl Kind {
         }
     }
 
-    /// How long it lasts.
+    /// Draws the fault's duration.
     fn length(self, random: &mut Random, site: &Site) -> Duration {
         let ttl = site.ttl;
         let seconds = Duration::from_secs;
         let (least, most) = match self {
-            // Around the times at which a lease expires, is granted anew, and a guard times out.
+            // These lengths span the times at which a lease expires, is granted again, and a guard
+            // times out.
             Kind::StopDaemon | Kind::StopGuard | Kind::StopBoth | Kind::StopAll => {
                 (ttl / 5, ttl * 3)
             }
@@ -178,14 +181,15 @@ impl Kind {
             | Kind::PartitionBridge
             | Kind::IsolateHolder
             | Kind::IsolateLeader => (ttl / 5, ttl * 5),
-            // A lease is to run out, and another to be opened, after its holder fell silent.
+            // Long enough for the holder's lease to expire, and for a new lease to start.
             Kind::LateAnswers => (ttl * 3, ttl * 5),
-            // Longer than the silence that is allowed, or the heal would hide a silence without end.
+            // Longer than the allowed outage. Otherwise the heal would hide an outage that never
+            // ends.
             Kind::FirewallLeader => {
                 let allowed = firewall_silence_max(ttl);
                 (allowed + ttl * 3, allowed + ttl * 4)
             }
-            // Two changes of the configuration on top.
+            // Allow extra time for two configuration changes.
             Kind::AddressMoved => (ttl * 3 + seconds(1), ttl * 4 + seconds(2)),
             Kind::Flapping | Kind::LinkFlap => (ttl, ttl * 6),
             Kind::Loss
@@ -200,7 +204,7 @@ impl Kind {
             | Kind::FsyncFailing
             | Kind::ReadFailing
             | Kind::MemoryPressure => (ttl / 5, ttl * 4),
-            // Until another director has held the VIP for a while.
+            // Long enough for another director to hold the VIP for a while.
             Kind::CleanStop => (ttl * 2 + seconds(1), ttl * 4 + seconds(2)),
             Kind::ProgramAhead => {
                 (FENCE_RESTORED_WITHIN + ttl * 3, FENCE_RESTORED_WITHIN + ttl * 5)
@@ -214,7 +218,7 @@ impl Kind {
         random.between(least, most)
     }
 
-    /// Makes all choices that a seed can make.
+    /// Creates the fault, making all its random choices.
     fn draw(self, random: &mut Random, site: &Site) -> Box<dyn Package> {
         match self {
             Kind::KillDaemon => process::kill(Part::Daemon, random, site),
@@ -266,12 +270,12 @@ impl Kind {
     }
 }
 
-/// What a schedule has to know of a cluster.
+/// The cluster's size and ttl, which the schedule depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Site {
     /// The number of directors, which come first in the list of members.
     pub directors: usize,
-    /// Directors and witness.
+    /// The number of directors, plus the witness if there is one.
     pub members: usize,
     pub instances: usize,
     pub ttl: Duration,
@@ -283,7 +287,7 @@ pub struct Broken {
     pub outcome: Outcome,
     /// The affected nodes.
     pub nodes: Vec<String>,
-    /// What is certainly gone until it is healed.
+    /// The effect that is certain until the fault is healed.
     pub effect: Effect,
 }
 
@@ -300,7 +304,7 @@ impl Broken {
         }
     }
 
-    /// Adds that the fence of its nodes is out of action until their daemons restore it.
+    /// Records that the fence of the affected nodes is disabled until their daemons restore it.
     fn unfenced(mut self) -> Broken {
         self.effect.unfenced_ns = nanos(FENCE_RESTORED_WITHIN);
         self
@@ -312,7 +316,7 @@ impl Broken {
     }
 }
 
-/// Why nothing was done.
+/// Why a fault was not injected.
 #[derive(Clone, Debug)]
 pub struct Skipped(String);
 
@@ -335,18 +339,18 @@ impl From<Skipped> for Broken {
     }
 }
 
-/// A fault with its choices made.
+/// A fault whose random choices are made, ready to be injected and healed.
 pub trait Package: Debug {
-    /// What a reader of the timeline should know beside the kind.
+    /// Describes the fault's parameters for the timeline.
     fn legend(&self) -> String;
 
-    /// Breaks it.
+    /// Injects the fault.
     ///
     /// # Errors
-    /// Where there is nothing to break, or nothing to break it with; nothing was done then.
+    /// If the fault has no target, or a tool that it needs is missing. Nothing was changed then.
     fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped>;
 
-    /// How often something is to be done while it lasts.
+    /// How often `tick` is called while the fault is active; `None` for never.
     fn every(&self) -> Option<Duration> {
         None
     }
@@ -354,9 +358,9 @@ pub trait Package: Debug {
     /// Does the fault's periodic work.
     fn tick(&mut self, _world: &mut World) {}
 
-    /// Undoes it. Called once, also where it is not known whether it was done.
+    /// Heals the fault. Called once, even if the injection is in doubt.
     ///
     /// # Errors
-    /// Where it can't be undone.
+    /// If the fault can't be healed.
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError>;
 }

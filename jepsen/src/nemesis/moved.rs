@@ -1,4 +1,4 @@
-//! An address that goes to another group while its old group's holder is cut off.
+//! Moves an address to another group while the holder of its old group is cut off.
 //!
 //! The new group's holder must wait for the old one, which does not learn of the move and answers
 //! for the address until its lease expires. Without the partition, a missing wait would show only

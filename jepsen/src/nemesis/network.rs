@@ -23,7 +23,8 @@ pub(super) fn loss(random: &mut Random, site: &Site) -> Box<dyn Package> {
 
 /// A rate-limited link, which drops the frames that overflow its queue.
 pub(super) fn narrow(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    // From a rate that heartbeats alone saturate to one that takes a large configuration to fill.
+    // The lowest rate is saturated by heartbeats alone, and the highest only by a large
+    // configuration.
     let bytes_per_s = 4_000 << random.below(8);
     relayed(Manners { bytes_per_s, ..Manners::default() }, random, site)
 }
@@ -199,7 +200,7 @@ fn cut(world: &World, ways: &[(usize, usize)]) -> Effect {
     Effect { cut: ways.iter().map(way).collect(), ..Effect::default() }
 }
 
-/// Frames between a member and its peers are lost at random.
+/// Drops frames between a member and its peers at random.
 #[derive(Debug)]
 struct Loss {
     target: Target,
@@ -236,7 +237,7 @@ impl Package for Loss {
     }
 }
 
-/// Frames between a member and its peers come late, out of order, twice, or not at all.
+/// Delays, reorders, duplicates or drops frames between a member and its peers.
 #[derive(Debug)]
 struct Slow {
     target: Target,
@@ -282,7 +283,7 @@ impl Package for Slow {
     }
 }
 
-/// A cable that is pulled and put back, or an interface set down and up.
+/// Toggles a link, as if its cable were pulled or its interface were set down and up.
 #[derive(Debug)]
 struct LinkFlap {
     target: Target,
@@ -321,7 +322,7 @@ impl Package for LinkFlap {
     }
 
     fn tick(&mut self, world: &mut World) {
-        // A link that won't change is seen when it is healed.
+        // Errors are ignored here; a lasting one shows at the heal.
         let _ = self.set(world, !self.is_down);
     }
 

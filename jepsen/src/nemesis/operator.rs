@@ -1,4 +1,4 @@
-//! What an operator does on an ordinary day, amid everything else.
+//! Routine operator actions, run among the other faults: move, drain and configuration changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Command, Effect, F, Outcome, Recorder};
 use crate::workload::document::{Change, Order};
 
-/// The longest that `undrain` is waited for; what is not done then is asked again at the end.
+/// Timeout for `undrain`. After a timeout, the command is repeated at the end of the run.
 const UNDRAIN_WITHIN: Duration = Duration::from_secs(8);
 
 pub(super) fn r#move(random: &mut Random, site: &Site) -> Box<dyn Package> {
@@ -32,9 +32,9 @@ pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Package> {
             let priority = u8::try_from(1 + random.below(250)).unwrap_or(100);
             (Change::Priority { instance, director, priority }, None)
         }
-        // From one group to another in one revision.
+        // Move the wandering VIP to another group in one revision.
         1 => (Change::Wander { to: Some(random.below(site.instances)) }, None),
-        // Gone, and back, perhaps elsewhere.
+        // Remove the wandering VIP, then add it again, possibly to another group.
         _ => {
             let to = Some(random.below(site.instances));
             (Change::Wander { to: None }, Some(Change::Wander { to }))
@@ -43,7 +43,8 @@ pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(Churn { first, then, orders: Vec::new() })
 }
 
-/// A command as an operation of the history: in doubt until it is answered.
+/// Runs a command in the background, and records it in the history. An error is recorded as in
+/// doubt.
 pub(super) fn say(desk: &Desk, recorder: &Arc<Recorder>, node: String, words: &[&str]) -> Errand {
     let recorder = Arc::clone(recorder);
     let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
@@ -51,7 +52,7 @@ pub(super) fn say(desk: &Desk, recorder: &Arc<Recorder>, node: String, words: &[
     desk.errand(&what, move |desk| {
         let me = recorder.fresh_process();
         let command = || F::Command(Command { words: words.clone(), node: Some(node.clone()) });
-        // A full history ends the run elsewhere.
+        // Ignore the error: a full history ends the run elsewhere.
         let _ = recorder.invoke(me, command());
         let answer = desk.cli(&words.iter().map(String::as_str).collect::<Vec<_>>());
         let _ = match &answer {
@@ -73,7 +74,7 @@ fn outcome(errand: Option<Errand>) -> Outcome {
     Outcome::Indeterminate { reason }
 }
 
-/// `leasehold move`.
+/// Runs `leasehold move`.
 #[derive(Debug)]
 struct Move {
     instance: usize,
@@ -100,7 +101,7 @@ impl Package for Move {
     }
 }
 
-/// `leasehold drain`, and `undrain`.
+/// Runs `leasehold drain`, and `undrain` at the heal.
 #[derive(Debug)]
 struct Drain {
     target: Target,

@@ -1,4 +1,4 @@
-//! Processes that die, hang, and are stopped and started in good order.
+//! Process faults: kills, SIGSTOP, and clean stops and restarts.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use leasehold_random::Random;
 use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-/// How long a daemon may take to end in good order before the next is stopped all the same.
+/// How long to wait for a daemon to exit after SIGTERM.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(5);
 
 const DEAD_WITHIN: Duration = Duration::from_secs(5);
@@ -22,7 +22,8 @@ pub(super) enum Part {
 
 impl Part {
     fn pids(self, daemon: &Process) -> Vec<i32> {
-        // keepalived's own second process is its VRRP, under the same command line.
+        // For keepalived, the VRRP child process takes the role of the guard. It has the same
+        // command line as its parent.
         let guards = ["guard", "--vrrp"].map(|word| daemon.children_running(word)).concat();
         match self {
             Part::Daemon => vec![daemon.pid()],
@@ -78,7 +79,7 @@ pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(Restart { whom, down: Vec::new() })
 }
 
-/// Stops a holder, whose open flows then meet a host without a daemon.
+/// Stops a holder with SIGTERM, so that its open flows reach a host without a daemon.
 pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let whom = Whom::One(Target::Holder(random.below(site.instances)));
     Box::new(Restart { whom, down: Vec::new() })
@@ -88,12 +89,12 @@ pub(super) fn rolling() -> Box<dyn Package> {
     Box::new(Rolling { next: 0, waiting: 0, down: None })
 }
 
-/// kill -9.
+/// Kills processes with SIGKILL.
 #[derive(Debug)]
 struct Kill {
     part: Part,
     whom: Whom,
-    /// Who is kept down.
+    /// The members that are kept down until the heal.
     down: Vec<usize>,
 }
 
@@ -135,7 +136,7 @@ impl Package for Kill {
     }
 }
 
-/// SIGSTOP, and SIGCONT later.
+/// Stops processes with SIGSTOP, and resumes them with SIGCONT at the heal.
 #[derive(Debug)]
 struct Stop {
     part: Part,
@@ -190,7 +191,8 @@ impl Package for Stop {
     }
 }
 
-/// SIGTERM: everything is handed over, the leadership too.
+/// Stops a daemon with SIGTERM, so that it hands over its leases and the leadership. The heal
+/// starts it again.
 #[derive(Debug)]
 struct Restart {
     whom: Whom,
@@ -222,7 +224,7 @@ impl Package for Restart {
         for member in &self.down {
             let ended = world.cluster.daemon(*member).and_then(|it| it.wait(HANDOVER_WITHIN));
             if ended.is_err() {
-                // As a service manager would.
+                // Kill a daemon that does not exit in time, as a service manager would.
                 if let Ok(daemon) = world.cluster.daemon(*member) {
                     daemon.signal_some(&[daemon.pid()], Signal::SIGKILL);
                 }
@@ -232,7 +234,7 @@ impl Package for Restart {
     }
 }
 
-/// Every member in turn, each when the one before answers again.
+/// Restarts every member in turn, each once the previous one is up again.
 #[derive(Debug)]
 struct Rolling {
     next: usize,
@@ -243,7 +245,8 @@ struct Rolling {
 
 impl Rolling {
     const LOOK_EVERY: Duration = Duration::from_millis(100);
-    /// After so many polls, the next member is restarted anyway; an operator would stop here.
+    /// After this many polls, the next member is restarted anyway. A real operator would stop
+    /// instead.
     const LOOKS_MAX: usize = 80;
 }
 
@@ -265,7 +268,7 @@ impl Package for Rolling {
         match self.down {
             Some(member) if world.cluster.is_up(member) => {
                 self.waiting += 1;
-                // Only the leader hears the members itself.
+                // Only the leader knows which members are up.
                 let status = world.cluster.leader().and_then(|leader| world.cluster.status(leader));
                 let voting = status.is_some_and(|status| {
                     let name = world.name(member);

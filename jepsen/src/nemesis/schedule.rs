@@ -7,7 +7,7 @@ use leasehold_random::Random;
 
 use super::{Kind, Package, Site};
 
-/// Faults that overlap, and the quiet before them.
+/// A set of overlapping faults, and the pause before them.
 #[derive(Debug)]
 pub struct Step {
     pub quiet: Duration,
@@ -18,7 +18,7 @@ pub struct Step {
 #[derive(Debug)]
 pub struct Planned {
     pub kind: Kind,
-    /// After the step's begin.
+    /// The delay from the start of the step.
     pub after: Duration,
     pub length: Duration,
     pub package: Box<dyn Package>,
@@ -35,7 +35,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// There must be a kind.
+    /// `kinds` must not be empty.
     #[must_use]
     pub fn new(seed: u64, kinds: &[Kind], site: Site) -> Generator {
         let mut kinds = kinds.to_vec();
@@ -60,7 +60,7 @@ impl Generator {
         }
         let faults = (0..).zip(kinds).map(|(nth, kind)| self.plan(nth, kind)).collect();
         let ttl = self.site.ttl;
-        // Half of the steps meet a cluster that has not come to rest.
+        // Half of the steps start after a short pause, before the cluster has recovered.
         let quiet = if self.random.chance(50) {
             self.random.between(Duration::from_millis(50), ttl)
         } else {

@@ -15,13 +15,13 @@ use super::Site;
 use crate::history::Recorder;
 use crate::workload::document::Orders;
 
-/// A member that does not answer within this time is not asked.
+/// Timeout for a member's status. After it, the next member is tried.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 
-/// What a guard may need to finish for a daemon that is gone.
+/// How long a guard may take to clean up after its daemon has exited.
 const GUARD_WITHIN: Duration = Duration::from_secs(3);
 
-/// Whom a fault is meant for.
+/// The member that a fault is aimed at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// The holder of the instance with this index in the configuration.
@@ -66,13 +66,13 @@ pub struct World {
     pub recorder: Arc<Recorder>,
     /// How often each member's daemon was started.
     pub runs: Arc<Vec<AtomicU64>>,
-    /// Commands that must be done before the cluster is whole again.
+    /// Commands, such as `undrain`, that must still be run at the end to restore the cluster.
     pub debts: Vec<Vec<String>>,
-    /// Where changes of the configuration are ordered.
+    /// The queue of configuration changes for the clients.
     pub orders: Option<Orders>,
-    /// How many faults keep a member's daemon from running.
+    /// For each member, how many faults keep its daemon from running.
     held: BTreeMap<usize, usize>,
-    /// How many faults cut a way.
+    /// For each directed path, how many faults cut it.
     cuts: BTreeMap<(usize, usize), usize>,
 }
 
@@ -132,7 +132,7 @@ impl World {
         })
     }
 
-    /// Which member is meant now.
+    /// Finds the member that `target` refers to at this moment.
     pub(super) fn resolve(&self, target: Target) -> Result<usize, String> {
         let named = |name: Option<&str>, what: &str| {
             let nodes = self.cluster.nodes();
@@ -156,7 +156,7 @@ impl World {
         }
     }
 
-    /// Picks a running member to send a command to, by the random number `word`.
+    /// Picks a running member to send a command to, by the random number `choice`.
     pub(super) fn desk(&self, word: u64) -> Result<(usize, Desk), String> {
         let up = self.answering();
         let one = up.get(usize::try_from(word).unwrap_or(0) % up.len().max(1));
@@ -164,7 +164,7 @@ impl World {
         Ok((*one, self.cluster.desk(*one)))
     }
 
-    /// Keeps a member from running, or from being started, until it is let go.
+    /// Marks a member as held down by a fault, so that it is not restarted until it is released.
     pub(super) fn hold(&mut self, member: usize) {
         *self.held.entry(member).or_default() += 1;
     }
@@ -183,7 +183,7 @@ impl World {
         self.held.contains_key(&member)
     }
 
-    /// Starts a daemon that is down, unless a fault keeps it so.
+    /// Restarts a daemon that is down, unless a fault holds it down.
     pub fn revive(&mut self, member: usize) -> Result<(), LabError> {
         if self.cluster.is_up(member) || self.is_held(member) {
             return Ok(());

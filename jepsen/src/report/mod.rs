@@ -1,4 +1,4 @@
-//! A run for people: one page with verdicts, figures and a timeline, without scripts.
+//! The HTML report of a run: one page with verdicts, figures and a timeline, without scripts.
 
 mod page;
 mod svg;
@@ -12,10 +12,10 @@ use crate::history::{Folder, FolderError};
 pub use page::page;
 pub use timeline::timeline;
 
-/// Leaves `report.html` and `timeline.svg` in the folder of a run.
+/// Writes `report.html` and `timeline.svg` to the folder of a run.
 ///
 /// # Errors
-/// Where one can't be written.
+/// If either file can't be written.
 pub fn write(folder: &Folder, run: &Run, judged: &[(Checker, Judged)]) -> Result<(), FolderError> {
     folder.write("timeline.svg", &timeline(run, judged))?;
     folder.write("report.html", &page(run, judged))

@@ -1,4 +1,4 @@
-//! The page: verdicts first, then what they rest on, then the picture.
+//! Renders the HTML page: verdicts, violations, the timeline and the longest outages.
 
 use super::svg::escape;
 use super::timeline;
@@ -7,7 +7,7 @@ use crate::check::{Checker, Doubt, Judged, Outage, Run, Verdict, outages};
 /// The maximum number of violations shown for one checker.
 const VIOLATIONS_MAX: usize = 50;
 
-/// Rows of the table of outages, the longest first.
+/// The maximum number of rows in the table of outages. The longest outages are shown.
 const OUTAGES_MAX: usize = 200;
 
 const STYLE: &str = "body{font:14px/1.45 sans-serif;margin:2em;color:#222;background:#fff}\
@@ -15,7 +15,7 @@ table{border-collapse:collapse}td,th{border:1px solid #ccc;padding:.25em .6em;te
 vertical-align:top}.valid{background:#e3f4e8}.invalid{background:#fbdcdc}.unknown{background:#fdf1d2}\
 .nothing{background:#eee}.wide{overflow-x:auto;border:1px solid #ccc}code{background:#f3f3f3}";
 
-/// A whole HTML page, with the timeline in it.
+/// Renders a complete HTML page, including the timeline.
 #[must_use]
 pub fn page(run: &Run, judged: &[(Checker, Judged)]) -> String {
     let setup = &run.setup;

@@ -1,12 +1,12 @@
-//! Just enough of SVG: boxes, lines and words, with everything escaped.
+//! A minimal SVG writer for rectangles, lines and text. All text is escaped.
 
-/// A drawing, whose origin is its upper left corner; lengths in CSS pixels.
+/// A drawing. The origin is its upper left corner, and lengths are in CSS pixels.
 #[derive(Debug, Default)]
 pub(super) struct Svg {
     body: String,
 }
 
-/// A box or a line's extent.
+/// The position and size of a rectangle.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) x: f64,
@@ -16,7 +16,7 @@ pub(super) struct Place {
 }
 
 impl Svg {
-    /// A box of a class of the style sheet; its title shows when it is pointed at.
+    /// Adds a rectangle with a CSS class. `title` is shown as its tooltip.
     pub(super) fn rect(&mut self, at: Place, class: &str, title: &str) {
         let Place { x, y, width, height } = at;
         self.body.push_str(&format!(
@@ -44,7 +44,7 @@ impl Svg {
         ));
     }
 
-    /// The whole drawing, as a file of its own or as part of a page.
+    /// Returns the SVG text, which can be saved as a file or embedded in a page.
     pub(super) fn finish(self, width: f64, height: f64, style: &str) -> String {
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width:.0}\" height=\"{height:.0}\" \

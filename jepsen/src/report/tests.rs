@@ -1,4 +1,4 @@
-//! The page is whole, says what was found, and lets no text of a run become markup.
+//! Tests that the page is complete, shows the findings, and escapes all text from the run.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::history::{
     Director, Effect, F, Fault, Kind, Observations, Op, Outcome, Process, Setup, Write,
 };
 
-/// Two answer for one VIP at once, a fault and a write are in doubt, and every text is hostile.
+/// A run with a duplicate reply, a fault and a write in doubt, and HTML markup in every string.
 fn run() -> Run {
     let evil = || "<script>alert(\"&'\")</script>\u{0}".to_owned();
     let fault = Fault::new(1, &evil()).on(&["ds1"]).with(Effect::down(&["ds1"]));

@@ -1,7 +1,8 @@
-//! A history as a picture: who answered for each VIP, what was broken, what clients did.
+//! Draws a run as a timeline: which director replied for each VIP, the faults, and the clients'
+//! operations.
 //!
-//! Time runs to the right. A client that gives up an operation goes on under a new number, so rows
-//! are lanes, each taken by one process after the other.
+//! Time runs to the right. A client continues under a new process number after an operation in
+//! doubt, so each row is a lane that several processes use in turn.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -49,14 +50,14 @@ impl Scale {
         LABELS + within as f64 / (self.until_ns - self.from_ns) as f64 * self.width
     }
 
-    /// At least wide enough to be seen.
+    /// The rectangle for a time span, with a minimum width so that it stays visible.
     fn bar(&self, from_ns: Nanos, until_ns: Nanos, y: f64) -> Place {
         let x = self.x(from_ns);
         Place { x, y, width: (self.x(until_ns) - x).max(0.8), height: BAR }
     }
 }
 
-/// The picture, a file of its own or a part of a page.
+/// Renders the timeline as SVG, which can be saved as a file or embedded in a page.
 #[must_use]
 pub fn timeline(run: &Run, judged: &[(Checker, Judged)]) -> String {
     let scale = Scale::of(run);
@@ -93,7 +94,8 @@ fn axis(svg: &mut Svg, scale: &Scale, (top, bottom): (f64, f64)) {
     }
 }
 
-/// A strip for each VIP and observer: who answered, by colour; pale where nobody did.
+/// Draws a strip for each VIP and observer, coloured by the director that replied. Outages are
+/// pale.
 fn answerers(svg: &mut Svg, run: &Run, scale: &Scale, mut y: f64) -> f64 {
     for (witness, seen) in &run.observations.neighbours {
         let vips: Vec<&IpAddr> = seen.records.keys().collect();
@@ -118,7 +120,7 @@ fn answerers(svg: &mut Svg, run: &Run, scale: &Scale, mut y: f64) -> f64 {
     y
 }
 
-/// Faults in as few rows as keep them apart.
+/// Draws the faults in as few rows as possible without overlap.
 fn faults(svg: &mut Svg, spans: &[Span], scale: &Scale, mut y: f64) -> f64 {
     let mut lanes: Vec<Nanos> = Vec::new();
     for span in spans {
@@ -146,7 +148,7 @@ fn faults(svg: &mut Svg, spans: &[Span], scale: &Scale, mut y: f64) -> f64 {
 
 fn clients(svg: &mut Svg, calls: &[Call<'_>], scale: &Scale, y: f64) -> f64 {
     let lanes = lanes_of(calls);
-    // Whatever did not go well is always shown.
+    // Calls that failed or are in doubt are always shown. Only successful calls are sampled.
     let plain = calls.iter().filter(|call| call.kind() == Kind::Ok).count();
     let room = CALLS_MAX.saturating_sub(calls.len() - plain).max(1);
     let stride = plain.div_ceil(room).max(1);
@@ -188,7 +190,7 @@ fn lanes_of(calls: &[Call<'_>]) -> BTreeMap<crate::history::Process, usize> {
         .collect()
 }
 
-/// The first lane that is free by then; takes it.
+/// Reserves the first lane that is free at `from_ns`, and returns its index.
 fn lane(lanes: &mut Vec<Nanos>, from_ns: Nanos, until_ns: Nanos) -> usize {
     if let Some(free) = lanes.iter().position(|busy_until| *busy_until <= from_ns) {
         lanes[free] = until_ns;

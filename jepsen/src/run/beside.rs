@@ -1,4 +1,4 @@
-//! What clients saw of a run, as a row that can stand beside another product's.
+//! Summarizes a run as a table row, for comparing Leasehold with keepalived.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use super::report::silences;
 use crate::check::{Run, doubled, spans};
 
-/// A kept run in figures, over all VIPs.
+/// The figures of a saved run, over all VIPs.
 #[derive(Clone, Debug)]
 pub struct Row {
     who: String,
@@ -17,10 +17,10 @@ pub struct Row {
     questions: usize,
     /// Probes that two directors answered.
     twice: usize,
-    /// Periods of double replies; a second without one ends a period.
+    /// The number of periods with duplicate replies. A second without a duplicate ends a period.
     doubles: usize,
     longest_double_ms: f64,
-    /// Silences of 50 ms and more.
+    /// The number of outages of 50 ms or more.
     outages: usize,
     longest_outage_ms: f64,
     silent_s: f64,

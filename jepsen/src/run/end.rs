@@ -1,4 +1,4 @@
-//! The end of a run: rest, last reads, and the verdict.
+//! The end of a run: waits for recovery, reads the final state, and runs the checkers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ use crate::history::{
 use crate::nemesis::{Active, World};
 use crate::workload::document::{Change, Document};
 
-/// Many times what an election, a join and a first lease take.
+/// Timeout for recovery. It is many times what an election, a join and a first lease take.
 const REST_WITHIN: Duration = Duration::from_secs(90);
 
 /// Timeout for one request to one member.
@@ -27,10 +27,10 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Timeout for VIPs to reach their preferred directors, and for reading a member's state.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long after the last heal the cluster was whole, or why it was not.
+/// How long the cluster took to recover after the last heal, or why it did not recover.
 pub(super) struct Rest(pub(super) Result<Duration, String>);
 
-/// Waits until every member runs and votes, every instance is held, and every VIP answered for.
+/// Waits until every member runs and votes, every instance has a holder, and every VIP replies.
 pub(super) fn come_to_rest(world: &mut World, stage: &Stage) -> Rest {
     let begun = Instant::now();
     Rest(rest(world, stage).map(|()| begun.elapsed()).map_err(|error| error.to_string()))
@@ -49,7 +49,7 @@ fn rest(world: &mut World, stage: &Stage) -> Result<(), LabError> {
     Err(last)
 }
 
-/// One try, each of whose waits has its own limit.
+/// Makes one attempt to bring the cluster back to normal. Each wait in it has its own timeout.
 fn settle(world: &mut World, stage: &Stage) -> Result<(), LabError> {
     (0..world.site.members).try_for_each(|member| world.revive(member))?;
     world.cluster.wait_for_voters()?;
@@ -89,7 +89,8 @@ pub(super) fn export(desk: &Desk, local: bool) -> Result<(u64, Document), LabErr
     Ok((revision, Document::parse(json["toml"].as_str().unwrap_or_default())?))
 }
 
-/// Every member's own state and every director's kernel, when nobody changes anything any more.
+/// Reads every member's applied state and every director's kernel. Call this after the workload has
+/// stopped.
 pub(super) fn look(
     world: &World,
     stage: &Stage,
@@ -136,7 +137,8 @@ pub(super) fn look(
     Ok(end)
 }
 
-/// The plan as the members have it, and what each director's kernel has.
+/// Reads the expected state from the cluster's status, and the actual state of each director's
+/// kernel.
 fn kernels(world: &World, stage: &Stage) -> Result<(Planned, Vec<Kernel>), LabError> {
     let plan = planned(world, &stage.vips)?;
     let mut kernels = Vec::new();
@@ -166,7 +168,7 @@ fn kept(desk: &Desk) -> Result<(Vec<Config>, u64), LabError> {
     Ok((all, json["dropped"].as_u64().unwrap_or_default()))
 }
 
-/// Who is to hold each VIP, as the members have it.
+/// The expected holder of each VIP, according to the cluster's status.
 fn planned(world: &World, vips: &[IpAddr]) -> Result<Planned, LabError> {
     let status = world.cluster.wait_for("a status", |this| this.status(this.any_up().ok()?))?;
     let mut holders = BTreeMap::new();
@@ -236,7 +238,7 @@ fn alone(run: &Run, wanderer: IpAddr, seen: Observation) -> Judged {
     (check::CHECKERS[0].judge)(&of_it)
 }
 
-/// The record, and what people read of it.
+/// Writes the run's records and its reports to `folder`.
 pub(super) fn write(folder: &Path, run: &Run, report: &Report) -> Result<(), FolderError> {
     let folder = Folder::new(folder);
     folder.write_setup(&run.setup)?;

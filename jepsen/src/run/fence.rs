@@ -9,13 +9,13 @@ use serde_json::Value;
 
 use crate::history::Gate;
 
-/// Where the maps of this layout are, below a node's directory of pins.
+/// The subdirectory of a node's pin directory that holds the maps.
 const LAYOUT: &str = "layout1";
 
-/// By VIP, until when its traffic passes; 0 where no lease is open.
+/// Reads each VIP's fence deadline. The deadline is 0 if the director has no lease for the VIP.
 ///
 /// # Errors
-/// Where bpftool is missing, or a map is not there.
+/// If bpftool or a map is missing.
 pub(super) fn gates(host: &Host, pins: &Path) -> Result<BTreeMap<IpAddr, Gate>, LabError> {
     let dump = |map: &str| {
         let path = pins.join(LAYOUT).join(map).display().to_string();
@@ -34,7 +34,7 @@ pub(super) fn gates(host: &Host, pins: &Path) -> Result<BTreeMap<IpAddr, Gate>, 
     Ok(gates)
 }
 
-/// Keys and values as bytes: `[{"key":["0x00",...],"value":["0x01",...]}, ...]`.
+/// Parses keys and values from bpftool's JSON: `[{"key":["0x00",...],"value":["0x01",...]}, ...]`.
 fn entries(json: &str) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let all: Value = serde_json::from_str(json).ok()?;
     let bytes = |value: &Value| -> Option<Vec<u8>> {

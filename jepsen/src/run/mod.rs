@@ -1,5 +1,5 @@
-//! One run of chaos: a cluster of real processes, clients that write down what they do, faults
-//! drawn from a seed, and a verdict.
+//! A chaos run. It starts a cluster of real processes, injects faults drawn from a seed, records
+//! what the clients do, and checks the record.
 
 mod beside;
 mod end;
@@ -26,13 +26,13 @@ pub use setting::{DiskKind, Profile};
 
 use setting::Stage;
 
-/// Lines of a history: hours of it.
+/// The maximum number of entries in a history. It is enough for a run of several hours.
 const HISTORY_MAX: usize = 4_000_000;
 
-/// How often faults that are due are looked for.
+/// How often the run checks for faults to inject or heal.
 const TURN_EVERY: Duration = Duration::from_millis(5);
 
-/// What to run.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub binary: PathBuf,
@@ -45,12 +45,12 @@ pub struct Settings {
     pub disk: DiskKind,
     /// The number of virtual servers that only make the configuration large.
     pub ballast: u16,
-    /// Where everything is kept, whatever the verdict.
+    /// The folder in which the run is saved, whatever the verdict.
     pub keep: Option<PathBuf>,
 }
 
 impl Settings {
-    /// The command that repeats it.
+    /// The command that repeats this run.
     #[must_use]
     pub fn command(&self) -> String {
         let mut words = format!(
@@ -78,10 +78,11 @@ impl Settings {
     }
 }
 
-/// Runs it, tells each step by `tell`, and ends early once `stop` is set.
+/// Runs the chaos test, and passes a progress line for each step to the callback. Ends early once
+/// `stop` is set.
 ///
 /// # Errors
-/// Where the testbed fails. What the cluster does wrong is in the report.
+/// If the testbed fails. Misbehaviour of the cluster is not an error, and goes into the report.
 pub fn run(
     settings: &Settings,
     stop: &AtomicBool,
@@ -94,7 +95,7 @@ pub fn run(
     tell(&format!("the cluster is up; faults for {} s", settings.seconds));
     let mut active = Active::default();
     let mut unhealed = break_things(settings, &mut world, &mut active, stop, &mut tell);
-    // Whatever happened, nothing stays broken.
+    // Heal every remaining fault, even after an error.
     unhealed.extend(active.heal_all(&mut world));
     tell("all faults are healed; the cluster is to come to rest");
     stage.close(settings, world, active, unhealed)
@@ -129,7 +130,8 @@ fn break_things(
                     tell(&report::line(noted));
                 }
             }
-            // What can't be undone now is tried again at rest, which is judged.
+            // Continue after a failed heal. The recovery at the end tries again, and its result is
+            // checked.
             failed.extend(active.turn(world).err());
             let asleep_ns = now_ns();
             std::thread::sleep(TURN_EVERY);
@@ -137,7 +139,7 @@ fn break_things(
             active.late_ns = active.late_ns.max(late_ns);
         }
         if planned.is_empty() && active.is_empty() {
-            // What died of a fault that was not meant to kill it is started again as well.
+            // Also restart daemons that exited as a side effect of a fault.
             failed.extend((0..world.site.members).filter_map(|member| world.revive(member).err()));
         }
     }

@@ -1,5 +1,5 @@
-//! The same chaos against a pair of Debian's keepalived: the same observer, the same faults drawn
-//! from the same seed where they have a meaning for it, the same judges of what was on the wire.
+//! A chaos run against a pair of Debian's keepalived. It uses the same observer, the same seeded
+//! faults where they apply, and the checkers that examine packets.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -42,7 +42,7 @@ pub const OF_A_PAIR: [Kind; 21] = [
     Kind::MemoryPressure,
 ];
 
-/// Who is put through it.
+/// The keepalived configuration under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Peer {
     /// VRRP version 2, an advert a second: keepalived's defaults
@@ -74,10 +74,11 @@ impl Peer {
     }
 }
 
-/// Runs it as [`run`](super::run) does; the settings' binary, directors and profile are not used.
+/// Like [`run`](super::run), but against keepalived. The settings' binary, directors and profile
+/// are ignored.
 ///
 /// # Errors
-/// Where the testbed fails.
+/// If the testbed fails.
 pub fn run_pair(
     peer: Peer,
     settings: &Settings,
@@ -141,7 +142,7 @@ fn world(peer: Peer, logs: PathBuf, recorder: &Arc<Recorder>) -> Result<World, L
     Ok(World::new(cluster, subjects, site, Arc::clone(recorder)))
 }
 
-/// Both routers run, each has what it prefers, and every VIP is answered for.
+/// Waits until both routers run and every VIP replies.
 fn settle(world: &World, observer: &Observer) -> Result<(), LabError> {
     world.cluster.wait_for("each router to have what it prefers", |cluster| {
         let status = cluster.pair_status()?;

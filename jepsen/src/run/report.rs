@@ -1,4 +1,4 @@
-//! What a run comes to, as a table.
+//! The text report of a run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,10 +14,10 @@ use crate::check::{self, Checker, Judged, Sum, Verdict};
 use crate::history::{F, Kind as Done, Op, Outcome};
 use crate::nemesis::{Active, Kind, Noted};
 
-/// Shorter silences are no outages.
+/// The shortest gap between replies that counts as an outage.
 const OUTAGE_NS: u64 = 50_000_000;
 
-/// How long nobody answered, each time.
+/// The length of each outage in `record`.
 pub(super) fn silences(record: &Record) -> Vec<u64> {
     let gaps = record.answers.windows(2);
     let gaps = gaps.map(|pair| pair[1].received_ns.saturating_sub(pair[0].received_ns));
@@ -31,13 +31,14 @@ pub struct Report {
     pub command: String,
     pub folder: PathBuf,
     pub noted: Vec<Noted>,
-    /// How many operations of each sort ended how: acknowledged, refused, in doubt.
+    /// By type of operation, how many were acknowledged, refused and in doubt.
     pub operations: BTreeMap<&'static str, [usize; 3]>,
-    /// Until the cluster was whole, from the last heal; or why it was not.
+    /// How long the cluster took to recover after the last heal, or why it did not recover.
     pub rest: Result<Duration, String>,
-    /// By VIP: silences, the longest in ms, all together in ms.
+    /// By VIP: the number of outages, the longest in ms, and their total in ms.
     pub outages: BTreeMap<IpAddr, (usize, f64, f64)>,
-    /// The worst wake-up delay of a normal-priority thread, in ms: the machine's share of outages.
+    /// The worst wake-up delay of a normal-priority thread, in ms. The test machine may have added
+    /// this much to an outage.
     pub late_ms: f64,
     pub judged: Vec<(Checker, Judged)>,
     /// The one-answerer verdict for the VIP that moves between groups.
@@ -142,7 +143,7 @@ impl Report {
         )
     }
 
-    /// Every fault, a line each.
+    /// Formats a table with one row for each fault.
     #[must_use]
     pub fn timeline(&self) -> String {
         let first_ns = self.noted.first().map_or(0, |noted| noted.from_ns);
@@ -165,7 +166,7 @@ impl Report {
     }
 }
 
-/// One fault, as it is told while the run goes on.
+/// The progress line that is printed when a fault is injected.
 pub(super) fn line(noted: &Noted) -> String {
     let whom = noted.nodes.join(" ");
     format!("{}: {} [{whom}] {}", noted.kind.name(), noted.legend, word(&noted.outcome))

@@ -1,4 +1,4 @@
-//! The stage of a run: cluster, real servers, observer and clients, set up and taken down.
+//! Sets up and tears down a run's testbed: the cluster, real servers, observer and clients.
 
 use std::fs;
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ use crate::workload::register::{Address, Clients, Shared};
 use crate::workload::told::Listening;
 use crate::workload::web::Browser;
 
-/// By name, its VIP, and its virtual router's number.
+/// The name, VIP and VRID of each instance.
 pub(super) const INSTANCES: [(&str, &str, u8); 2] =
     [("VI_1", "192.168.1.100", 51), ("VI_2", "192.168.1.101", 52)];
 
@@ -39,17 +39,19 @@ const CLIENTS: usize = 6;
 /// The size of each director's data disk.
 const DISK_MIB: u64 = 96;
 
-/// How far a date of the observer's may be off: the kernel dates arrivals by the wall clock, and
-/// both clocks are read one after the other.
+/// The maximum error of the observer's timestamps. The kernel timestamps arrivals by the wall
+/// clock, and converting them needs two clock readings that are not simultaneous.
 pub(super) const ERROR_BOUND_NS: u64 = 1_000_000;
 
-/// A daemon's start, an election and a lease, on a machine that is busy with all of them at once.
+/// The outage limit after a heal. It allows for a daemon's start, an election and a lease on a busy
+/// machine.
 const AFTER_HEAL_NS: u64 = 30_000_000_000;
 
-/// A machine that keeps a thread waiting for so long can't keep leases of a second.
+/// If the test machine delays a thread for longer than this, it is too slow for leases of a second,
+/// and outages are not judged.
 const LATE_NS: u64 = 300_000_000;
 
-/// How quickly the cluster reacts.
+/// The cluster's timing profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Profile {
     Fastest,
@@ -69,7 +71,7 @@ impl Profile {
         }
     }
 
-    /// docs/SPECIFICATION.md, "Time".
+    /// The profile's ttl, as given in docs/SPECIFICATION.md, "Time".
     #[must_use]
     pub fn ttl(self) -> Duration {
         match self {
@@ -81,10 +83,10 @@ impl Profile {
     }
 }
 
-/// What each start of each daemon printed, in the run's folder.
+/// The subdirectory of the run's folder with a log for each start of each daemon.
 pub(super) const LOGS: &str = "logs";
 
-/// What directors keep their data on.
+/// The file system under the directors' data directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum DiskKind {
     /// The lab's own, which fails and forgets on demand
@@ -102,7 +104,7 @@ impl DiskKind {
     }
 }
 
-/// All that runs beside the cluster itself.
+/// Everything that runs beside the cluster: the observer, clients and real servers.
 pub(super) struct Stage {
     pub(super) folder: PathBuf,
     pub(super) runtime: Runtime,
@@ -119,7 +121,7 @@ pub(super) struct Stage {
     _real: Vec<(Host, Web)>,
 }
 
-/// What was seen beside the history.
+/// What a run collected apart from the history.
 pub(super) struct Seen {
     pub(super) observation: Observation,
     pub(super) told: Vec<Told>,
@@ -152,7 +154,7 @@ impl Stage {
         })
     }
 
-    /// The cluster, with real servers behind it and its first configuration in force.
+    /// Starts the cluster and its real servers, and applies the first configuration.
     pub(super) fn world(
         &mut self,
         settings: &Settings,
@@ -224,7 +226,8 @@ impl Stage {
         self.listening = Some(Listening::start(&self.runtime, &members, &world.runs));
         self.clients = Some(Clients::start(&self.runtime, &shared, CLIENTS, settings.seed));
         self.shared = Some(shared);
-        // On a separate host: replies to the observer's probes would hide a lost announcement.
+        // Run the web client on its own host. On the observer's host, replies to the probes would
+        // refresh the neighbour cache and hide a lost announcement.
         let surfer = Host::new("surfer")?;
         cluster.lan.attach(&surfer, "eth0", 51)?;
         self.browser = Some(Browser::start(&surfer, self.vips[0], &self.recorder));
@@ -277,12 +280,12 @@ impl Stage {
         Seen { observation, told, failures }
     }
 
-    /// The last of the VIPs.
+    /// The wandering VIP, which is the last in `vips`.
     pub(super) fn wanderer(&self) -> IpAddr {
         self.vips[self.vips.len() - 1]
     }
 
-    /// The other VIPs, which stay in their instances.
+    /// The VIPs that stay in their instances: all except the wandering VIP.
     fn settled_vips(&self) -> &[IpAddr] {
         &self.vips[..self.vips.len() - 1]
     }
@@ -297,7 +300,7 @@ impl Stage {
             let node = &nodes[nth];
             Director { name: node.name.clone(), macs: vec![node.port.mac] }
         };
-        // A leader may be chosen anew once more before all is quiet.
+        // Retry, as the leader may change once more before the cluster settles.
         let desk = world.cluster.desk(0);
         let (revision, document) =
             until("the first configuration", SOON, || end::export(&desk, false).ok())?;
@@ -326,7 +329,7 @@ impl Stage {
     }
 }
 
-/// Where a run keeps everything, with room for the logs: a folder of one run alone.
+/// Creates the run's folder and its log directory. Refuses a folder that another run has used.
 pub(super) fn folder(settings: &Settings) -> Result<PathBuf, LabError> {
     let folder = settings.keep.clone().unwrap_or_else(|| {
         let name = format!("leasehold-chaos-{}-{}", settings.seed, std::process::id());

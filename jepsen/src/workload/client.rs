@@ -1,4 +1,4 @@
-//! A client of the control API, and what its errors prove.
+//! Connects to the control API, and classifies errors as failed or in doubt.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,9 +15,9 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 /// The outcome of an operation that got no successful reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It certainly did not happen and never will.
+    /// The operation certainly did not take effect, and never will.
     Failed(String),
-    /// It may have, or may yet.
+    /// The operation may have taken effect, or may still do so.
     InDoubt(String),
 }
 
@@ -25,7 +25,7 @@ pub enum Ended {
 /// connection proves that the request was never sent.
 ///
 /// # Errors
-/// Where nobody listens: nothing was sent.
+/// If the connection fails. No request was sent then.
 pub async fn connect(data_dir: &Path) -> Result<ControlClient<Channel>, Ended> {
     let path = data_dir.join("control.sock");
     let connect = tower::service_fn(move |_| {
@@ -41,8 +41,9 @@ pub async fn connect(data_dir: &Path) -> Result<ControlClient<Channel>, Ended> {
     }
 }
 
-/// Classifies a call's error. By docs/api.md a member that replies `UNAVAILABLE`, `ABORTED` or that
-/// the request is invalid has changed nothing. A broken connection leaves the call in doubt.
+/// Classifies a call's error. According to docs/api.md, nothing has changed if a member replies
+/// `UNAVAILABLE` or `ABORTED`, or rejects the request as invalid. A broken connection leaves the
+/// call in doubt.
 #[must_use]
 pub fn proves(status: &Status) -> Ended {
     let text = format!("{:?}: {}", status.code(), status.message());

@@ -1,4 +1,5 @@
-//! The configuration under test: a number that every change replaces, and what churns around it.
+//! The configuration under test. It holds a number that every change replaces, and the settings
+//! that the `churn` fault changes.
 //!
 //! The number is encoded as the VIP of an instance whose interface no host has, so it is never
 //! bound. Every change writes a unique number.
@@ -23,7 +24,7 @@ const BASE: u32 = 0x0a00_0000;
 /// The queue's capacity: more changes than a run requests at a time.
 const ORDERS_MAX: usize = 16;
 
-/// What the churn works on.
+/// The instances, directors and VIP that a [`Change`] refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     pub instances: Vec<String>,
@@ -52,13 +53,14 @@ pub struct Document(Table);
 
 impl Document {
     /// # Errors
-    /// Where it is not TOML.
+    /// If `text` is not valid TOML.
     pub fn parse(text: &str) -> Result<Document, LabError> {
         let table = text.parse::<Table>();
         table.map(Document).map_err(|error| LabError::Argument(format!("exported: {error}")))
     }
 
-    /// A virtual server that no kernel gets. Its `virtualhost` repeats the document's number.
+    /// A virtual server that only adds size, and is never installed in a kernel. Its `virtualhost`
+    /// repeats the document's number.
     #[must_use]
     pub fn ballast(port: u16) -> String {
         format!(
@@ -67,8 +69,8 @@ impl Document {
         )
     }
 
-    /// The document's number; 0 if it has none. A mix of two documents gives a number never
-    /// written.
+    /// The document's number; 0 if it has none. A mix of two documents gives `u32::MAX`, which no
+    /// client writes.
     #[must_use]
     pub fn value(&self) -> u64 {
         let address = self.instance(REGISTER).and_then(|it| it.get("virtual_ipaddress"));
@@ -90,7 +92,7 @@ impl Document {
         u64::from(if echoes.all(|echo| echo.parse() == Ok(value)) { value } else { u32::MAX })
     }
 
-    /// Writes another number.
+    /// Replaces the document's number.
     #[must_use]
     pub fn with_value(mut self, value: u64) -> Document {
         let number = BASE.wrapping_add(u32::try_from(value & 0x00ff_ffff).unwrap_or(0));
@@ -143,7 +145,7 @@ impl Document {
         self
     }
 
-    /// Which instance has the wanderer.
+    /// The index of the instance that has the wandering VIP.
     #[cfg(test)]
     fn wanderer_is_in(&self, layout: &Layout) -> Option<usize> {
         layout.instances.iter().position(|name| {
@@ -171,13 +173,13 @@ impl Document {
     }
 }
 
-/// Whether this address is the wanderer, in any of the forms that a document may have.
+/// Whether `address` is the wandering VIP, in any form that a document allows.
 fn names(address: &Value, layout: &Layout) -> bool {
     let bare = layout.wanderer.split('/').next().unwrap_or_default();
     address.to_string().split(['"', '/']).any(|part| part == bare)
 }
 
-/// Numbers that nobody else writes.
+/// Hands out a unique number for each write.
 #[derive(Debug)]
 pub struct Values(AtomicU64);
 
@@ -204,7 +206,7 @@ struct Queue {
     is_out: bool,
 }
 
-/// A change that was ordered.
+/// A queued change, with a flag that is set once it has been applied.
 #[derive(Clone, Debug)]
 pub struct Order {
     pub change: Change,
@@ -219,7 +221,7 @@ impl Order {
 }
 
 impl Orders {
-    /// `None` where too many wait.
+    /// Queues a change. Returns `None` if the queue is full.
     #[must_use]
     pub fn place(&self, change: Change) -> Option<Order> {
         let order = Order { change, done: Arc::default() };
@@ -230,7 +232,8 @@ impl Orders {
         })
     }
 
-    /// The first, until it is [`done`](Self::done) or [`put_back`](Self::put_back).
+    /// Takes the first change. No other change can be taken until this one is [`done`](Self::done)
+    /// or [`put_back`](Self::put_back).
     #[must_use]
     pub fn take(&self) -> Option<Order> {
         let mut queue = self.queue();

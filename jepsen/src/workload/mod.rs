@@ -1,5 +1,5 @@
-//! What clients do while everything breaks: they change the configuration, ask through the VIPs,
-//! and read what members say of their leases.
+//! The workload that runs during the faults. Clients change the configuration, send requests
+//! through the VIPs, and poll the members' leases.
 
 pub mod client;
 pub mod document;

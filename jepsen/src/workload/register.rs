@@ -18,23 +18,23 @@ use super::client::{Ended, connect, proves};
 use super::document::{Document, Layout, Orders, Values};
 use crate::history::{Cas, F, Process, Read, Recorder, Refused, Version, Write};
 
-/// Longer than a member waits for a leader to be elected.
+/// Timeout for a request. It is longer than a member waits for a leader to be elected.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 
-/// Between two operations of one client.
+/// The shortest and longest pause between two operations of one client.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 
-/// Each operation under way ends by then.
+/// How long to wait for a client to finish its current operation when it is stopped.
 const STOP_WITHIN: Duration = Duration::from_secs(12);
 
-/// A member as clients know it.
+/// A member's name and data directory, which holds its control socket.
 #[derive(Clone, Debug)]
 pub struct Address {
     pub name: String,
     pub data_dir: PathBuf,
 }
 
-/// What all clients share.
+/// The state that all clients share.
 #[derive(Debug)]
 pub struct Shared {
     pub members: Vec<Address>,
@@ -58,7 +58,7 @@ impl Shared {
     }
 }
 
-/// Clients at work. Dropping it abandons what is under way.
+/// The running clients. Dropping this abandons their operations in flight.
 #[derive(Debug)]
 pub struct Clients {
     shared: Arc<Shared>,
@@ -78,7 +78,7 @@ impl Clients {
     /// Stops the clients, letting each finish its current operation.
     ///
     /// # Errors
-    /// Where one does not end, or found the history full.
+    /// If a client does not stop in time, or found the history full.
     pub fn stop(self, runtime: &Runtime) -> Result<(), LabError> {
         self.shared.stopping.store(true, Ordering::Relaxed);
         runtime.block_on(async {
@@ -140,7 +140,7 @@ impl Client {
         };
         let read = match asked.await {
             Ok(answer) => answer,
-            // A read that was not answered changed nothing, so no doubt is left.
+            // A read changes nothing, so an unanswered read is recorded as failed, not as in doubt.
             Err(Ended::Failed(why) | Ended::InDoubt(why)) => {
                 self.shared.recorder.fail(self.me, f(None), &why)?;
                 return Ok(None);
@@ -159,7 +159,8 @@ impl Client {
         }
     }
 
-    /// Reads, and replaces what was read.
+    /// Reads the configuration, and replaces it with a compare-and-set on the revision that was
+    /// read.
     async fn replace(&mut self) -> Result<(), Refused> {
         let Some((revision, document)) = self.read(false).await? else { return Ok(()) };
         let order = self.shared.orders.take();
@@ -186,7 +187,7 @@ impl Client {
         self.apply(document.with_value(value), None, value, f).await.map(drop)
     }
 
-    /// True where it was acknowledged.
+    /// Applies `document` through a random member. Returns true if the write was acknowledged.
     async fn apply(
         &mut self,
         document: Document,
@@ -222,7 +223,7 @@ impl Client {
     }
 }
 
-/// The answer within the time that a client has.
+/// Awaits the reply to `call`. A timeout leaves the call in doubt.
 async fn answered<T>(
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, Ended> {

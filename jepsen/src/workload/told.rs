@@ -22,7 +22,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// More reports than a long run produces; any beyond this are dropped.
 const TOLD_MAX: usize = 500_000;
 
-/// Asks until it is stopped.
+/// Polls every member's status until stopped.
 #[derive(Debug)]
 pub struct Listening {
     told: Arc<Mutex<Vec<Told>>>,
@@ -50,7 +50,7 @@ impl Listening {
         Listening { told, stopping, tasks }
     }
 
-    /// All that was told.
+    /// Stops polling, and returns all lease reports.
     #[must_use]
     pub fn stop(self, runtime: &Runtime) -> Vec<Told> {
         self.stopping.store(true, Ordering::Relaxed);
@@ -70,7 +70,7 @@ struct Ear {
     runs: Arc<Vec<AtomicU64>>,
     told: Arc<Mutex<Vec<Told>>>,
     stopping: Arc<AtomicBool>,
-    /// By run and group, what was told last.
+    /// The last reported epoch and holder, by daemon run and group.
     last: BTreeMap<(u64, String), (u64, String)>,
 }
 

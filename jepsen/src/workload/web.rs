@@ -1,4 +1,4 @@
-//! Web requests through a VIP, one after the other: what the service's own clients see.
+//! A web client that sends requests through a VIP, one at a time, as a user of the service would.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::history::{F, Get, Recorder, Refused};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A client at work.
+/// A running web client.
 #[derive(Debug)]
 pub struct Browser {
     stopping: Arc<AtomicBool>,
@@ -41,10 +41,10 @@ impl Browser {
         Browser { stopping, thread }
     }
 
-    /// Lets it end its request.
+    /// Stops the client after its current request.
     ///
     /// # Errors
-    /// Where the history was full.
+    /// If the history was full, or the client panicked.
     pub fn stop(self) -> Result<(), LabError> {
         self.stopping.store(true, Ordering::Relaxed);
         let ended = self.thread.join();

@@ -1,4 +1,4 @@
-//! A short run of chaos with a fixed seed: real processes, disks and packets. Needs root.
+//! A short chaos run with a fixed seed, on real processes, disks and packets. Needs root.
 
 use std::sync::atomic::AtomicBool;
 
@@ -8,7 +8,7 @@ use leasehold_jepsen::nemesis::Kind;
 use leasehold_jepsen::run::{DiskKind, Profile, Settings, run};
 use leasehold_lab::find_binary;
 
-/// What is broken, and how, follows from this; when exactly, from the machine.
+/// The seed fixes the faults and their parameters. Their exact timing still depends on the machine.
 const SEED: u64 = 7;
 
 #[test]

@@ -1,5 +1,5 @@
-//! The planted faults still fit the product: a fault that can't be planted would pass for one that
-//! is not found.
+//! Checks that the patches of the planted faults still apply. A fault that can't be planted could
+//! be mistaken for one that the chaos run fails to detect.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +21,7 @@ fn every_planted_fault_can_still_be_planted() {
     }
     assert_eq!(names.len(), 9, "as docs/jepsen.md has them");
     names.sort();
-    // All of them, one after the other: they are built together.
+    // Check all patches in one call, because they are applied together for one build.
     let output = Command::new("git")
         .arg("apply")
         .arg("--check")

@@ -26,7 +26,7 @@ pub enum Checker {
     Misc,
 }
 
-/// What happens to a real server.
+/// A way in which a real server fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     Refused,
@@ -41,7 +41,7 @@ pub enum Fault {
     Hang,
 }
 
-/// A checker and a fault, at an address of its own.
+/// A test case: a checker and a fault. Each case has its own real server address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Case {
     pub checker: Checker,
@@ -168,7 +168,7 @@ impl Fault {
 }
 
 impl Case {
-    /// Each fault of these checkers, in order.
+    /// A case for every fault of each of `checkers`, in order.
     pub(super) fn all(checkers: &[Checker]) -> Vec<Case> {
         let pairs = checkers
             .iter()
@@ -185,7 +185,7 @@ impl Case {
         if self.checker == Checker::Ssl { HTTP } else { self.checker.port() }
     }
 
-    /// How the fault comes about.
+    /// How this case's fault is injected.
     pub(super) fn way(self) -> Injection {
         match self.fault {
             Fault::Refused if self.checker == Checker::Ssl => Injection::Filter("refused"),
@@ -207,7 +207,7 @@ impl Case {
         1000 + u16::from(self.nth)
     }
 
-    /// keepalived's virtual server; `script` is that of a MISC_CHECK.
+    /// The case's virtual server in keepalived's syntax. `script` is the path used by a MISC_CHECK.
     pub(super) fn keepalived(self, vip: Ipv4Addr, script: &str) -> String {
         let (checker, page) = (self.checker, "url {\n path /\n status_code 200\n }\n");
         let (name, more) = match checker {
@@ -234,7 +234,7 @@ impl Case {
         )
     }
 
-    /// The same for Leasehold.
+    /// The case's virtual server in Leasehold's syntax.
     pub(super) fn leasehold(self, vip: Ipv4Addr, script: &str) -> String {
         let (checker, page) = (self.checker, "url = [{ path = \"/\", status_code = [\"200\"] }]");
         let kind = match checker {

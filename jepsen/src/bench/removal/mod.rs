@@ -1,7 +1,7 @@
-//! Real servers that fail: how soon they are removed, and how soon they are back.
+//! Measures how soon a failed real server is removed, and how soon it is restored after recovery.
 //!
-//! Leasehold and Debian's keepalived check the same real servers at the same time, so one fault is
-//! the same instant for both.
+//! Leasehold and Debian's keepalived check the same real servers at the same time, so both see each
+//! fault at the same instant.
 
 mod case;
 mod seen;
@@ -28,7 +28,8 @@ const VIP: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 100);
 const KEEPALIVED: u16 = 61;
 const TARGET: u16 = 60;
 
-/// A server not removed by then counts as never removed: three times the slowest detection.
+/// A server that is not removed within this time counts as never removed. It is three times the
+/// slowest detection.
 const REMOVED_WITHIN: Duration = Duration::from_secs(15);
 const BACK_WITHIN: Duration = Duration::from_secs(30);
 const ALL_UP: Duration = Duration::from_secs(120);
@@ -36,7 +37,7 @@ const ALL_UP: Duration = Duration::from_secs(120);
 /// A healthy period before each fault, so that every check's failure count starts at zero.
 const CALM: Duration = Duration::from_secs(3);
 
-/// The rounds begin at different times within a second.
+/// Shifts each round, so that rounds start at different phases of the check interval.
 const SHIFT_MS: u32 = 370;
 const INTERVAL_MS: u32 = 1000;
 
@@ -47,7 +48,7 @@ struct Done {
     back_ms: Vec<Option<f64>>,
 }
 
-/// What both did about one fault.
+/// The reaction times of both systems to one fault.
 #[derive(Clone, Debug)]
 pub struct Row {
     pub checker: Checker,
@@ -71,7 +72,7 @@ impl Row {
     }
 }
 
-/// All rows, and how well they could be seen.
+/// All rows, and the resolution of the measurement.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub rows: Vec<Row>,
@@ -104,10 +105,10 @@ fn shown(rounds: &[Option<f64>]) -> String {
     }
 }
 
-/// Puts all faults of these checkers to both systems, so many times.
+/// Injects every fault of `checkers`, `rounds` times, and times the reactions of both systems.
 ///
 /// # Errors
-/// Where either does not come up, or does not take the real servers in.
+/// If either system does not start, or does not add the real servers to its table.
 pub fn run(binary: PathBuf, checkers: &[Checker], rounds: usize) -> Result<Report> {
     let cases = Case::all(checkers);
     let cluster =
@@ -224,7 +225,7 @@ fn each(servers: &[Ipv4Addr], mut what: impl FnMut(usize) -> Result<()>) -> Resu
 }
 
 fn ms(from_ns: u64, until_ns: u64) -> f64 {
-    // Nothing here is near 2^52 ns.
+    // The conversion to `f64` is exact, as the time is far below 2^52 ns.
     until_ns.saturating_sub(from_ns) as f64 / 1e6
 }
 

@@ -13,17 +13,17 @@ use super::super::pass;
 /// The pause between two polls.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Where a system keeps what it forwards to.
+/// The source from which a system's active real servers are read.
 pub(super) enum Table<'a> {
-    /// The kernel's, by `ipvsadm`.
+    /// The kernel's IPVS table, read with `ipvsadm`.
     Ipvs(&'a Host),
-    /// The kernel's, by `nft`.
+    /// The kernel's nftables rules, read with `nft`.
     Nftables(&'a Host),
-    /// What keepalived says that it does, where the kernel has no IPVS.
+    /// keepalived's log, used if the kernel has no IPVS.
     Log(&'a Process),
 }
 
-/// What was seen of one system.
+/// The observed changes of one system's table.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     changes: Mutex<BTreeMap<Ipv4Addr, Vec<(u64, bool)>>>,

@@ -1,4 +1,4 @@
-//! The real servers of all cases on one host, and how each is broken and mended.
+//! Runs the real servers of all cases on one host, and injects and heals their faults.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -27,7 +27,8 @@ struct Server {
 }
 
 impl Target {
-    /// Joins `lan` as its `nth` host, and gives `askers` a route to the real servers.
+    /// Joins `lan` as its `nth` host, and gives the hosts that run the checks a route to the real
+    /// servers.
     pub(super) fn start(lan: &Lan, nth: u16, cases: &[Case], askers: &[&Host]) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", nth)?;
@@ -107,7 +108,7 @@ fn faults(own: Ipv4Addr) -> String {
     )
 }
 
-/// The scripts of MISC_CHECK, and the files by which they are broken. Removed at the end.
+/// A directory with the MISC_CHECK scripts and the flag files that make them fail. Removed on drop.
 struct Scripts(PathBuf);
 
 impl Scripts {
@@ -142,7 +143,7 @@ impl Scripts {
 
 impl Drop for Scripts {
     fn drop(&mut self) {
-        // A leftover is gone with the next start of the machine.
+        // Ignore errors: `/run` is emptied at the next boot.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

@@ -1,4 +1,5 @@
-//! What one weight costs in a large configuration, and what many such changes leave behind.
+//! Measures the cost of changing one weight in a large configuration, and the memory use and
+//! restart time after many such changes.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -28,10 +29,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// Changes a weight `changes` times, then kills and starts all members. Returns a row of the table.
 ///
 /// # Errors
-/// If the cluster does not come up, or refuses a change.
+/// If the cluster does not start, or refuses a change.
 pub fn run(binary: PathBuf, servers: usize, changes: usize) -> Result<String> {
     let vip = IpAddr::from([192, 168, 1, 100]);
-    // The machine with another kernel is too slow for short leases.
+    // The virtual machine is too slow for short leases.
     let profile = if vm::inside() { "wan" } else { "default" };
     let mut cluster = Cluster::start(&Plan { profile, ..Plan::new(binary) })?;
     let has_ipvs = vm::has_module("ip_vs");
@@ -80,7 +81,7 @@ pub fn run(binary: PathBuf, servers: usize, changes: usize) -> Result<String> {
 /// One call of `Edit`.
 struct Call {
     weight: u32,
-    /// By the wall clock, which captured packets have too.
+    /// When the call began, by the wall clock, which also timestamps the captured packets.
     begun: SystemTime,
     ms: f64,
 }
@@ -111,8 +112,9 @@ fn set(
     })
 }
 
-/// Follows single changes to the holder's kernel. For each, returns the milliseconds from the call
-/// until IPVS was given that weight or a later one, and the requests to IPVS until the next call.
+/// Traces single changes to the holder's kernel. Returns two figures per change. The first is the
+/// time in ms from the call until IPVS got that weight or a later one. The second is the number of
+/// IPVS requests before the next call.
 fn follow(cluster: &Cluster, leader: usize) -> Result<(Vec<f64>, Vec<f64>)> {
     let host = &cluster.nodes()[cluster.wait_for_holder("web")?].host;
     let tap = Tap::start(host)?;
@@ -135,11 +137,11 @@ fn follow(cluster: &Cluster, leader: usize) -> Result<(Vec<f64>, Vec<f64>)> {
     calls.iter().zip(ends).map(one).collect()
 }
 
-/// The seconds from the start of all members until the VIP answers.
+/// Kills and restarts all members. Returns the seconds from the restart until the VIP replies.
 fn restart(cluster: &mut Cluster, vip: IpAddr) -> Result<f64> {
     (0..3).try_for_each(|index| cluster.daemon(index)?.kill_tree())?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
-    // Until the old lease has run out.
+    // Wait until the old lease has expired.
     observer.wait_for_silence(vip, Duration::from_secs(2), PATIENCE)?;
     let begun = Instant::now();
     (0..3).try_for_each(|index| cluster.launch_again(index))?;

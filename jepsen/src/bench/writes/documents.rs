@@ -1,4 +1,4 @@
-//! Large documents by the command line: what applying one takes.
+//! Measures how long it takes to apply large documents from the command line.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -13,16 +13,16 @@ const REAL_SERVERS: usize = 3;
 /// Each virtual server takes one port of a single address.
 const VIRTUAL_SERVERS_MAX: usize = 65_000;
 
-/// A document of so many virtual servers with three real servers each.
+/// The measurements of one document, whose virtual servers have three real servers each.
 #[derive(Clone, Copy, Debug)]
 pub struct Document {
     pub virtual_servers: usize,
     toml_bytes: usize,
     json_bytes: usize,
-    /// From the command's start to its end.
+    /// How long `apply --dry-run` took.
     dry_run: Duration,
     apply: Duration,
-    /// Until the last of the three members has it.
+    /// The time from the start of `apply` until all three members have the revision.
     everywhere: Duration,
     export: Duration,
 }
@@ -50,10 +50,11 @@ impl std::fmt::Display for Document {
     }
 }
 
-/// Applies documents of these numbers of virtual servers to a cluster of three.
+/// Applies one document for each size in `numbers` to a cluster of three. A size is a number of
+/// virtual servers.
 ///
 /// # Errors
-/// Where the cluster does not come up, or does not take one.
+/// If the cluster does not start, or refuses a document.
 pub fn documents(
     binary: PathBuf,
     numbers: &[usize],

@@ -1,4 +1,4 @@
-//! etcd's `Put`, by as much of its protocol as that takes.
+//! A minimal etcd client, with just enough of the protocol for `Put`.
 
 use hyper_util::rt::TokioIo;
 use leasehold_lab::peers::etcd::Member;

@@ -1,4 +1,4 @@
-//! `Apply` of whole configurations, over the control socket.
+//! A client that applies whole configurations over the control socket.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::Store;
 
-/// Above any document that is measured, and the daemon's own limit.
+/// The client's message size limit, set above every measured document and the daemon's own limit.
 const MESSAGE_LIMIT: usize = 32 << 20;
 
 /// A configuration of one virtual server. Its first two real servers' weights encode a number.
@@ -50,7 +50,8 @@ impl Document {
     }
 }
 
-/// Virtual servers of an instance whose interface no host has, so that nothing is bound.
+/// Generates a document of virtual servers. No host has their instance's interface, so no VIP is
+/// bound.
 pub(super) fn toml(virtual_servers: usize, real_servers: usize) -> String {
     let mut text = "[instance.web]\nvirtual_router_id = 1\ninterface = \"none\"\n\
         virtual_ipaddress = [\"10.92.1.1\"]\n"

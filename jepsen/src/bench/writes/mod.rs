@@ -1,4 +1,4 @@
-//! Writes to three members on one machine: how long one takes, and how many there are a second.
+//! Measures write latency and throughput of three members on one machine.
 //!
 //! A write is a whole configuration for Leasehold, and a value of the same size for Debian's etcd,
 //! in the same run and on the same disk. etcd runs without and with TLS between members; Leasehold
@@ -24,29 +24,29 @@ use super::usage::Meter;
 
 pub use documents::{Document, documents};
 
-/// Before anything is measured.
+/// How long the writers run before the measurement starts.
 const WARM_UP: Duration = Duration::from_secs(2);
 
 const SUBNET: &str = "10.92.0.0/24";
 
-/// What is to be measured.
+/// The benchmark's parameters.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Each number is measured by itself.
+    /// Numbers of concurrent writers; each number is a separate measurement.
     pub writers: Vec<usize>,
     pub span: Duration,
-    /// About how large a value is.
+    /// The approximate size of a value.
     pub bytes: usize,
 }
 
-/// What so many writers saw of one system.
+/// The measurements of one system with one number of writers.
 #[derive(Clone, Debug)]
 pub struct Row {
     system: &'static str,
     writers: usize,
     bytes: usize,
     span: Duration,
-    /// Sorted.
+    /// The latency of each write, sorted.
     times: Vec<Duration>,
     failed: usize,
     /// CPU time of all members for one write.
@@ -100,7 +100,7 @@ trait Store: Clone + Send + 'static {
 /// Measures etcd and then Leasehold with each number of writers.
 ///
 /// # Errors
-/// Where either does not come up.
+/// If etcd or Leasehold does not start.
 pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -131,7 +131,7 @@ pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()
     Ok(())
 }
 
-/// Writers that each begin the next write when one is acknowledged.
+/// Runs the writers. Each starts its next write as soon as the previous one returns.
 async fn measure<S: Store>(mut row: Row, store: S, members: &[&Process]) -> Row {
     let meters: Vec<Meter> = members.iter().map(|one| Meter::start(one)).collect();
     let begin = Instant::now() + WARM_UP;
@@ -142,7 +142,7 @@ async fn measure<S: Store>(mut row: Row, store: S, members: &[&Process]) -> Row 
         let mut store = store.clone();
         all.spawn(async move {
             let (mut times, mut warm_up, mut failed) = (Vec::new(), 0, 0);
-            // Numbers that no other writer has.
+            // The stride gives each writer its own numbers.
             for number in (writer as u64..).step_by(writers) {
                 let asked = Instant::now();
                 if asked >= end {
@@ -160,7 +160,7 @@ async fn measure<S: Store>(mut row: Row, store: S, members: &[&Process]) -> Row 
     }
     let mut written = 0;
     while let Some(ended) = all.join_next().await {
-        // A writer that died has written nothing that counts.
+        // A writer that panicked counts as one failure and no writes.
         let (times, warm_up, failed) = ended.unwrap_or((Vec::new(), 0, 1));
         written += times.len() + warm_up;
         row.times.extend(times);

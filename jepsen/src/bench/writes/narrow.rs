@@ -1,6 +1,7 @@
-//! What a client sees of a VIP while a large configuration crosses narrow links.
+//! Measures a VIP's outages while a large configuration is replicated over slow links.
 //!
-//! The new virtual servers belong to an instance that nobody can hold, so no kernel gets them.
+//! The new virtual servers belong to an instance that no director can hold, so they are never
+//! installed in a kernel.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -17,11 +18,11 @@ use crate::bench::usage::ticks;
 const VIP: [u8; 4] = [192, 168, 1, 100];
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The members are at rest if together they use less than half a core for this long.
+/// The members count as idle if together they use less than half a core for this long.
 const REST: Duration = Duration::from_millis(200);
 const REST_TICKS: u64 = 10;
 
-/// One cluster, and the documents and rates that it is put through.
+/// The parameters of one cluster, and the document sizes and link rates to measure with it.
 #[derive(Clone, Debug)]
 pub struct Plan<'a> {
     pub profile: &'static str,
@@ -32,18 +33,18 @@ pub struct Plan<'a> {
     pub at_follower: bool,
 }
 
-/// One document at one rate.
+/// The measurements of one document at one link rate.
 #[derive(Clone, Debug)]
 pub struct Row {
     /// The first four columns.
     cell: String,
     /// How long `apply` took, or its error.
     applied: std::result::Result<Duration, String>,
-    /// The longest silence until every member has the document and is at rest.
+    /// The longest outage until every member has the document and is idle.
     silence_ns: u64,
-    /// The part of that silence in which the observer was late and sent no probe.
+    /// The part of that outage in which the observer was late and sent no probe.
     unasked_ns: u64,
-    /// The longest silence while the virtual servers are removed again.
+    /// The longest outage while the virtual servers are removed again.
     removal_ns: u64,
     terms: u64,
     duplicates: usize,
@@ -79,7 +80,7 @@ impl std::fmt::Display for Row {
 /// Adds each number of virtual servers at each rate, and removes them again.
 ///
 /// # Errors
-/// If the cluster does not come up, or does not recover from a document.
+/// If the cluster does not start, or does not recover from a document.
 pub fn run(binary: PathBuf, plan: &Plan<'_>, mut row: impl FnMut(&Row)) -> Result<()> {
     let mut cluster = Cluster::start(&ClusterPlan {
         profile: plan.profile,
@@ -141,7 +142,7 @@ fn measure(cluster: &Cluster, plan: &Plan<'_>, cell: String, file: &str) -> Resu
     })
 }
 
-/// Waits until all members that run have the same revision, and have done all that follows from it.
+/// Waits until all running members have the same revision and are idle.
 fn settle(cluster: &Cluster, up: usize) -> Result<()> {
     let used =
         || (0..up).map(|index| ticks(cluster.daemon(index)?.pid())).sum::<Result<u64>>().ok();

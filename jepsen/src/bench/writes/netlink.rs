@@ -1,4 +1,4 @@
-//! The requests that a host's programs send to IPVS, each with the kernel's timestamp.
+//! Captures the requests that a host's programs send to IPVS, with the kernel's timestamps.
 //!
 //! An `nlmon` interface shows all netlink messages of its namespace, and tcpdump records them.
 
@@ -10,13 +10,14 @@ use leasehold_lab::{Host, Process, Program, Result, Scratch, Signal};
 use super::failed;
 use crate::bench::pass;
 
-/// The lengths of the headers of a capture file, of a packet in it, of the link and of netlink.
+/// The header lengths of a pcap file, a pcap record, the link layer and a netlink message.
 const FILE_HEAD: usize = 24;
 const PACKET_HEAD: usize = 16;
 const LINK_HEAD: usize = 16;
 const NETLINK_HEAD: usize = 16;
 
-/// `NETLINK_GENERIC`, as the link's header ends with it. A director uses it only for IPVS.
+/// `NETLINK_GENERIC`, as it appears at the end of the link header. A director uses this family only
+/// for IPVS.
 const GENERIC: [u8; 2] = 16_u16.to_be_bytes();
 /// `NLM_F_REQUEST`
 const REQUEST: u16 = 1;
@@ -31,11 +32,11 @@ const HANDED_OVER: Duration = Duration::from_millis(1500);
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) at: SystemTime,
-    /// The new weight, if it changes a real server.
+    /// The new weight, if the request changes a real server.
     pub(super) weight: Option<u32>,
 }
 
-/// A recording that is under way.
+/// A running capture.
 pub(super) struct Tap {
     tcpdump: Process,
     folder: Scratch,
@@ -87,7 +88,9 @@ fn requests(capture: &[u8]) -> Option<Vec<Request>> {
     Some(all)
 }
 
-/// Attributes are aligned to four bytes, and no other one of this command begins as the weight does.
+/// Extracts the weight from an `IPVS_CMD_SET_DEST` request. Searching for the attribute's header is
+/// enough: attributes are aligned to four bytes, and no other attribute of this command has the
+/// same header.
 fn weight(command: &[u8]) -> Option<u32> {
     command.first().filter(|name| **name == SET_REAL_SERVER)?;
     let head = WEIGHT.map(u16::to_ne_bytes).concat();

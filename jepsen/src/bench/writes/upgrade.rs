@@ -1,7 +1,7 @@
-//! An upgrade from version 0.1.0 node by node, and the way back, under a load of changes.
+//! A rolling upgrade from version 0.1.0, and a rollback, while the configuration keeps changing.
 //!
-//! Real servers are added all the time, on one member after the other and with its own binary.
-//! Every one that was acknowledged must be in the configuration after each step.
+//! A writer keeps adding real servers through each member in turn, using that member's own binary.
+//! After each step, every acknowledged real server must be in the configuration.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,27 +21,28 @@ use crate::bench::pass;
 const MEMBERS: usize = 3;
 const VIPS: [[u8; 4]; 2] = [[192, 168, 1, 100], [192, 168, 1, 101]];
 
-/// They make a document of some 80 kB, so that fifty changes are enough for a snapshot.
+/// This many virtual servers make a document of about 80 kB, so that fifty changes trigger a
+/// snapshot.
 const SERVERS: usize = 200;
 
-/// A step ends when each member has acknowledged so many changes since its work was done.
+/// After a step's action, each member must acknowledge this many changes before the next step.
 const CHANGES: usize = 3;
 
 /// The log is purged two seconds after a snapshot.
 const PURGED_WITHIN: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// What one step cost.
+/// The results of one step.
 #[derive(Clone, Debug)]
 pub struct Row {
     step: String,
     acknowledged: usize,
-    /// Refused or in doubt, as all are on a member that is down.
+    /// Changes that were refused or are in doubt. All changes sent to a stopped member count here.
     failed: usize,
     /// Changes acknowledged so far that are missing from the configuration.
     lost: usize,
     silence_ns: u64,
-    /// Since the beginning.
+    /// All duplicate replies since the benchmark began.
     duplicates: Vec<Duplicate>,
 }
 
@@ -65,10 +66,10 @@ impl std::fmt::Display for Row {
     }
 }
 
-/// The changes that were asked of one member.
+/// The results of the changes sent to one member.
 struct Writer {
     desk: Desk,
-    /// The real servers that it has added.
+    /// The real servers whose addition the member acknowledged.
     added: Vec<String>,
     failed: usize,
 }
@@ -80,10 +81,10 @@ struct Upgrade<'a> {
     row: &'a mut dyn FnMut(&Row),
 }
 
-/// Upgrades two members and puts them back, then upgrades all three.
+/// Upgrades two members and rolls them back, then upgrades all three.
 ///
 /// # Errors
-/// If a step can't be done, changes do not get through after it, or the members end up different.
+/// If a step fails, changes fail after a step, or the members end with different configurations.
 pub fn run(old: &Path, new: &Path, mut row: impl FnMut(&Row)) -> Result<()> {
     let old = old.canonicalize().map_err(|error| failed(format!("{}: {error}", old.display())))?;
     let cluster = Cluster::start(&Plan { logs_grants: true, ..Plan::as_shipped(old.clone()) })?;
@@ -112,7 +113,8 @@ fn document() -> String {
     (1..).zip(VIPS).map(served).collect::<String>() + &toml(SERVERS, 2).replace("lb_algo", &padded)
 }
 
-/// One change at a time: the old version edits on the client, and would lose every race with the new.
+/// Adds real servers one at a time. The old version edits the document on the client, so it would
+/// lose every race against the new version.
 fn write(writers: &[Mutex<Writer>], done: &AtomicBool) {
     let turns = (0..62_500).zip(writers.iter().cycle());
     for (nth, writer) in turns.take_while(|_| !done.load(Ordering::Relaxed)) {
@@ -204,14 +206,14 @@ impl Upgrade<'_> {
         self.cluster.cli(index, &["undrain", &name]).map(drop)
     }
 
-    /// Keeps a member away until the others have replaced their logs by snapshots.
+    /// Keeps a member down until the other members have replaced their logs with snapshots.
     fn miss_a_snapshot(&mut self, away: usize) -> Result<()> {
         let written = |cluster: &Cluster, index: usize| {
             let snapshot = cluster.nodes()[index].data_dir.join("store/raft/snapshot");
             snapshot.metadata().and_then(|file| file.modified()).ok()
         };
         self.cluster.stop(away)?;
-        // A snapshot that was begun before the stop is finished meanwhile.
+        // Give a snapshot that began before the stop time to finish.
         pass(PURGED_WITHIN)?;
         let before: Vec<_> = (0..MEMBERS).map(|index| written(&self.cluster, index)).collect();
         let has_new = |cluster: &Cluster, index: usize| written(cluster, index) > before[index];
@@ -224,7 +226,8 @@ impl Upgrade<'_> {
         self.cluster.wait_longer_for("a snapshot to arrive", PATIENCE, arrived)
     }
 
-    /// The old binary must end at once. That also shows that the log has entries of the new form.
+    /// Checks that the old binary refuses the member's data and exits. This also proves that the
+    /// log has entries in the new format.
     fn refuse(&mut self, index: usize, old: &Path, new: &Path) -> Result<()> {
         self.cluster.stop(index)?;
         self.cluster.replace_binary(index, old);

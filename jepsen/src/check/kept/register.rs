@@ -4,7 +4,7 @@ use stateright::semantics::SequentialSpec;
 
 use crate::history::{Revision, Version};
 
-/// The configuration in force. After a write in doubt or at the start of a window, `revision` is
+/// The current configuration. After a write in doubt or at the start of a window, `revision` is
 /// only a lower bound (`is_named` is false) until the next reply names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Register {
@@ -24,14 +24,15 @@ pub(super) enum Ask {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Read(Version),
-    /// This revision has the document now, new or not.
+    /// The write succeeded, and this revision has its document. The revision may have existed
+    /// before.
     Made(Revision),
-    /// This revision is in force, not the one that was named.
+    /// The `cas` failed, because this revision is current instead of the one that it named.
     Refused(Revision),
 }
 
 impl Ask {
-    /// What it would write.
+    /// The value that the operation writes, if any.
     pub(super) fn value(&self) -> Option<u64> {
         match self {
             Ask::Read => None,
@@ -92,7 +93,7 @@ impl SequentialSpec for Register {
             }
             (Ask::Write { value }, Answer::Made(revision)) => {
                 self.is(revision, Some(value));
-                // Applying the document that is already in force makes no new revision.
+                // Applying the current document again creates no new revision.
                 let found = before.may_be(revision) && before.may_have(value);
                 found || before.revision < revision
             }

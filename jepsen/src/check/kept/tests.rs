@@ -1,4 +1,4 @@
-//! The search's own cases; its agreement with the version order is proven beside that.
+//! Tests of the windowed search. Its agreement with the `versions` checker is tested there.
 
 use super::super::made::*;
 use super::*;
@@ -78,8 +78,8 @@ fn what_overlaps_too_much_is_left_aside_and_said() {
     assert!(judged.notes[0].contains("9 overlap too much"), "{:?}", judged.notes);
 }
 
-/// The worst that a window can hold ends, and soon: all overlap, against the order in which they
-/// are tried, with two in doubt that matter, and nothing explains the last.
+/// The worst possible window must finish quickly. All operations overlap, in the reverse of the
+/// search order. Two relevant writes are in doubt, and no order explains the last read.
 #[test]
 fn the_widest_window_without_an_explanation_is_searched_through() {
     let mut made = Made::default();

@@ -21,7 +21,7 @@ pub(super) fn unexplained(
     let frames = records.flat_map(|record| &record.frames);
     let mut by_kind: BTreeMap<(Mac, Carried), Vec<Answer>> = BTreeMap::new();
     let mut excused = 0;
-    // A step of the wall clock can date an arrival before its stamp.
+    // Skip frames that seem to arrive before they were sent, which a wall clock step can cause.
     for frame in frames.filter(|frame| frame.earliest_ns <= frame.received_ns) {
         let answer = Answer {
             sent_ns: frame.earliest_ns,
@@ -61,8 +61,7 @@ pub(super) fn note(run: &Run, unfenced: usize) -> Option<String> {
     })
 }
 
-/// Whether a fault had put the sender's fence out of action, and the daemon still had time to
-/// restore it.
+/// Whether a fault had disabled the sender's fence, and the daemon still had time to restore it.
 fn is_unfenced(setup: &Setup, frame: &Frame, faults: &[Span]) -> bool {
     let excuses = |span: &Span| {
         let within_ns: Nanos = span.fault.effect.unfenced_ns;

@@ -8,10 +8,10 @@ use super::Answer;
 use crate::check::{Violation, ms};
 use crate::history::{Nanos, Told, Word};
 
-/// The channel by which members tell of grants when they apply them.
+/// The report channel whose timestamps say when a member applied a grant.
 const APPLIED: &str = "log";
 
-/// The grants of one group, as far as they were told.
+/// The reported grants of one group.
 #[derive(Debug, Default)]
 pub(super) struct Grants {
     holders: BTreeMap<u64, BTreeSet<String>>,
@@ -47,8 +47,8 @@ impl Grants {
         self.holders.is_empty()
     }
 
-    /// One violation for each run of answers by one director that no epoch of its explains.
-    /// `answers` are in the order of their questions, and `noun` says what they are.
+    /// Returns one violation for each series of replies by a director that none of its epochs
+    /// explains. `answers` must be sorted by probe time. `noun` names them in the message.
     pub(super) fn unexplained(
         &self,
         vip: IpAddr,

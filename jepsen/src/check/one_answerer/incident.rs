@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use crate::check::{Violation, ms};
 use crate::history::Nanos;
 
-/// Proofs further apart are told on their own.
+/// Proofs further apart than this are reported as separate incidents.
 const QUIET_NS: Nanos = 1_000_000_000;
 
-/// Proofs of two directors against each other.
+/// A series of proofs that the same two directors replied at the same time.
 #[derive(Debug)]
 pub(super) struct Incident {
     /// The two directors, sorted by name.
@@ -20,7 +20,7 @@ pub(super) struct Incident {
     what: String,
 }
 
-/// A time in which two answered for a VIP.
+/// A period in which two directors replied for a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Doubled {
     pub vip: IpAddr,
@@ -37,7 +37,8 @@ impl Incident {
     }
 }
 
-/// Adds a proof; those of two directors come in the order of time.
+/// Adds a proof to a recent incident, or starts a new incident. The proofs for each pair of
+/// directors must be added in time order.
 pub(super) fn add(
     incidents: &mut Vec<Incident>,
     mut who: [String; 2],

@@ -1,4 +1,4 @@
-//! Proof 3: a director that comes back sooner than an address can move away and back.
+//! Proof 3: a director replies again sooner than a VIP can move away and back.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -8,7 +8,8 @@ use super::{Answer, incident};
 use crate::check::{Violation, ms};
 use crate::history::Nanos;
 
-/// A director answered, then another, then the first again; each certainly after the one before.
+/// Three replies: by one director, by another, and by the first again. Each certainly precedes the
+/// next.
 struct Return<'a> {
     before: &'a Answer,
     between: &'a Answer,
@@ -44,20 +45,20 @@ pub(super) fn judge(
     violations.extend(incidents.into_iter().map(Violation::from));
 }
 
-/// How often an address came back to a director.
+/// How often the VIP returned to a director.
 pub(super) fn count(answers: &[Answer]) -> usize {
     returns(answers).len()
 }
 
-/// Each return once: the first answer of it. `answers` are in the order of their questions.
+/// Finds each return once, at its first reply. `answers` must be sorted by probe time.
 fn returns(answers: &[Answer]) -> Vec<Return<'_>> {
     let mut found = Vec::new();
-    // For each director: its last reply that is certainly past, and each director's last reply that
-    // certainly preceded that reply.
+    // For each director, the index of its last reply that certainly precedes the current probe.
+    // With it is stored each director's last reply that certainly precedes that reply.
     let mut past: BTreeMap<&str, (usize, BTreeMap<&str, usize>)> = BTreeMap::new();
     let mut recent: BinaryHeap<Reverse<(Nanos, usize)>> = BinaryHeap::new();
     let mut preceding: BTreeMap<usize, BTreeMap<&str, usize>> = BTreeMap::new();
-    // The first answer of the last return of each director.
+    // For each director, the first reply of its latest return.
     let mut counted: BTreeMap<&str, usize> = BTreeMap::new();
     for (at, answer) in answers.iter().enumerate() {
         while let Some(&Reverse((_, earlier))) = recent.peek() {

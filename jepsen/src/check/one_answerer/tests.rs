@@ -1,4 +1,4 @@
-//! Histories with and without two answerers, and those that only look so.
+//! Tests with real overlaps of two directors, and with valid histories that resemble overlaps.
 
 use leasehold_lab::{Carried, Frame};
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ fn judged(answers: &[(Nanos, Nanos, u8)], told: Vec<Told>) -> Judged {
     judge(&run(Vec::new(), Observations { told, ..seen(answers) }))
 }
 
-/// ds1 held epoch 5, ds2 holds 8; both told in time.
+/// Lease reports of a move: ds1 held epoch 5, and ds2 holds epoch 8 by 200 ms.
 fn moved() -> Vec<Told> {
     vec![told(0, "ds1", Word::Holds, 5, "ds1"), told(200 * MS, "ds2", Word::Holds, 8, "ds2")]
 }
@@ -32,7 +32,8 @@ fn one_after_the_other_is_lawful() {
     assert!(judged.notes[1].contains("every 2.0 ms"), "the grain is said: {:?}", judged.notes);
 }
 
-/// A lawful move, after which ds1 sends datagrams with these stamps, each 1 ms on its way.
+/// Checks a valid move after which ds1 still sends datagrams at `stamps_ns`. Each takes 1 ms to
+/// arrive.
 fn with_late_frames(stamps_ns: &[Nanos], made: Made) -> Judged {
     let answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
     let mut observations = Observations { told: moved(), ..seen(&answers) };
@@ -104,8 +105,8 @@ fn an_old_answerer_after_a_newer_epochs_answer_is_proof() {
 
 #[test]
 fn an_overlap_within_the_dating_error_is_lawful() {
-    // ds2's answer came at 20 ms sharp; ds1's question is from 20.9 ms: with an error of 1 ms
-    // ds1's answer may have been first.
+    // ds2's reply arrived at 20 ms, and the probe that ds1 replied to was sent at 20.9 ms. With a
+    // timestamp error of 1 ms, ds1's reply may have been first.
     let within = [(10 * MS, 11 * MS, 1), (19 * MS, 20 * MS, 2), (20_900_000, 21_500_000, 1)];
     assert_eq!(judged(&within, moved()).verdict, Verdict::Valid);
     let beyond = [(10 * MS, 11 * MS, 1), (19 * MS, 20 * MS, 2), (21_100_000, 21_500_000, 1)];
@@ -137,7 +138,8 @@ fn a_way_back_by_a_newer_epoch_is_lawful() {
     assert_eq!(judged(&answers, back).verdict, Verdict::Valid);
 }
 
-/// ds1 stays on while nobody sees ds2, whose reign is short, and is granted the group anew later.
+/// ds1 keeps replying throughout ds2's short epoch, in which ds2 is never seen. Later ds1 is
+/// granted the group again.
 #[test]
 fn a_grant_explains_nothing_before_it_is_applied() {
     let answers = reign(1, 10 * MS, 500 * MS);
@@ -219,8 +221,8 @@ fn lost_frames_leave_a_doubt_and_silence_nothing_to_judge() {
 
 #[test]
 fn an_answer_dated_before_its_question_orders_nothing() {
-    // ds2's answer to the question of 30 ms came late, when ds1 held no more; the wall clock had
-    // stepped back by then.
+    // ds2's reply to the probe sent at 30 ms arrived late, after ds1's last reply. The wall clock
+    // had stepped back by then, so the reply has too early a timestamp.
     let answers = [(10 * MS, 11 * MS, 1), (30 * MS, MS, 2), (35 * MS, 36 * MS, 1)];
     let judged = judged(&answers, moved());
     assert_eq!(judged.verdict, Verdict::Valid, "{judged:?}");
@@ -237,9 +239,9 @@ fn two_observers_see_more_than_either() {
     assert!(!violations(&judge(&both)).is_empty());
 }
 
-/// A lawful life of an address: who holds it, from when, for how long, and how long nobody does
-/// after that. Then a question every 2 ms: how long it takes to its answerer and back, and by how
-/// much the dating is wrong.
+/// A valid scenario for one VIP. Each holding period has a director, a length and the gap that
+/// follows it. The VIP is probed every 2 ms. Each probe has an outbound delay, a return delay and a
+/// timestamp error.
 #[derive(Clone, Debug)]
 struct Life {
     reigns: Vec<(u8, Nanos, Nanos)>,
@@ -261,7 +263,8 @@ fn lives() -> impl Strategy<Value = Life> {
     )
 }
 
-/// Plays a life; each reign goes on for so long after it should have ended.
+/// Simulates and checks a scenario. Each holder keeps replying for `overstay_ns` after it should
+/// have stopped.
 fn live(life: &Life, overstay_ns: Nanos) -> Judged {
     let mut reigns: Vec<(u8, Nanos, Nanos)> = Vec::new();
     let mut told_all = Vec::new();
@@ -283,14 +286,14 @@ fn live(life: &Life, overstay_ns: Nanos) -> Judged {
             .iter()
             .filter(|(_, from, until)| (*from..until + overstay_ns).contains(&reached_ns));
         for (by, ..) in holders {
-            // Dated by up to the stated error of 1 ms too early or too late.
+            // The timestamp is up to 1 ms early or late, which is the stated error.
             let arrived_ns = (reached_ns + back_ns + wrong_ns).saturating_sub(MS);
             answers.push((sent_ns, arrived_ns.max(sent_ns), *by));
         }
     }
     answers.sort_by_key(|answer| answer.1);
     let mut run = run(Vec::new(), Observations { told: told_all, ..seen(&answers) });
-    // What 18 ms of delay can't be told from.
+    // Disable proof 3: with up to 18 ms of delay, a valid history can look like a quick return.
     run.setup.quickest_return_ns = 0;
     judge(&run)
 }
@@ -302,14 +305,15 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// However slow the wire and wrong the dates within the bound: no lawful life is accused.
+    /// A valid scenario gives no violation, whatever the delays and the permitted timestamp errors.
     #[test]
     fn no_lawful_life_is_accused(life in lives()) {
         let judged = live(&life, 0);
         prop_assert!(!matches!(judged.verdict, Verdict::Invalid(_)), "{judged:?}");
     }
 
-    /// Whoever overstays by more than all delays together is caught, if another follows at once.
+    /// A holder that overstays by more than all delays together is detected, if the next holder
+    /// starts at once.
     #[test]
     fn whoever_overstays_is_caught(mut life in lives()) {
         life.reigns.truncate(1);

@@ -1,10 +1,12 @@
 //! Each revision must come from exactly one write, which began before any client saw it.
 //!
 //! A revision that no answered write claims must come from a write in doubt. That is a bipartite
-//! matching: each write makes at most one revision, with its own document, and a `cas` only right
-//! after the revision that it names. Any matching will do, since a write in doubt has no end time.
-//! A `cas` in doubt on a revision that no client saw may follow another write in doubt: this is
-//! accepted, since the client can only have guessed that revision.
+//! matching problem. Each write creates at most one revision, with its own document, and a `cas`
+//! creates only the revision right after the one that it names. Any matching will do, since a write
+//! in doubt has no end time.
+//!
+//! A `cas` in doubt may name a revision that no client saw. It is then allowed to follow another
+//! write in doubt, since the client can only have guessed that revision.
 
 use std::collections::BTreeMap;
 
@@ -16,16 +18,17 @@ use crate::history::{F, Revision};
 pub(super) struct Doubtful<'a> {
     call: Call<'a>,
     value: u64,
-    /// For a `cas`, the revision that its own must directly follow.
+    /// For a `cas`, the revision that it names. The revision that it creates must directly follow
+    /// this one.
     after: Option<Revision>,
 }
 
-/// A revision without a maker.
+/// A revision that no answered write created.
 struct Orphan<'a> {
     revision: Revision,
     value: Option<u64>,
     previous: Option<Revision>,
-    /// The call that proves that the revision was in force, and by when.
+    /// The call that proves that the revision had taken effect, and by when.
     proof: Call<'a>,
 }
 
@@ -54,7 +57,7 @@ impl<'a> Doubtful<'a> {
     }
 }
 
-/// Accuses revisions with two makers, and those with none.
+/// Reports the revisions that two writes created, and those that no write can have created.
 pub(super) fn choose<'a>(
     order: &Order<'a>,
     latest: &BTreeMap<Revision, (Call<'a>, Revision)>,
@@ -68,7 +71,8 @@ pub(super) fn choose<'a>(
             continue;
         }
         if *revision < order.first.revision {
-            // A member that has just joined, or started, may know nothing yet.
+            // A local read may return an older revision: a member that has just joined or started
+            // may have applied nothing yet.
             let others = known.said.iter().filter(|(part, _)| *part != Part::SawLocally);
             let older = others.map(|(_, call)| {
                 (*call, format!("has revision {revision}, older than that at the beginning"))
@@ -93,7 +97,8 @@ pub(super) fn choose<'a>(
             }
             continue;
         }
-        // Take the earliest call that applied this document as its maker; the others found it.
+        // Assume that the earliest call that applied this document created the revision, and that
+        // the later calls found it.
         let applied = by(Part::Applied).map(|(_, call)| call).min_by_key(|call| call.after());
         if applied.is_some_and(|call| call.after() < proof.before()) {
             continue;
@@ -109,12 +114,13 @@ pub(super) fn choose<'a>(
     accused
 }
 
-/// The orphans that a maximum matching, found by augmenting paths, leaves without a maker.
+/// The orphans that remain without a write in a maximum matching, which is found by augmenting
+/// paths.
 fn unmatched(orphans: &[Orphan<'_>], order: &Order<'_>) -> Vec<usize> {
     let mut child_of: BTreeMap<usize, usize> = BTreeMap::new();
     let mut left = Vec::new();
     for nth in 0..orphans.len() {
-        // By maker: from which orphan it was reached.
+        // For each write in doubt, the orphan from which the search reached it.
         let mut reached: BTreeMap<usize, usize> = BTreeMap::new();
         let mut waiting = vec![nth];
         let mut free = None;
@@ -134,7 +140,7 @@ fn unmatched(orphans: &[Orphan<'_>], order: &Order<'_>) -> Vec<usize> {
             left.push(nth);
             continue;
         };
-        // Reassign the makers along the augmenting path, back to the unmatched orphan.
+        // Reassign the writes along the augmenting path, back to the unmatched orphan.
         loop {
             let orphan = reached[&maker];
             let own = child_of.iter().find(|(_, child)| **child == orphan).map(|(own, _)| *own);

@@ -1,4 +1,5 @@
-//! Histories with planted faults, those that only look faulty, and the search's opinion of both.
+//! Tests with faulty histories and with valid ones that look faulty, and a comparison with
+//! stateright's search.
 
 use proptest::prelude::*;
 
@@ -186,7 +187,7 @@ fn a_member_that_has_just_joined_may_know_nothing_yet() {
     made.write(0, 60, 6);
     made.local_read(1, 0, 0);
     assert_eq!(judged(&made).verdict, Verdict::Valid);
-    // Whoever asks the cluster may not hear that.
+    // A read that is not local must not return that old revision.
     made.read(1, 0, 0);
     let judged = judged(&made);
     let found = violations(&judged);
@@ -195,7 +196,8 @@ fn a_member_that_has_just_joined_may_know_nothing_yet() {
 
 #[test]
 fn a_chain_in_doubt_is_explained_only_in_its_own_order() {
-    // cas on 0 makes 10, cas on that makes 20: both in doubt, both seen.
+    // A `cas` on revision 0 writes 10, and a `cas` on its result writes 20. Both are in doubt, and
+    // both values are read.
     let chain = |seen: [(u64, u64); 2]| {
         let mut made = Made::default();
         made.cas(1, Kind::Invoke, (0, 10), None);
@@ -211,9 +213,10 @@ fn a_chain_in_doubt_is_explained_only_in_its_own_order() {
 
 #[test]
 fn makers_in_doubt_are_handed_on_until_each_revision_has_one() {
-    // Two times cas of 10, on the first revision only, and two writes of it; three revisions of 10
-    // with another document between. One cas must go to the first of them, whoever is tried first,
-    // and the other is of no use to a fourth.
+    // Four operations in doubt write 10: two are a `cas` on revision 0, and two are plain writes.
+    // Three revisions have the value 10, with other documents between them. The matching must give
+    // the first revision to a `cas`, whatever the search order. The other `cas` can't explain a
+    // fourth revision.
     let mut made = Made::default();
     for process in [1, 4] {
         made.cas(process, Kind::Invoke, (0, 10), None);
@@ -257,7 +260,8 @@ enum Doing {
     Cas(u64, u64),
 }
 
-/// A history of at most four operations at a time: some truth, and answers that may be lies.
+/// The random steps of a history with few concurrent operations. Some replies are correct, and some
+/// may be wrong.
 #[derive(Clone, Debug)]
 struct Steps(Vec<(u64, Doing, u8, u64)>);
 
@@ -270,8 +274,8 @@ fn steps() -> impl Strategy<Value = Steps> {
     proptest::collection::vec((0..3_u64, doing, 0..12_u8, 0..5_u64), 1..14).prop_map(Steps)
 }
 
-/// Lets the steps play: each either begins an operation of its process, or ends the one that is
-/// under way, by the truth of a register, by doubt, or by a lie.
+/// Builds a history from the steps. Each step begins an operation of its process, or completes the
+/// open one. A completion has the correct result, is in doubt, or has a wrong revision.
 fn play(steps: &Steps) -> Made {
     let mut made = Made::default();
     let mut open: BTreeMap<u64, (u64, Doing, Option<Version>, bool)> = BTreeMap::new();
@@ -281,7 +285,7 @@ fn play(steps: &Steps) -> Made {
     for (slot, doing, chance, lie) in &steps.0 {
         let process = *names.entry(*slot).or_insert(*slot);
         let Some((_, doing, took, refused)) = open.remove(slot) else {
-            // It takes effect at once, or not before it ends.
+            // The operation takes effect either now or when it completes.
             let early = chance % 2 == 0;
             let effect = early.then(|| take(*doing, &mut now));
             let (took, refused) = effect.map_or((None, false), |(at, no)| (Some(at), no));
@@ -323,7 +327,8 @@ fn play(steps: &Steps) -> Made {
     made
 }
 
-/// What the register does; whether it refuses.
+/// Applies an operation to the model register. Returns the resulting version, and whether the
+/// operation was refused.
 fn take(doing: Doing, now: &mut Version) -> (Version, bool) {
     let write = |now: &mut Version, value| {
         if now.value != value {
@@ -347,8 +352,8 @@ fn take(doing: Doing, now: &mut Version) -> (Version, bool) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 3_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The version order and the search judge alike, truth and lies; but for guesses, of which
-    /// the order lets more pass.
+    /// The `versions` checker and the search agree on valid and on corrupted histories. The
+    /// exception is a `cas` in doubt on a guessed revision, where `versions` accepts more.
     #[test]
     fn agrees_with_the_kept_checker(steps in steps()) {
         let history = play(&steps).history();
@@ -368,7 +373,8 @@ proptest! {
         prop_assert_eq!(is_linearizable, by_search, "{}", crate::history::to_edn(&history));
     }
 
-    /// Without lies both find nothing, so the agreement above is not that of two that always accuse.
+    /// An uncorrupted history has no violation. Otherwise the test above could pass with two
+    /// checkers that reject everything.
     #[test]
     fn truth_is_linearizable(steps in steps()) {
         let truth = steps.0.into_iter().map(|(a, b, chance, c)| (a, b, chance % 10, c)).collect();
