@@ -72,8 +72,8 @@ fn program<'a>(object: &'a mut Ebpf, name: &str) -> &'a mut SchedClassifier {
 
 fn empty_programs() -> Vec<u8> {
     let function = |(name, _)| format!("int {name}(void *skb) {{ return -1; }}");
-    let text =
-        PROGRAMS.map(|it| format!("__attribute__((section(\"classifier\"))) {}", function(it)));
+    let text = PROGRAMS
+        .map(|program| format!("__attribute__((section(\"classifier\"))) {}", function(program)));
     bed::compile_bpf(&text.join("\n"))
 }
 
@@ -168,7 +168,7 @@ fn time_forwarding(bed: Bed, mut fences: Vec<(&'static str, Ebpf)>) {
 
 /// Attaches the programs to both of the director's interfaces, until the result is dropped.
 fn attach(object: &mut Ebpf) -> Vec<impl Sized + use<>> {
-    let places = PROGRAMS.into_iter().flat_map(|it| [(it, "eth0"), (it, "eth1")]);
+    let places = PROGRAMS.into_iter().flat_map(|program| [(program, "eth0"), (program, "eth1")]);
     let link = |((name, side), interface)| {
         let program = program(object, name);
         let id = program.attach(interface, side).unwrap();

@@ -25,7 +25,7 @@ use server::{HOST, Nginx, certificates};
 const SIDE_BY_SIDE: usize = 64;
 
 fn main() {
-    let checks = std::env::args().find_map(|one| one.parse().ok()).unwrap_or(20_000);
+    let checks = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(20_000);
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
     assert!(up.expect("apt-get install iproute2").success());

@@ -93,7 +93,7 @@ fn wanted(config: &Config) -> Table {
 
 fn put(balancer: &mut Balancer, table: &Table, what: &str) {
     let owned = BTreeSet::new();
-    let wishes = DesiredServices {
+    let services = DesiredServices {
         table,
         owned: &owned,
         sync: None,
@@ -104,7 +104,7 @@ fn put(balancer: &mut Balancer, table: &Table, what: &str) {
     let before = counters(balancer);
     let begun = Instant::now();
     let now = BootNanos::default();
-    let done = balancer.put(&wishes, &mut Drains::default(), now).expect("a kernel that answers");
+    let done = balancer.put(&services, &mut Drains::default(), now).expect("a kernel that answers");
     assert_eq!(done.failures.values().next(), None);
     row(what, begun, Some((before, counters(balancer))));
 }
@@ -139,8 +139,9 @@ fn saved(table: &Table) -> String {
     let mut text = String::new();
     for (key, service) in table {
         writeln!(text, "-A {key} -s {}", service.settings.scheduler).expect("a string");
-        for one in &service.servers {
-            writeln!(text, "-a {key} -r {} -g -w {}", one.address, one.weight).expect("a string");
+        for server in &service.servers {
+            writeln!(text, "-a {key} -r {} -g -w {}", server.address, server.weight)
+                .expect("a string");
         }
     }
     text

@@ -71,10 +71,10 @@ fn round(client: &Client, gate: &mut Gate, vip: IpAddr) -> Round {
     let (mut first, mut last) = (None, None);
     while boot_now() < deadline.after(AFTER) {
         client.send(&question);
-        while let Some((frame, heard)) = client.received() {
+        while let Some((frame, received_at)) = client.received() {
             if client.is_answer(&frame, vip) {
-                first.get_or_insert(between(written, heard));
-                last = Some(between(deadline, heard));
+                first.get_or_insert(between(written, received_at));
+                last = Some(between(deadline, received_at));
             }
         }
     }
@@ -150,10 +150,10 @@ fn takeover(count: usize) {
         clock.lap("open");
         kernel.announce(&bindings).await.unwrap();
         clock.lap("announce");
-        let (heard, missed) = listener.join().unwrap();
+        let (received_at, missed) = listener.join().unwrap();
         println!(
             "  the last announcement arrived {:?} after opening the fence, {missed} were lost",
-            heard.duration_since(opened)
+            received_at.duration_since(opened)
         );
         clock.0 = Instant::now();
         gate.close(GROUP).unwrap();

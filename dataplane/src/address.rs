@@ -63,8 +63,8 @@ impl Addresses {
             .collect();
         let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let pick = |message| {
-            let RouteNetlinkMessage::NewAddress(one) = message else { return None };
-            bound(&one, &names)
+            let RouteNetlinkMessage::NewAddress(address) = message else { return None };
+            bound(&address, &names)
         };
         dump(&self.handle, request, "addresses", pick).await
     }

@@ -65,15 +65,15 @@ pub struct Done {
 ///
 /// # Errors
 /// If the kernel cannot be reached. Anything that the kernel refuses to remove stays in the record.
-pub fn clear(journal: &Path) -> Result<(), BalancerError> {
-    let mut journal = Journal::open(journal).map_err(BalancerError::Journal)?;
-    if journal.is_empty() {
+pub fn clear(record: &Path) -> Result<(), BalancerError> {
+    let mut record = Journal::open(record).map_err(BalancerError::Journal)?;
+    if record.is_empty() {
         return Ok(());
     }
     let (left, unstopped) = match Ipvs::open() {
         Ok(mut ipvs) => {
-            let stopped = if journal.has_sync() { ipvs.stop_sync() } else { Ok(()) };
-            (ipvs.retire(&Table::new(), journal.keys())?, stopped.err())
+            let stopped = if record.has_sync() { ipvs.stop_sync() } else { Ok(()) };
+            (ipvs.retire(&Table::new(), record.keys())?, stopped.err())
         }
         Err(kernel::Error::NoIpvs) => (Failures::new(), None),
         Err(error) => return Err(error.into()),
@@ -85,10 +85,10 @@ pub fn clear(journal: &Path) -> Result<(), BalancerError> {
     if let Some(error) = &unstopped {
         tracing::warn!(%error, "cannot stop the IPVS sync daemon");
     }
-    returning::follow(&Table::new(), false, &mut journal);
-    sloppy::give_back(&mut journal);
-    let noted = journal.write(left.into_keys().collect());
-    let noted = noted.and_then(|()| journal.note_sync(unstopped.is_some()));
+    returning::follow(&Table::new(), false, &mut record);
+    sloppy::give_back(&mut record);
+    let noted = record.write(left.into_keys().collect());
+    let noted = noted.and_then(|()| record.note_sync(unstopped.is_some()));
     if let Err(error) = noted {
         tracing::warn!(%error, "cannot update the record of programmed services");
     }
@@ -163,13 +163,13 @@ impl Balancer {
     /// If the kernel cannot be reached. Refused requests are returned as failures instead.
     pub fn put(
         &mut self,
-        wishes: &DesiredServices<'_>,
+        desired: &DesiredServices<'_>,
         drains: &mut Drains,
         now: BootNanos,
     ) -> Result<Done, BalancerError> {
         match self {
-            Self::Ipvs(ipvs) => Ok(ipvs.put(wishes, drains, now)?),
-            Self::Nftables(nftables) => Ok(nftables.put(wishes)?),
+            Self::Ipvs(ipvs) => Ok(ipvs.put(desired, drains, now)?),
+            Self::Nftables(nftables) => Ok(nftables.put(desired)?),
         }
     }
 

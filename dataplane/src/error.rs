@@ -36,8 +36,8 @@ pub enum DataplaneError {
     )]
     NotBound { missing: usize, first: IpAddr },
 
-    #[error("cannot {what} {words}: {source}")]
-    Route { what: &'static str, words: String, source: rtnetlink::Error },
+    #[error("cannot {what} {description}: {source}")]
+    Route { what: &'static str, description: String, source: rtnetlink::Error },
 
     #[error(
         "cannot create or delete the macvlan {name}: {source}; check whether another interface \

@@ -145,7 +145,7 @@ impl Fence {
         &mut self,
         vips: impl Iterator<Item = (Zoned, Home)>,
     ) -> Result<(), FenceError> {
-        self.0.transit.set(vips.map(|(vip, home)| (raw_vip(vip), home)))
+        self.0.transit.set(vips.map(|(vip, interface)| (raw_vip(vip), interface)))
     }
 
     /// See [`raw::Transit::end`].

@@ -57,7 +57,7 @@ pub struct Dropping {
 impl Dropping {
     #[must_use]
     pub fn concerns(&self, family: Family) -> bool {
-        self.family.is_none_or(|one| one == family)
+        self.family.is_none_or(|own| own == family)
     }
 }
 

@@ -63,8 +63,8 @@ pub fn send(
     let mut ipvs = Ipvs::open()?;
     // The table has the connections of all services, and can only be read whole.
     let mut services = ipvs.read(|_| true)?;
-    let loads = services.values().flat_map(|one| &one.servers).map(|one| one.load);
-    let count = loads.map(|one| u64::from(one.active) + u64::from(one.inactive)).sum();
+    let loads = services.values().flat_map(|service| &service.servers).map(|server| server.load);
+    let count = loads.map(|load| u64::from(load.active) + u64::from(load.inactive)).sum();
     if count > MOST {
         return Err(HandoverError::TooMany(count));
     }
@@ -155,8 +155,8 @@ impl Choice<'_> {
 /// all ports keeps the client's destination port.
 fn server_of<'a>(service: &'a Existing, connection: &Connection) -> Option<&'a ExistingServer> {
     let real = connection.real;
-    let servers = service.servers.iter().filter(|one| one.address.ip() == real.ip());
-    let server = servers.max_by_key(|one| one.address == real);
+    let servers = service.servers.iter().filter(|server| server.address.ip() == real.ip());
+    let server = servers.max_by_key(|server| server.address == real);
     // The sync protocol has only one address family for the whole entry.
     server.filter(|_| real.is_ipv4() == connection.service.is_ipv4())
 }

@@ -71,9 +71,9 @@ impl HelloSocket {
         &mut self,
         interface: &str,
         link: &Link,
-        greeting: &Hello,
+        hello: &Hello,
     ) -> Result<(), DataplaneError> {
-        self.send(interface, link, |mac| greeting.frame(mac))
+        self.send(interface, link, |mac| hello.frame(mac))
     }
 
     /// Probes `target` on `interface`, described by `link`: by ARP, or by a neighbour solicitation
@@ -126,14 +126,14 @@ impl HelloSocket {
     ) -> Result<(), DataplaneError> {
         let failed = |source| DataplaneError::Announce { interface: interface.to_owned(), source };
         let Some(mac) = link.mac else { return Ok(()) };
-        let is = |way: &LinkAddr| {
-            u32::try_from(way.ifindex()) == Ok(link.index) && way.addr() == Some(mac.0)
+        let is = |address: &LinkAddr| {
+            u32::try_from(address.ifindex()) == Ok(link.index) && address.addr() == Some(mac.0)
         };
         if !self.ways.get(interface).is_some_and(is) {
             self.ways = link_addresses().map_err(failed)?;
         }
-        let Some(way) = self.ways.get(interface) else { return Ok(()) };
-        match sendto(self.socket.as_raw_fd(), &frame(mac), way, MsgFlags::MSG_DONTWAIT) {
+        let Some(address) = self.ways.get(interface) else { return Ok(()) };
+        match sendto(self.socket.as_raw_fd(), &frame(mac), address, MsgFlags::MSG_DONTWAIT) {
             Ok(_) | Err(Errno::EAGAIN | Errno::ENOBUFS) => Ok(()),
             Err(error) => Err(failed(error.into())),
         }
@@ -143,10 +143,10 @@ impl HelloSocket {
     pub fn hear(&self) -> Vec<ReceivedHello> {
         let mut all = Vec::new();
         read(&self.socket, |interface, from, frame| {
-            all.extend(Hello::parse(frame).map(|greeting| ReceivedHello {
+            all.extend(Hello::parse(frame).map(|hello| ReceivedHello {
                 interface,
                 from,
-                greeting,
+                greeting: hello,
             }));
         });
         all

@@ -51,34 +51,34 @@ impl Ipvs {
     /// Creates and updates services: see [`crate::Balancer::apply`].
     pub(crate) fn put(
         &mut self,
-        wishes: &DesiredServices<'_>,
+        desired: &DesiredServices<'_>,
         drains: &mut Drains,
         now: BootNanos,
     ) -> Result<Done, Error> {
-        self.absent.retain(|key| !wishes.table.contains_key(key));
-        self.try_timeouts(wishes.timeouts);
+        self.absent.retain(|key| !desired.table.contains_key(key));
+        self.try_timeouts(desired.timeouts);
         let there = self.client.services()?;
-        let is_other = |key: &Key| !wishes.table.contains_key(key) && !wishes.owned.contains(key);
-        let others_persist = there
-            .iter()
-            .any(|one| one.service.persistence.is_some() && is_other(&key(one.service.id)));
-        let before = self.read_of(there, |key| wishes.table.contains_key(key))?;
+        let is_other = |key: &Key| !desired.table.contains_key(key) && !desired.owned.contains(key);
+        let others_persist = there.iter().any(|status| {
+            status.service.persistence.is_some() && is_other(&key(status.service.id))
+        });
+        let before = self.read_of(there, |key| desired.table.contains_key(key))?;
         let none = BTreeSet::new();
-        let ops = diff(wishes.table, &before, &none, drains, now, wishes.drain_for);
+        let ops = diff(desired.table, &before, &none, drains, now, desired.drain_for);
         let mut failures = self.carry_out(&ops)?;
         if !failures.is_empty() {
             // A dump is not atomic: during a concurrent change a service may be listed twice or not
             // at all. Reread and retry, to distinguish that from a real refusal.
             let now_there = self.read(|key| failures.contains_key(key))?;
-            let table = wishes.table.iter().filter(|(key, _)| failures.contains_key(*key));
+            let table = desired.table.iter().filter(|(key, _)| failures.contains_key(*key));
             let table = table.map(|(key, service)| (*key, service.clone())).collect();
             let mut fresh = Drains::default();
-            let ops = diff(&table, &now_there, &none, &mut fresh, now, wishes.drain_for);
+            let ops = diff(&table, &now_there, &none, &mut fresh, now, desired.drain_for);
             failures = self.carry_out(&ops)?;
         }
         // Start sync last, because the kernel rejects mixed-family services while a sync daemon
         // runs.
-        let unsynced = self.set_sync(wishes.sync, wishes.end_sync).err();
+        let unsynced = self.set_sync(desired.sync, desired.end_sync).err();
         let unsynced = unsynced.map(|error| error.to_string());
         Ok(Done { failures, unsynced, before, others_persist })
     }
@@ -89,7 +89,7 @@ impl Ipvs {
         table: &Table,
         owned: &BTreeSet<Key>,
     ) -> Result<Failures, Error> {
-        let there = self.client.services()?.into_iter().map(|one| key(one.service.id));
+        let there = self.client.services()?.into_iter().map(|status| key(status.service.id));
         let there: BTreeSet<Key> = there.collect();
         // A dump may miss a service during a concurrent change: only the kernel's reply to a delete
         // request proves that the service is gone.
@@ -134,12 +134,12 @@ impl Ipvs {
         wanted: impl Fn(&Key) -> bool,
     ) -> Result<BTreeMap<Key, Existing>, Error> {
         let mut found = BTreeMap::new();
-        for one in there {
-            let key = key(one.service.id);
+        for status in there {
+            let key = key(status.service.id);
             if wanted(&key) {
-                let servers = self.client.destinations(&one.service.id)?;
+                let servers = self.client.destinations(&status.service.id)?;
                 let servers = servers.iter().map(existing_server).collect();
-                found.insert(key, Existing { settings: settings(&one.service), servers });
+                found.insert(key, Existing { settings: settings(&status.service), servers });
             }
         }
         Ok(found)
@@ -194,11 +194,11 @@ impl Ipvs {
         }
         let running = self.client.sync_daemons()?;
         for (state, run) in [
-            (SyncState::Master, wanted.filter(|one| one.master)),
-            (SyncState::Backup, wanted.filter(|one| !(one.serves && is_backup_only()))),
+            (SyncState::Master, wanted.filter(|sync| sync.master)),
+            (SyncState::Backup, wanted.filter(|sync| !(sync.serves && is_backup_only()))),
         ] {
-            let is = running.iter().find(|one| one.state == state);
-            let run = run.map(|one| sync_daemon(&one.daemon, state));
+            let is = running.iter().find(|daemon| daemon.state == state);
+            let run = run.map(|sync| sync_daemon(&sync.daemon, state));
             if let (Some(is), Some(run)) = (is, &run)
                 && is_same(is, run)
             {
@@ -229,7 +229,7 @@ fn is_backup_only() -> bool {
 
 /// Whether a delete failed because the service, or its whole address family, does not exist.
 fn is_absence(refusal: &Refusal) -> bool {
-    [libc::ESRCH, libc::EAFNOSUPPORT].into_iter().any(|one| refusal.errno() == Some(one))
+    [libc::ESRCH, libc::EAFNOSUPPORT].into_iter().any(|errno| refusal.errno() == Some(errno))
 }
 
 /// Compares the actual sync daemon with the desired one, ignoring options left to the kernel.
@@ -245,23 +245,23 @@ fn is_same(is: &SyncDaemon, run: &SyncDaemon) -> bool {
 }
 
 /// The sync daemon's settings as the kernel will report them.
-pub(crate) fn sync_daemon(one: &leasehold_model::SyncDaemon, state: SyncState) -> SyncDaemon {
+pub(crate) fn sync_daemon(daemon: &leasehold_model::SyncDaemon, state: SyncState) -> SyncDaemon {
     // As in `start_sync_thread`: a datagram holds 65,535 bytes including its IP and UDP headers,
     // and 0 means the default.
-    let headers = if one.group.is_some_and(|group| group.is_ipv6()) { 48 } else { 28 };
+    let headers = if daemon.group.is_some_and(|group| group.is_ipv6()) { 48 } else { 28 };
     let least = match state {
         SyncState::Master => 1,
         SyncState::Backup => 1024,
     };
-    let length = one.maxlen.filter(|length| *length != 0);
+    let length = daemon.maxlen.filter(|length| *length != 0);
     SyncDaemon {
         state,
-        interface: one.interface.clone(),
-        sync_id: one.id.into(),
+        interface: daemon.interface.clone(),
+        sync_id: daemon.id.into(),
         max_length: length.map(|length| length.clamp(least, u16::MAX - headers)),
-        group: one.group,
-        port: one.port,
-        ttl: one.ttl,
+        group: daemon.group,
+        port: daemon.port,
+        ttl: daemon.ttl,
     }
 }
 
@@ -270,8 +270,10 @@ fn request(op: &Op) -> Request {
         Op::Service(Put::New, key, settings) => Request::AddService(service(*key, settings)),
         Op::Service(Put::Changed, key, settings) => Request::SetService(service(*key, settings)),
         Op::RemoveService(key) => Request::DeleteService(id(*key)),
-        Op::Server(Put::New, key, one) => Request::AddDestination(id(*key), destination(one)),
-        Op::Server(Put::Changed, key, one) => Request::SetDestination(id(*key), destination(one)),
+        Op::Server(Put::New, key, server) => Request::AddDestination(id(*key), destination(server)),
+        Op::Server(Put::Changed, key, server) => {
+            Request::SetDestination(id(*key), destination(server))
+        }
         Op::RemoveServer(key, address) => Request::DeleteDestination(id(*key), *address),
     }
 }
@@ -334,10 +336,10 @@ fn service(key: Key, settings: &Settings) -> Service {
             sched_2: flag_2,
             sched_3: flag_3,
         },
-        persistence: settings.persistence.as_ref().map(|one| Persistence {
-            timeout: one.timeout_s,
-            prefix: one.prefix,
-            engine: one.engine.clone(),
+        persistence: settings.persistence.as_ref().map(|persistence| Persistence {
+            timeout: persistence.timeout_s,
+            prefix: persistence.prefix,
+            engine: persistence.engine.clone(),
         }),
     }
 }
@@ -348,10 +350,10 @@ fn settings(service: &Service) -> Settings {
         scheduler: service.scheduler.clone(),
         flags: SchedulerFlags { flag_1: sched_1, flag_2: sched_2, flag_3: sched_3 },
         one_packet,
-        persistence: service.persistence.as_ref().map(|one| Stickiness {
-            timeout_s: one.timeout,
-            prefix: one.prefix,
-            engine: one.engine.clone(),
+        persistence: service.persistence.as_ref().map(|persistence| Stickiness {
+            timeout_s: persistence.timeout,
+            prefix: persistence.prefix,
+            engine: persistence.engine.clone(),
         }),
     }
 }
@@ -381,11 +383,11 @@ pub(crate) fn kernel_forward(forward: Forward) -> leasehold_ipvs::Forward {
     }
 }
 
-fn existing_server(one: &DestinationStatus) -> ExistingServer {
-    let Destination { address, forward, weight, upper, lower } = one.destination;
-    let Stats { connections, in_packets, out_packets, in_bytes, out_bytes, .. } = one.stats;
+fn existing_server(status: &DestinationStatus) -> ExistingServer {
+    let Destination { address, forward, weight, upper, lower } = status.destination;
+    let Stats { connections, in_packets, out_packets, in_bytes, out_bytes, .. } = status.stats;
     let traffic = Traffic { connections, in_packets, out_packets, in_bytes, out_bytes };
-    let load = Load { active: one.active, inactive: one.inactive, traffic };
+    let load = Load { active: status.active, inactive: status.inactive, traffic };
     ExistingServer { address, forward: model_forward(forward), weight, upper, lower, load }
 }
 

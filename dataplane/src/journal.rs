@@ -49,10 +49,10 @@ impl Journal {
     /// # Errors
     /// If either the boot ID or the network namespace cannot be read from `/proc`.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let home = home()?;
-        let mut journal = Self {
+        let scope = home()?;
+        let mut record = Self {
             path: path.to_owned(),
-            home,
+            home: scope,
             keys: BTreeSet::new(),
             has_sync: false,
             chooses_anew: false,
@@ -62,8 +62,8 @@ impl Journal {
         let name = path.display();
         match fs::read(path) {
             Ok(bytes) => {
-                journal.dirty = !journal.take(&String::from_utf8_lossy(&bytes));
-                if journal.dirty {
+                record.dirty = !record.take(&String::from_utf8_lossy(&bytes));
+                if record.dirty {
                     tracing::warn!(
                         "ignoring invalid lines in the record of programmed services, {name}"
                     );
@@ -75,16 +75,16 @@ impl Journal {
                     "cannot read {name}: {error}; services from an earlier run may stay in the \
                      kernel"
                 );
-                journal.dirty = true;
+                record.dirty = true;
             }
         }
-        Ok(journal)
+        Ok(record)
     }
 
     /// Loads the file's text. Returns false if any of it is invalid.
     fn take(&mut self, text: &str) -> bool {
-        let Some((home, rest)) = text.split_once('\n') else { return text.is_empty() };
-        if home != self.home {
+        let Some((scope, rest)) = text.split_once('\n') else { return text.is_empty() };
+        if scope != self.home {
             return true;
         }
         let mut sensible = true;
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     fn keys(all: &[&str]) -> BTreeSet<Key> {
-        all.iter().map(|one| one.parse().expect("a service")).collect()
+        all.iter().map(|text| text.parse().expect("a service")).collect()
     }
 
     fn reopened(path: &Path) -> Journal {
@@ -211,10 +211,10 @@ mod tests {
     fn what_was_written_is_read_in_this_boot_and_namespace_only() {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("services");
-        let mut journal = reopened(&path);
-        assert_eq!(journal.keys().len(), 0);
+        let mut record = reopened(&path);
+        assert_eq!(record.keys().len(), 0);
         let written = keys(&["-t 10.0.0.1:80", "-u [fd00::1]:53", "-f 7 -6"]);
-        journal.write(written.clone()).expect("a disk");
+        record.write(written.clone()).expect("a disk");
         assert_eq!(reopened(&path).keys(), &written);
         let text = fs::read_to_string(&path).expect("readable");
         let boot = text.split(' ').next().expect("a boot id");
@@ -228,9 +228,9 @@ mod tests {
     fn the_sync_daemon_is_remembered_beside_the_services() {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("services");
-        let mut journal = reopened(&path);
-        journal.note_sync(true).expect("a disk");
-        journal.write(keys(&["-t 10.0.0.1:80"])).expect("a disk");
+        let mut record = reopened(&path);
+        record.note_sync(true).expect("a disk");
+        record.write(keys(&["-t 10.0.0.1:80"])).expect("a disk");
         let mut again = reopened(&path);
         assert_eq!((again.has_sync(), again.keys().len()), (true, 1));
         again.note_sync(false).expect("a disk");
@@ -245,15 +245,15 @@ mod tests {
         let folder = tempfile::tempdir().expect("a directory");
         let directory = folder.path().join("data");
         let path = directory.join("services");
-        let mut journal = reopened(&path);
+        let mut record = reopened(&path);
         let written = keys(&["-t 10.0.0.1:80"]);
-        journal.write(written.clone()).expect_err("there is no such directory");
-        assert_eq!(journal.keys(), &written);
+        record.write(written.clone()).expect_err("there is no such directory");
+        assert_eq!(record.keys(), &written);
         fs::create_dir(&directory).expect("a disk");
-        journal.write(written.clone()).expect("the disk is there again");
+        record.write(written.clone()).expect("the disk is there again");
         assert_eq!(reopened(&path).keys(), &written);
         fs::remove_file(&path).expect("by hand");
-        journal.write(written.clone()).expect("a disk");
+        record.write(written.clone()).expect("a disk");
         assert_eq!(reopened(&path).keys(), &written, "deleted by hand");
     }
 
@@ -267,15 +267,15 @@ mod tests {
         }
         let text = format!("{}\n-t 10.0.0.1:80\nnonsense\n", home().expect("/proc"));
         fs::write(&path, text).expect("writable");
-        let mut journal = reopened(&path);
-        assert_eq!(journal.keys(), &keys(&["-t 10.0.0.1:80"]), "what makes sense counts");
-        journal.write(keys(&["-t 10.0.0.1:80"])).expect("a disk");
+        let mut record = reopened(&path);
+        assert_eq!(record.keys(), &keys(&["-t 10.0.0.1:80"]), "what makes sense counts");
+        record.write(keys(&["-t 10.0.0.1:80"])).expect("a disk");
         assert!(!fs::read_to_string(&path).expect("readable").contains("nonsense"));
         fs::remove_file(&path).expect("ours");
         fs::create_dir(&path).expect("ours");
-        let mut journal = reopened(&path);
-        assert_eq!(journal.keys().len(), 0, "what can't be read");
-        journal.write(keys(&["-f 1"])).expect_err("it is in the way");
-        assert_eq!(journal.keys().len(), 1);
+        let mut record = reopened(&path);
+        assert_eq!(record.keys().len(), 0, "what can't be read");
+        record.write(keys(&["-f 1"])).expect_err("it is in the way");
+        assert_eq!(record.keys().len(), 1);
     }
 }

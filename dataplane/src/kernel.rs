@@ -89,9 +89,12 @@ impl Kernel {
         let attached = fence.attach_within(ATTACHING_AT_MOST, binds)?;
         fence.end_transit(bindings.iter().map(Binding::vip))?;
         let gate = fence.gate()?;
-        for one in bindings {
-            if gate.group_of(one.vip())? != Some(one.group) {
-                return Err(DataplaneError::Unfenced { address: one.address, group: one.group });
+        for binding in bindings {
+            if gate.group_of(binding.vip())? != Some(binding.group) {
+                return Err(DataplaneError::Unfenced {
+                    address: binding.address,
+                    group: binding.group,
+                });
             }
         }
         Ok(attached)
@@ -115,7 +118,7 @@ impl Kernel {
     /// # Errors
     /// The first failure. The other VIPs are still tried.
     pub async fn announce(&self, bindings: &[Binding]) -> Result<(), DataplaneError> {
-        let vips = bindings.iter().map(|one| (one.interface.as_str(), one.address));
+        let vips = bindings.iter().map(|binding| (binding.interface.as_str(), binding.address));
         self.announcer.announce(vips).await
     }
 
@@ -129,7 +132,7 @@ impl Kernel {
         bindings: &[Binding],
         valid_for: Duration,
     ) -> Result<(), DataplaneError> {
-        let ours = bindings.iter().filter(|one| !self.lent.contains(&one.vip()));
+        let ours = bindings.iter().filter(|binding| !self.lent.contains(&binding.vip()));
         self.addresses.renew(&ours.cloned().collect::<Vec<_>>(), valid_for).await
     }
 
@@ -160,10 +163,10 @@ impl Kernel {
     pub async fn read(&mut self) -> Result<Vec<Bound>, DataplaneError> {
         let mut all = self.addresses.read().await?;
         self.present = all.iter().map(Bound::vip).collect();
-        let own = all.iter().filter(|one| one.own && is_reachable(&one.address));
-        self.own = own.clone().map(|one| one.address).collect();
-        self.addressed = own.map(|one| one.interface.clone()).collect();
-        all.iter_mut().for_each(|one| one.own &= self.fence.is_some());
+        let own = all.iter().filter(|bound| bound.own && is_reachable(&bound.address));
+        self.own = own.clone().map(|bound| bound.address).collect();
+        self.addressed = own.map(|bound| bound.interface.clone()).collect();
+        all.iter_mut().for_each(|bound| bound.own &= self.fence.is_some());
         Ok(all)
     }
 
@@ -188,9 +191,9 @@ impl Kernel {
         let mut report = Report::default();
         for _ in 0..ROUNDS {
             let actual = self.read().await?;
-            let there = actual.iter().filter(|one| owned.contains(&one.vip()));
-            let there = there.map(|one| (one.address, &one.interface));
-            let coming = desired.iter().map(|one| (one.address, &one.interface));
+            let there = actual.iter().filter(|bound| owned.contains(&bound.vip()));
+            let there = there.map(|bound| (bound.address, &bound.interface));
+            let coming = desired.iter().map(|binding| (binding.address, &binding.interface));
             self.sources.set(SourceTable::new(there.chain(coming), &actual));
             let mut ops = diff(desired, &actual, owned);
             self.lent = lent(desired, &actual);
@@ -232,9 +235,9 @@ impl Kernel {
         report: &mut Report,
     ) -> Vec<AddressOp> {
         let ahead = ahead_of_own(desired, actual, owned);
-        let names: BTreeSet<Zoned> = ahead.iter().map(|(_, one)| one.vip()).collect();
+        let names: BTreeSet<Zoned> = ahead.iter().map(|(_, binding)| binding.vip()).collect();
         // Do not rebind a VIP if unbinding it would remove the subnet's other addresses.
-        let is_safe = promote_secondaries(ahead.iter().map(|(_, one)| one));
+        let is_safe = promote_secondaries(ahead.iter().map(|(_, binding)| binding));
         if !is_safe || !report.reordered.is_empty() || names.is_subset(&self.stubborn) {
             self.stubborn = names;
             return Vec::new();
@@ -248,8 +251,8 @@ impl Kernel {
 
 /// Enables `promote_secondaries` on the interfaces of the IPv4 bindings. False if any fails.
 fn promote_secondaries<'a>(bindings: impl Iterator<Item = &'a Binding>) -> bool {
-    let v4 = bindings.filter(|one| one.address.is_ipv4());
-    let interfaces: BTreeSet<&str> = v4.map(|one| one.interface.as_str()).collect();
+    let v4 = bindings.filter(|binding| binding.address.is_ipv4());
+    let interfaces: BTreeSet<&str> = v4.map(|binding| binding.interface.as_str()).collect();
     // Collect first, so that one failure does not skip the remaining interfaces.
     let set: Vec<bool> = interfaces.into_iter().map(sysctl::promote_secondaries).collect();
     !set.contains(&false)
@@ -292,7 +295,7 @@ pub async fn strip(
     let routed = async { Routes::open()?.clear().await }.await;
     let addresses = Addresses::open()?;
     let actual = addresses.read().await?;
-    owned.extend(actual.iter().filter(|one| vips.contains(&one.address)).map(Bound::vip));
+    owned.extend(actual.iter().filter(|bound| vips.contains(&bound.address)).map(Bound::vip));
     let stale = diff(&[], &actual, &owned);
     let unbound = addresses.apply(&stale, None).await;
     let cleared = Macvlans::new(addresses.handle().clone()).clear().await;

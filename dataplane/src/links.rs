@@ -69,7 +69,7 @@ pub async fn interfaces_up(handle: &Handle) -> Result<BTreeSet<String>, Dataplan
 #[must_use]
 pub fn without_neighbours() -> BTreeSet<String> {
     let all = getifaddrs().into_iter().flatten();
-    all.filter(|one| !has_neighbours(one.flags)).map(|one| one.interface_name).collect()
+    all.filter(|entry| !has_neighbours(entry.flags)).map(|entry| entry.interface_name).collect()
 }
 
 /// A point-to-point tunnel counts as having neighbours although it has no ARP, because its peer may

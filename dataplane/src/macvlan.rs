@@ -65,16 +65,18 @@ impl Macvlans {
     ) -> Result<Vec<(String, DataplaneError)>, DataplaneError> {
         let (there, indices) = self.read().await?;
         let (kept, stale): (Vec<There>, Vec<There>) =
-            there.into_iter().partition(|one| wanted.contains(&one.is));
+            there.into_iter().partition(|existing| wanted.contains(&existing.is));
         let mut failed = Vec::new();
-        for one in &stale {
-            failed.extend(self.delete(one).await.err().map(|why| (one.is.name.clone(), why)));
+        for existing in &stale {
+            failed.extend(
+                self.delete(existing).await.err().map(|why| (existing.is.name.clone(), why)),
+            );
         }
-        for one in wanted {
-            let there = kept.iter().find(|it| it.is == *one);
-            if there.is_none_or(|it| !it.up) {
-                let made = self.make(one, there, &indices).await;
-                failed.extend(made.err().map(|why| (one.name.clone(), why)));
+        for macvlan in wanted {
+            let there = kept.iter().find(|existing| existing.is == *macvlan);
+            if there.is_none_or(|existing| !existing.up) {
+                let made = self.make(macvlan, there, &indices).await;
+                failed.extend(made.err().map(|why| (macvlan.name.clone(), why)));
             }
         }
         Ok(failed)
@@ -87,17 +89,17 @@ impl Macvlans {
     pub async fn clear(&self) -> Result<(), DataplaneError> {
         let (there, _) = self.read().await?;
         let mut outcome = Ok(());
-        for one in &there {
-            outcome = outcome.and(self.delete(one).await);
+        for existing in &there {
+            outcome = outcome.and(self.delete(existing).await);
         }
         outcome
     }
 
     async fn read(&self) -> Result<(Vec<There>, BTreeMap<String, u32>), DataplaneError> {
         let all = links::read(&self.handle).await?;
-        let named = all.iter().filter_map(|one| Some((name(one)?, one.header.index)));
+        let named = all.iter().filter_map(|link| Some((name(link)?, link.header.index)));
         let indices: BTreeMap<String, u32> = named.collect();
-        Ok((all.iter().filter_map(|one| ours(one, &indices)).collect(), indices))
+        Ok((all.iter().filter_map(|link| ours(link, &indices)).collect(), indices))
     }
 
     async fn make(
@@ -123,34 +125,36 @@ impl Macvlans {
         self.handle.link().change(up).execute().await.map_err(failed)
     }
 
-    async fn delete(&self, one: &There) -> Result<(), DataplaneError> {
-        match self.handle.link().del(one.index).execute().await {
+    async fn delete(&self, existing: &There) -> Result<(), DataplaneError> {
+        match self.handle.link().del(existing.index).execute().await {
             Err(rtnetlink::Error::NetlinkError(error)) if -error.raw_code() == libc::ENODEV => {
                 Ok(())
             }
-            outcome => outcome
-                .map_err(|source| DataplaneError::Macvlan { name: one.is.name.clone(), source }),
+            outcome => outcome.map_err(|source| DataplaneError::Macvlan {
+                name: existing.is.name.clone(),
+                source,
+            }),
         }
     }
 }
 
 /// Sets the sysctls that the macvlan needs, on it and on its parent.
-fn settle(one: &Macvlan) -> io::Result<()> {
+fn settle(macvlan: &Macvlan) -> io::Result<()> {
     for (setting, value) in OWN {
-        write("ipv4", &one.name, setting, value)?;
+        write("ipv4", &macvlan.name, setting, value)?;
     }
     // The kernel uses the maximum of this and `all`; 2 (loose) overrides 1 (strict).
     let all = std::fs::read_to_string(setting("ipv4", "all", "rp_filter"))?;
-    write("ipv4", &one.name, "rp_filter", if all.trim() == "0" { "0" } else { "2" })?;
+    write("ipv4", &macvlan.name, "rp_filter", if all.trim() == "0" { "0" } else { "2" })?;
     for (name, value) in BELOW {
-        let is = std::fs::read_to_string(setting("ipv4", &one.parent, name))?;
+        let is = std::fs::read_to_string(setting("ipv4", &macvlan.parent, name))?;
         // Keep a higher value, which an operator set on purpose.
         if is.trim() < value {
-            write("ipv4", &one.parent, name, value)?;
+            write("ipv4", &macvlan.parent, name, value)?;
         }
     }
     for (name, value) in OWN_V6 {
-        match write("ipv6", &one.name, name, value) {
+        match write("ipv6", &macvlan.name, name, value) {
             // The sysctl is missing on a kernel without IPv6.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             outcome => outcome?,
@@ -168,8 +172,8 @@ fn write(family: &str, interface: &str, name: &str, value: &str) -> io::Result<(
 }
 
 fn name(message: &LinkMessage) -> Option<String> {
-    message.attributes.iter().find_map(|one| {
-        if let LinkAttribute::IfName(name) = one { Some(name.clone()) } else { None }
+    message.attributes.iter().find_map(|attribute| {
+        if let LinkAttribute::IfName(name) = attribute { Some(name.clone()) } else { None }
     })
 }
 
@@ -196,10 +200,9 @@ fn mac_of_ours(message: &LinkMessage) -> Option<Mac> {
 /// Parses the link, or returns `None` if it is not one of our macvlans.
 fn ours(message: &LinkMessage, indices: &BTreeMap<String, u32>) -> Option<There> {
     let mac = mac_of_ours(message)?;
-    let below = message
-        .attributes
-        .iter()
-        .find_map(|one| if let LinkAttribute::Link(index) = one { Some(*index) } else { None });
+    let below = message.attributes.iter().find_map(|attribute| {
+        if let LinkAttribute::Link(index) = attribute { Some(*index) } else { None }
+    });
     let parent = indices.iter().find(|(_, index)| Some(**index) == below);
     let parent = parent.map(|(name, _)| name.clone()).unwrap_or_default();
     let is = Macvlan { name: name(message)?, parent, mac };

@@ -60,12 +60,12 @@ impl Nftables {
     }
 
     /// Creates and updates services. Unwanted services stay until [`Nftables::remove_stale`].
-    pub(crate) fn put(&mut self, wishes: &DesiredServices<'_>) -> Result<Done, NftError> {
+    pub(crate) fn put(&mut self, desired: &DesiredServices<'_>) -> Result<Done, NftError> {
         let mut both = self.applied.as_ref().map(|(table, _)| table.clone()).unwrap_or_default();
-        both.extend(wishes.table.iter().map(|(key, service)| (*key, service.clone())));
+        both.extend(desired.table.iter().map(|(key, service)| (*key, service.clone())));
         self.serve(both)?;
         let mut failures = Failures::new();
-        for (key, service) in wishes.table {
+        for (key, service) in desired.table {
             if let Some(why) = unservable(key, service) {
                 failures.insert(*key, why.to_string());
             } else if let Some(refused) = self.refused.get(key) {
@@ -73,7 +73,7 @@ impl Nftables {
             }
         }
         // nftables tracks connections by address, not by real server, so there are no counts.
-        let unsynced = wishes.sync.map(|_| "nftables does not support connection sync".to_owned());
+        let unsynced = desired.sync.map(|_| "nftables does not support connection sync".to_owned());
         Ok(Done { failures, unsynced, before: BTreeMap::new(), others_persist: false })
     }
 
@@ -96,8 +96,8 @@ impl Nftables {
 
     /// Replaces the kernel's table with `table`, omitting the services that the kernel refuses.
     fn serve(&mut self, mut table: Table) -> Result<(), NftError> {
-        self.refused.retain(|key, one| {
-            table.get(key) == Some(&one.service) && one.at.elapsed() < REFUSED_FOR
+        self.refused.retain(|key, refused| {
+            table.get(key) == Some(&refused.service) && refused.at.elapsed() < REFUSED_FOR
         });
         table.retain(|key, _| !self.refused.contains_key(key));
         match self.replace(&table) {

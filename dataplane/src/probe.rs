@@ -101,8 +101,8 @@ fn answer(frame: &[u8]) -> Option<(IpAddr, Mac)> {
         return (arp.operation == ArpOperation::Reply)
             .then_some((arp.sender.into(), arp.sender_mac));
     }
-    let Nd::Advertisement(one) = Nd::parse(frame)? else { return None };
-    one.solicited.then_some((one.target.into(), one.mac))
+    let Nd::Advertisement(advertisement) = Nd::parse(frame)? else { return None };
+    advertisement.solicited.then_some((advertisement.target.into(), advertisement.mac))
 }
 
 fn open(link: &LinkAddr) -> io::Result<OwnedFd> {

@@ -73,15 +73,15 @@ impl RealServers {
         let path = directory.join("realserver.json");
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(failed)?;
         let fresh = Memory { boot: boot.trim().to_owned(), ..Memory::default() };
-        let memory = match fs::read(&path) {
+        let record = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|error| RealServerError::Unreadable(path.display().to_string(), error))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Memory::default(),
             Err(error) => return Err(failed(error)),
         };
         // A reboot has undone all recorded changes.
-        let memory = if memory.boot == fresh.boot { memory } else { fresh };
-        Ok(Self { path, memory, _lock: lock })
+        let record = if record.boot == fresh.boot { record } else { fresh };
+        Ok(Self { path, memory: record, _lock: lock })
     }
 
     #[must_use]
@@ -93,22 +93,22 @@ impl RealServers {
     ///
     /// # Errors
     /// If a step fails. Problems that can be foreseen are reported before any change.
-    pub fn up(&mut self, vip: IpAddr, of: Use) -> Result<Vec<String>> {
-        self.refuse(vip, of)?;
-        if self.memory.vips.insert(vip, of) != Some(of) {
+    pub fn up(&mut self, vip: IpAddr, setup: Use) -> Result<Vec<String>> {
+        self.refuse(vip, setup)?;
+        if self.memory.vips.insert(vip, setup) != Some(setup) {
             self.write()?;
         }
-        let mut told = Vec::new();
-        for thing in things(vip, of) {
-            let before = observe(&thing)?;
+        let mut commands = Vec::new();
+        for change in things(vip, setup) {
+            let before = observe(&change)?;
             let Some(before) = before else { continue };
-            if self.memory.note(&thing, &before) {
+            if self.memory.note(&change, &before) {
                 self.write()?;
             }
-            make(&thing)?;
-            told.push(thing.to_string());
+            make(&change)?;
+            commands.push(change.to_string());
         }
-        Ok(told)
+        Ok(commands)
     }
 
     /// Undoes the changes for `vip` that no other VIP needs. Returns the commands that were run,
@@ -120,19 +120,19 @@ impl RealServers {
         if self.memory.vips.remove(&vip).is_some() {
             self.write()?;
         }
-        let mut told = Vec::new();
+        let mut commands = Vec::new();
         for done in self.memory.superfluous() {
-            told.extend(undo(&done)?);
-            self.memory.done.retain(|one| one.thing != done.thing);
+            commands.extend(undo(&done)?);
+            self.memory.done.retain(|applied| applied.thing != done.thing);
             self.write()?;
         }
-        Ok(told)
+        Ok(commands)
     }
 
     /// Checks for foreseeable problems before anything is changed.
-    fn refuse(&self, vip: IpAddr, of: Use) -> Result<()> {
-        for thing in things(vip, of) {
-            match &thing {
+    fn refuse(&self, vip: IpAddr, setup: Use) -> Result<()> {
+        for change in things(vip, setup) {
+            match &change {
                 Thing::Module { name, interface } if !has_link(interface)? => {
                     // Loading the module creates the interface; a missing module changes nothing.
                     let _ = quietly("modprobe", &["--quiet", name]);
@@ -142,7 +142,7 @@ impl RealServers {
                 }
                 Thing::Address { address, interface } => {
                     let there = interfaces_with(*address)?;
-                    if let Some(other) = there.into_iter().find(|one| one != interface) {
+                    if let Some(other) = there.into_iter().find(|name| name != interface) {
                         return Err(RealServerError::Elsewhere(*address, other));
                     }
                 }
@@ -171,7 +171,7 @@ impl RealServers {
         file.sync_all().map_err(failed)?;
         fs::rename(&new, &self.path).map_err(failed)?;
         let directory = self.path.parent().unwrap_or(Path::new("."));
-        File::open(directory).and_then(|one| one.sync_all()).map_err(failed)
+        File::open(directory).and_then(|handle| handle.sync_all()).map_err(failed)
     }
 }
 
@@ -191,8 +191,8 @@ fn lasting_routes(like: IpAddr) -> Result<Vec<String>> {
 }
 
 /// The current state of what `change` affects, to restore later. `None` if no change is needed.
-fn observe(thing: &Thing) -> Result<Option<String>> {
-    Ok(match thing {
+fn observe(change: &Thing) -> Result<Option<String>> {
+    Ok(match change {
         Thing::Module { interface, .. } => (!has_link(interface)?).then(String::new),
         Thing::LinkUp(interface) => (!is_up(interface)?).then(String::new),
         Thing::Sysctl { name, value } => {
@@ -224,10 +224,10 @@ fn effective(name: &str, is: &str) -> String {
     is.to_owned().max(read_sysctl("net.ipv4.conf.all.rp_filter"))
 }
 
-fn make(thing: &Thing) -> Result<()> {
+fn make(change: &Thing) -> Result<()> {
     // An unreachable gateway fails here, before the old routes are deleted.
-    run_line(&thing.to_string())?;
-    if let Thing::Gateway(gateway) = thing {
+    run_line(&change.to_string())?;
+    if let Thing::Gateway(gateway) = change {
         let family = if gateway.is_ipv4() { "-4" } else { "-6" };
         for route in lasting_routes(*gateway)?.iter().filter(|route| !leads_to(route, *gateway)) {
             run_line(&format!("ip {family} route del {route}"))?;
@@ -245,11 +245,11 @@ fn undo(done: &Done) -> Result<Vec<String>> {
         Thing::Module { .. } => return Ok(Vec::new()),
         Thing::Sysctl { name, value } => {
             let is = read_sysctl(name);
-            let told =
+            let note =
                 format!("# not restoring {name}: it has since been changed from {value} to {is}");
             if is != *value {
                 let is_gone = is == done.before || !sysctl_path(name).exists();
-                return Ok(if is_gone { Vec::new() } else { vec![told] });
+                return Ok(if is_gone { Vec::new() } else { vec![note] });
             }
             (None, false)
         }
@@ -288,7 +288,7 @@ fn give_back(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
     let was_there = |route: &String| before.lines().any(|is| is == route);
     let is_ours = |route: &&String| leads_to(route, gateway) && !was_there(route);
     let routes = lasting_routes(gateway)?;
-    let mut told = Vec::new();
+    let mut commands = Vec::new();
     if !routes.iter().any(|route| is_ours(&route)) && !routes.iter().all(was_there) {
         let routes = routes.join("; ");
         return Ok(vec![format!(
@@ -300,12 +300,16 @@ fn give_back(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
     let gone = routes.iter().filter(is_ours).map(|route| format!("ip {family} route del {route}"));
     for command in back.map(|route| giving_back(gateway, route)).chain(gone) {
         run_line(&command)?;
-        told.push(command);
+        commands.push(command);
     }
     let is = lasting_routes(gateway)?;
     let is_back = before.lines().all(|route| is.iter().any(|is| is == route));
     let is_gone = !is.iter().any(|route| is_ours(&route));
-    if is_back && is_gone { Ok(told) } else { Err(RealServerError::NotUndone(told.join("; "))) }
+    if is_back && is_gone {
+        Ok(commands)
+    } else {
+        Err(RealServerError::NotUndone(commands.join("; ")))
+    }
 }
 
 fn has_addresses(interface: &str) -> Result<bool> {
@@ -369,8 +373,8 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(RealServerError::Command(line(), said.lines().next().unwrap_or("failed").to_owned()))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(RealServerError::Command(line(), stderr.lines().next().unwrap_or("failed").to_owned()))
 }
 
 /// Runs a program, discards its output, and returns whether it succeeded.

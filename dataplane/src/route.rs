@@ -64,8 +64,8 @@ impl Routes {
             wanted.header.protocol = RouteProtocol::Other(PROTOCOL);
             let request = RouteNetlinkMessage::GetRoute(wanted);
             let routes = dump(&self.handle, request, "routes", |message| {
-                if let RouteNetlinkMessage::NewRoute(one) = message {
-                    route(&one, family, &names)
+                if let RouteNetlinkMessage::NewRoute(message) = message {
+                    route(&message, family, &names)
                 } else {
                     None
                 }
@@ -75,8 +75,8 @@ impl Routes {
             wanted.header.family = number(family);
             let request = RouteNetlinkMessage::GetRule(wanted);
             let rules = dump(&self.handle, request, "rules", |message| {
-                if let RouteNetlinkMessage::NewRule(one) = message {
-                    rule(&one, family)
+                if let RouteNetlinkMessage::NewRule(message) = message {
+                    rule(&message, family)
                 } else {
                     None
                 }
@@ -94,19 +94,19 @@ impl Routes {
         let links = links::list(&self.handle).await?;
         let mut refused = Refused::new();
         // Remove rules first, so that none points to an emptied table.
-        for one in &some.rules {
-            let outcome = self.handle.rule().del(rule_message(one)).execute().await;
-            refused.extend(failed(outcome, "remove the rule", || rule_words(one)));
+        for rule in &some.rules {
+            let outcome = self.handle.rule().del(rule_message(rule)).execute().await;
+            refused.extend(failed(outcome, "remove the rule", || rule_words(rule)));
         }
-        for one in some.routes.iter().rev() {
-            let message = match route_message(one, &links) {
+        for route in some.routes.iter().rev() {
+            let message = match route_message(route, &links) {
                 Ok(message) => message,
                 // If the interface is gone, so are its routes.
                 Err(DataplaneError::NoInterface { .. }) => continue,
                 Err(error) => return Err(error),
             };
             let outcome = self.handle.route().del(message).execute().await;
-            refused.extend(failed(outcome, "remove the route", || route_words(one)));
+            refused.extend(failed(outcome, "remove the route", || route_words(route)));
         }
         Ok(refused)
     }
@@ -118,8 +118,8 @@ impl Routes {
     pub async fn add(&self, some: &Routing) -> Result<Refused, DataplaneError> {
         let links = links::list(&self.handle).await?;
         let mut refused = Refused::new();
-        for one in &some.routes {
-            let message = match route_message(one, &links) {
+        for route in &some.routes {
+            let message = match route_message(route, &links) {
                 Ok(message) => message,
                 Err(error) => {
                     refused.push(error);
@@ -127,13 +127,13 @@ impl Routes {
                 }
             };
             let outcome = self.handle.route().add(message).execute().await;
-            refused.extend(failed(outcome, "add the route", || route_words(one)));
+            refused.extend(failed(outcome, "add the route", || route_words(route)));
         }
         // Add rules last, so that none points to an incomplete table.
-        for one in &some.rules {
+        for rule in &some.rules {
             let mut request = self.handle.rule().add();
-            *request.message_mut() = rule_message(one);
-            refused.extend(failed(request.execute().await, "add the rule", || rule_words(one)));
+            *request.message_mut() = rule_message(rule);
+            refused.extend(failed(request.execute().await, "add the rule", || rule_words(rule)));
         }
         Ok(refused)
     }
@@ -151,7 +151,7 @@ impl Routes {
 fn failed(
     outcome: Result<(), rtnetlink::Error>,
     what: &'static str,
-    words: impl FnOnce() -> String,
+    description: impl FnOnce() -> String,
 ) -> Option<DataplaneError> {
     let source = outcome.err()?;
     if let rtnetlink::Error::NetlinkError(error) = &source
@@ -160,7 +160,7 @@ fn failed(
     {
         return None;
     }
-    Some(DataplaneError::Route { what, words: words(), source })
+    Some(DataplaneError::Route { what, description: description(), source })
 }
 
 pub(crate) fn number(family: Family) -> AddressFamily {
@@ -262,10 +262,10 @@ fn route(
     Some(found)
 }
 
-fn address(one: &RouteAddress) -> Option<IpAddr> {
-    if let RouteAddress::Inet(v4) = one {
+fn address(attribute: &RouteAddress) -> Option<IpAddr> {
+    if let RouteAddress::Inet(v4) = attribute {
         Some((*v4).into())
-    } else if let RouteAddress::Inet6(v6) = one {
+    } else if let RouteAddress::Inet6(v6) = attribute {
         Some((*v6).into())
     } else {
         None
@@ -342,11 +342,13 @@ fn route_words(route: &KernelRoute) -> String {
 }
 
 fn rule_words(rule: &KernelRule) -> String {
-    let network = |word: &str, one: Option<Network>| {
-        one.map(|one| format!("{word} {}/{} ", one.address, one.prefix)).unwrap_or_default()
+    let network = |word: &str, network: Option<Network>| {
+        network
+            .map(|network| format!("{word} {}/{} ", network.address, network.prefix))
+            .unwrap_or_default()
     };
-    let name = |word: &str, one: &Option<String>| {
-        one.as_ref().map(|one| format!("{word} {one} ")).unwrap_or_default()
+    let name = |word: &str, name: &Option<String>| {
+        name.as_ref().map(|name| format!("{word} {name} ")).unwrap_or_default()
     };
     let mark = rule.fwmark.map(|mark| format!("fwmark {mark} ")).unwrap_or_default();
     let networks = network("from", rule.from) + &network("to", rule.to);

@@ -33,11 +33,11 @@ pub async fn way(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>, Dat
         }
         Err(source) => return Err(DataplaneError::Read { what: "route to clients", source }),
     };
-    Ok(found.first().map(|one| RouteLookup {
-        prefix: one.header.destination_prefix_length,
-        interface: one.attributes.iter().find_map(|attribute| {
+    Ok(found.first().map(|route| RouteLookup {
+        prefix: route.header.destination_prefix_length,
+        interface: route.attributes.iter().find_map(|attribute| {
             if let RouteAttribute::Oif(index) = attribute { Some(*index) } else { None }
         }),
-        ours: u8::from(one.header.protocol) == PROTOCOL,
+        ours: u8::from(route.header.protocol) == PROTOCOL,
     }))
 }

@@ -63,11 +63,11 @@ fn watch(child: &mut Child, input: &str, until: Instant) -> io::Result<(Vec<u8>,
         }
     }
     // A process that the child left behind may keep the pipes open.
-    let said = |from: &Receiver<Vec<u8>>| {
-        let heard = from.recv_timeout(left(until));
-        heard.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))
+    let output = |from: &Receiver<Vec<u8>>| {
+        let received = from.recv_timeout(left(until));
+        received.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))
     };
-    Ok((said(&stdout)?, said(&stderr)?))
+    Ok((output(&stdout)?, output(&stderr)?))
 }
 
 fn left(until: Instant) -> Duration {
@@ -76,16 +76,16 @@ fn left(until: Instant) -> Duration {
 
 /// Reads a pipe on a new thread, and delivers its contents once the pipe is closed.
 fn listen(pipe: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
-    let (tell, heard) = sync_channel(1);
+    let (sender, received) = sync_channel(1);
     thread::spawn(move || {
-        let mut said = Vec::new();
+        let mut output = Vec::new();
         if let Some(mut pipe) = pipe {
-            let _ = pipe.read_to_end(&mut said);
+            let _ = pipe.read_to_end(&mut output);
         }
         // The receiver is gone if the caller timed out.
-        let _ = tell.send(said);
+        let _ = sender.send(output);
     });
-    heard
+    received
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ fn program(choice: Dataplane, table: &mut Table) -> Result<Failures, BalancerErr
         // IPVS rejects real servers in a namespace without routes, and real servers need no module.
         table.values_mut().for_each(|service| service.servers.clear());
     }
-    let wishes = DesiredServices {
+    let desired = DesiredServices {
         table,
         owned: &BTreeSet::new(),
         sync: None,
@@ -43,5 +43,5 @@ fn program(choice: Dataplane, table: &mut Table) -> Result<Failures, BalancerErr
         timeouts: None,
         drain_for: Duration::ZERO,
     };
-    Ok(balancer.put(&wishes, &mut Drains::default(), boot_now())?.failures)
+    Ok(balancer.put(&desired, &mut Drains::default(), boot_now())?.failures)
 }

@@ -15,11 +15,11 @@ const SETTING: IpvsSwitch = IpvsSwitch("sloppy_tcp");
 ///
 /// # Errors
 /// If the kernel has no IPVS, or the sysctl cannot be written.
-pub fn switch_on(journal: &mut Journal) -> io::Result<()> {
+pub fn switch_on(record: &mut Journal) -> io::Result<()> {
     if SETTING.is_on()? {
         return Ok(());
     }
-    let noted = journal.note_sloppy(true);
+    let noted = record.note_sloppy(true);
     // A full disk must not break connections: the record stays in memory, and is written later.
     if let Err(error) = noted {
         tracing::warn!(%error, "cannot record setting sloppy_tcp, so a crash would leave it on");
@@ -28,9 +28,9 @@ pub fn switch_on(journal: &mut Journal) -> io::Result<()> {
 }
 
 /// Switches `sloppy_tcp` off, if [`switch_on`] switched it on. The next call retries a failure.
-pub fn give_back(journal: &mut Journal) {
-    if journal.is_sloppy()
-        && let Err(error) = SETTING.set(false).and_then(|()| journal.note_sloppy(false))
+pub fn give_back(record: &mut Journal) {
+    if record.is_sloppy()
+        && let Err(error) = SETTING.set(false).and_then(|()| record.note_sloppy(false))
     {
         tracing::debug!(%error, "cannot switch sloppy_tcp off");
     }

@@ -111,8 +111,8 @@ pub fn no_forwarding(family: Family) -> Option<&'static str> {
 /// Whether `interface` has strict reverse-path filtering, which drops asymmetric traffic.
 #[must_use]
 pub fn drops_detours(interface: &str) -> bool {
-    let own = [interface, "all"].map(|one| read(one, "rp_filter").unwrap_or_default());
-    own.iter().max().is_some_and(|one| one == "1")
+    let own = [interface, "all"].map(|name| read(name, "rp_filter").unwrap_or_default());
+    own.iter().max().is_some_and(|value| value == "1")
 }
 
 /// Raises `all.arp_ignore` from 0 to 1, and never restores it. Returns true if it was raised.

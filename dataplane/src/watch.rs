@@ -86,11 +86,11 @@ impl Watch {
 
 fn parse(mut rest: &[u8], events: &mut VecDeque<Event>) {
     while let Some(len) = rest.first_chunk::<4>().map(|four| u32::from_ne_bytes(*four) as usize) {
-        let Some(one) = rest.get(..len).filter(|one| one.len() >= 16) else {
+        let Some(message) = rest.get(..len).filter(|message| message.len() >= 16) else {
             events.push_back(Event::Resync);
             return;
         };
-        events.extend(event(one));
+        events.extend(event(message));
         rest = rest.get(len.next_multiple_of(4)..).unwrap_or_default();
     }
 }

@@ -27,14 +27,14 @@ fn name(outcome: Option<Reason>) -> &'static str {
 }
 
 fn main() {
-    let words: Vec<String> = env::args().skip(1).collect();
-    let number = |at: usize, default| words.get(at).map_or(Ok(default), |word| word.parse());
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let number = |at: usize, default| arguments.get(at).map_or(Ok(default), |word| word.parse());
     let (Ok(seconds), Ok(seed)) = (number(0, 10), number(1, 1)) else {
         println!("usage: fuzz_vrrp SECONDS SEED [DIRECTORY]");
         return;
     };
     let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/vrrp");
-    let directory = PathBuf::from(words.get(2).map_or(corpus, String::as_str));
+    let directory = PathBuf::from(arguments.get(2).map_or(corpus, String::as_str));
 
     let mut pool = kept(&directory);
     let mut known: BTreeSet<_> = pool.iter().map(|input| outcomes(input)).collect();
@@ -72,7 +72,7 @@ fn main() {
 
 fn kept(directory: &Path) -> Vec<Vec<u8>> {
     let mut paths: Vec<_> =
-        fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()).collect();
+        fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     // Directory order is arbitrary: sort, so that a seed reproduces a run.
     paths.sort();
     paths.iter().filter_map(|path| fs::read(path).ok()).collect()

@@ -32,7 +32,7 @@ pub(crate) fn config(servers: Vec<VirtualServer>) -> Config {
         ..Instance::new(vrid, "eth0")
     };
     let instances = [("left", instance(1, "10.0.0.1")), ("right", instance(2, "10.0.0.2"))];
-    let instances = instances.map(|(name, one)| (name.to_owned(), one));
+    let instances = instances.map(|(name, instance)| (name.to_owned(), instance));
     Config { instances: instances.into(), virtual_servers: servers.into(), ..Config::default() }
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn server(address: &str, real: &[&str]) -> VirtualServer {
     VirtualServer {
         lb_algo: Scheduler::Wrr,
         lb_kind: Forward::Dr,
-        real_servers: real.iter().map(|one| RealServer::new(at(one))).collect(),
+        real_servers: real.iter().map(|real| RealServer::new(at(real))).collect(),
         ..VirtualServer::new(Service::Address(at(address)), Protocol::Tcp)
     }
 }
@@ -50,5 +50,5 @@ pub(crate) fn groups() -> BTreeMap<String, GroupId> {
 }
 
 pub(crate) fn open(groups: &[u32]) -> BTreeSet<GroupId> {
-    groups.iter().map(|one| GroupId(*one)).collect()
+    groups.iter().map(|number| GroupId(*number)).collect()
 }

@@ -69,12 +69,12 @@ pub struct Memory {
 
 /// The changes that `vip` needs, in order: ARP is suppressed before the address is added.
 #[must_use]
-pub fn things(vip: IpAddr, of: Use) -> Vec<Thing> {
-    let (interface, module) = match (of.mode, vip) {
+pub fn things(vip: IpAddr, setup: Use) -> Vec<Thing> {
+    let (interface, module) = match (setup.mode, vip) {
         (Mode::Dr, _) => ("lo", None),
         (Mode::Tun, IpAddr::V4(_)) => ("tunl0", Some("ipip")),
         (Mode::Tun, IpAddr::V6(_)) => ("ip6tnl0", Some("ip6_tunnel")),
-        (Mode::Nat, _) => return of.gateway.map(Thing::Gateway).into_iter().collect(),
+        (Mode::Nat, _) => return setup.gateway.map(Thing::Gateway).into_iter().collect(),
     };
     let mut all = Vec::new();
     if let Some(name) = module {
@@ -88,7 +88,7 @@ pub fn things(vip: IpAddr, of: Use) -> Vec<Thing> {
             all.push(sysctl(name, "arp_ignore", "1"));
             all.push(sysctl(name, "arp_announce", "2"));
         }
-        if of.mode == Mode::Tun {
+        if setup.mode == Mode::Tun {
             // Client packets arrive by the tunnel, but the route back uses another interface.
             // Strict mode (1) drops them. Loose mode (2) accepts them if there is any route to the
             // client, which replies need anyway. The kernel uses the maximum of this value and
@@ -163,12 +163,12 @@ pub fn leads_to(route: &str, gateway: IpAddr) -> bool {
 impl Memory {
     /// Records the state before `change` is applied, and returns true if the record changed. A
     /// newer state replaces the recorded state, since another program has changed it meanwhile.
-    pub fn note(&mut self, thing: &Thing, before: &str) -> bool {
-        let Some(done) = self.done.iter_mut().find(|one| one.thing == *thing) else {
-            self.done.push(Done { thing: thing.clone(), before: before.to_owned() });
+    pub fn note(&mut self, change: &Thing, before: &str) -> bool {
+        let Some(done) = self.done.iter_mut().find(|done| done.thing == *change) else {
+            self.done.push(Done { thing: change.clone(), before: before.to_owned() });
             return true;
         };
-        let now = match thing {
+        let now = match change {
             Thing::Gateway(gateway) => {
                 let mut routes: Vec<&str> = before.lines().collect();
                 let is_ours = |route: &&str| leads_to(route, *gateway);
@@ -176,8 +176,9 @@ impl Memory {
                 // replaced are missing from `before`, so keep them in the record.
                 if routes.is_empty() || routes.iter().any(is_ours) {
                     routes.retain(|route| !is_ours(route));
-                    let new =
-                        routes.into_iter().filter(|one| !done.before.lines().any(|is| is == *one));
+                    let new = routes
+                        .into_iter()
+                        .filter(|route| !done.before.lines().any(|is| is == *route));
                     done.before.lines().chain(new).collect::<Vec<_>>().join("\n")
                 } else {
                     before.to_owned()
@@ -197,7 +198,7 @@ impl Memory {
     /// be removed yet. Returns the VIP to take down first, and the conflicting gateway.
     #[must_use]
     pub fn other_gateway(&self, vip: IpAddr, gateway: IpAddr) -> Option<(IpAddr, IpAddr)> {
-        let used = self.vips.iter().filter_map(|(vip, of)| Some((*vip, of.gateway?)));
+        let used = self.vips.iter().filter_map(|(vip, setup)| Some((*vip, setup.gateway?)));
         let left = self.done.iter().filter_map(|done| match &done.thing {
             Thing::Gateway(is) => Some((vip, *is)),
             Thing::Module { .. }
@@ -213,8 +214,9 @@ impl Memory {
     /// The applied changes that no VIP needs any more, newest first.
     #[must_use]
     pub fn superfluous(&self) -> Vec<Done> {
-        let needed: Vec<Thing> = self.vips.iter().flat_map(|(vip, of)| things(*vip, *of)).collect();
-        let superfluous = self.done.iter().filter(|one| !needed.contains(&one.thing));
+        let needed: Vec<Thing> =
+            self.vips.iter().flat_map(|(vip, setup)| things(*vip, *setup)).collect();
+        let superfluous = self.done.iter().filter(|done| !needed.contains(&done.thing));
         superfluous.rev().cloned().collect()
     }
 }
@@ -308,22 +310,25 @@ mod tests {
         let commands = commands("192.168.1.184", Mode::Tun);
         assert_eq!(commands[..2], ["modprobe ipip", "ip link set tunl0 up"]);
         assert!(commands.contains(&"sysctl -w net.ipv4.conf.tunl0.rp_filter=2".to_owned()));
-        assert!(!commands.iter().any(|one| one.contains("all.rp_filter")), "others keep theirs");
+        assert!(
+            !commands.iter().any(|command| command.contains("all.rp_filter")),
+            "others keep theirs"
+        );
         assert_eq!(commands.last().expect("some"), "ip addr add 192.168.1.184/32 dev tunl0");
     }
 
     #[test]
     fn what_another_vip_needs_stays() {
-        let (one, two) = (vip("10.0.0.1"), vip("10.0.0.2"));
-        let of = Use { mode: Mode::Dr, gateway: None };
-        let done = |thing| Done { thing, before: "0".to_owned() };
-        let mut all: Vec<Done> = things(one, of).into_iter().map(done).collect();
-        all.extend(things(two, of).into_iter().last().map(done));
-        let mut memory = Memory { boot: String::new(), vips: [(two, of)].into(), done: all };
-        let left: Vec<String> = memory.superfluous().iter().flat_map(Done::undoing).collect();
+        let (first, second) = (vip("10.0.0.1"), vip("10.0.0.2"));
+        let setup = Use { mode: Mode::Dr, gateway: None };
+        let done = |change| Done { thing: change, before: "0".to_owned() };
+        let mut all: Vec<Done> = things(first, setup).into_iter().map(done).collect();
+        all.extend(things(second, setup).into_iter().last().map(done));
+        let mut record = Memory { boot: String::new(), vips: [(second, setup)].into(), done: all };
+        let left: Vec<String> = record.superfluous().iter().flat_map(Done::undoing).collect();
         assert_eq!(left, ["ip addr del 10.0.0.1/32 dev lo"]);
-        memory.vips.clear();
-        let left: Vec<String> = memory.superfluous().iter().flat_map(Done::undoing).collect();
+        record.vips.clear();
+        let left: Vec<String> = record.superfluous().iter().flat_map(Done::undoing).collect();
         assert_eq!(left[..2], ["ip addr del 10.0.0.2/32 dev lo", "ip addr del 10.0.0.1/32 dev lo"]);
         assert_eq!(left.last().expect("some"), "sysctl -w net.ipv4.conf.all.arp_ignore=0");
     }
@@ -381,36 +386,36 @@ mod tests {
 
     #[test]
     fn what_another_hand_changed_is_noted_anew() {
-        let mut memory = Memory::default();
+        let mut record = Memory::default();
         let setting = sysctl("all", "arp_ignore", "1");
-        assert!(memory.note(&setting, "0") && !memory.note(&setting, "0"));
-        assert!(memory.note(&setting, "3"));
-        assert_eq!(memory.done, [Done { thing: setting, before: "3".to_owned() }]);
+        assert!(record.note(&setting, "0") && !record.note(&setting, "0"));
+        assert!(record.note(&setting, "3"));
+        assert_eq!(record.done, [Done { thing: setting, before: "3".to_owned() }]);
 
         let gateway = Thing::Gateway(vip("10.0.0.254"));
-        let mut memory = Memory::default();
-        let before = |memory: &Memory| memory.done[0].before.clone();
-        memory.note(&gateway, "default via 10.0.0.1 dev eth0");
-        memory.note(&gateway, "");
-        assert_eq!(before(&memory), "default via 10.0.0.1 dev eth0", "the link was down");
-        memory.note(&gateway, "default via 10.0.0.254 dev eth0\ndefault via 10.0.0.2 dev eth1");
-        assert_eq!(before(&memory), "default via 10.0.0.1 dev eth0\ndefault via 10.0.0.2 dev eth1");
-        memory.note(&gateway, "default via 10.0.0.3 dev eth0");
-        assert_eq!(before(&memory), "default via 10.0.0.3 dev eth0");
+        let mut record = Memory::default();
+        let before = |record: &Memory| record.done[0].before.clone();
+        record.note(&gateway, "default via 10.0.0.1 dev eth0");
+        record.note(&gateway, "");
+        assert_eq!(before(&record), "default via 10.0.0.1 dev eth0", "the link was down");
+        record.note(&gateway, "default via 10.0.0.254 dev eth0\ndefault via 10.0.0.2 dev eth1");
+        assert_eq!(before(&record), "default via 10.0.0.1 dev eth0\ndefault via 10.0.0.2 dev eth1");
+        record.note(&gateway, "default via 10.0.0.3 dev eth0");
+        assert_eq!(before(&record), "default via 10.0.0.3 dev eth0");
     }
 
     #[test]
     fn a_machine_has_one_gateway() {
-        let of = |gateway: &str| Use { mode: Mode::Nat, gateway: Some(vip(gateway)) };
+        let setup = |gateway: &str| Use { mode: Mode::Nat, gateway: Some(vip(gateway)) };
         let vips = [(vip("10.0.0.1"), of("10.1.0.254")), (vip("fd00::1"), of("fd00::fe"))];
-        let mut memory = Memory { vips: vips.into(), ..Memory::default() };
+        let mut record = Memory { vips: vips.into(), ..Memory::default() };
         let another = vip("10.0.0.2");
-        assert_eq!(memory.other_gateway(another, vip("10.1.0.254")), None);
+        assert_eq!(record.other_gateway(another, vip("10.1.0.254")), None);
         let other = Some((vip("10.0.0.1"), vip("10.1.0.254")));
-        assert_eq!(memory.other_gateway(another, vip("10.1.0.253")), other);
-        memory.note(&Thing::Gateway(vip("10.1.0.254")), "");
-        memory.vips.clear();
+        assert_eq!(record.other_gateway(another, vip("10.1.0.253")), other);
+        record.note(&Thing::Gateway(vip("10.1.0.254")), "");
+        record.vips.clear();
         let left = Some((another, vip("10.1.0.254")));
-        assert_eq!(memory.other_gateway(another, vip("10.1.0.253")), left);
+        assert_eq!(record.other_gateway(another, vip("10.1.0.253")), left);
     }
 }

@@ -44,7 +44,7 @@ fn the_corpus_has_the_outcomes_of_its_names() {
         let input = fs::read(&path).expect("its bytes");
         let outcomes = outcomes(&input);
         let names: BTreeSet<_> =
-            outcomes.iter().map(|one| one.map_or("accepted", Reason::name)).collect();
+            outcomes.iter().map(|outcome| outcome.map_or("accepted", Reason::name)).collect();
         let wanted = name.rsplit_once('-').map_or(name, |(reason, _)| reason);
         assert!(names.contains(wanted), "{name}: {names:?}");
         met.extend(outcomes);

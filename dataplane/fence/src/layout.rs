@@ -131,8 +131,8 @@ mod tests {
     #[test]
     fn a_key_is_the_vip_and_back() {
         for (text, zone) in [("10.1.2.3", 0), ("fd00::1", 0), ("::1", 0), ("fe80::1", 7)] {
-            let one = (text.parse().unwrap(), zone);
-            assert_eq!(vip(key(one)), one);
+            let original = (text.parse().unwrap(), zone);
+            assert_eq!(vip(key(original)), original);
         }
         let v4: IpAddr = "10.1.2.3".parse().unwrap();
         assert_eq!(key((v4, 0)), [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 10, 1, 2, 3]);

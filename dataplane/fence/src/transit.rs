@@ -67,9 +67,9 @@ impl Transit {
     /// # Errors
     /// If the kernel refuses a write.
     pub fn set(&mut self, vips: impl IntoIterator<Item = (Vip, Home)>) -> Result<(), FenceError> {
-        let entries = vips
-            .into_iter()
-            .map(|(vip, home)| (layout::key(vip), [home.interface, home.drops_packets.into()]));
+        let entries = vips.into_iter().map(|(vip, target)| {
+            (layout::key(vip), [target.interface, target.drops_packets.into()])
+        });
         let wanted: BTreeMap<Key, TransitValue> = entries.collect();
         let written = maps::reconcile(&mut self.vips, TRANSIT, &self.known, &wanted);
         match written {

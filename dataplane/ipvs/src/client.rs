@@ -127,9 +127,9 @@ impl Client {
     /// If the kernel cannot be reached.
     pub fn destinations(&mut self, of: &ServiceId) -> Result<Vec<DestinationStatus>, Error> {
         let mut destinations = Vec::new();
-        let mut question = Writer::default();
-        question.nested(attr::SERVICE, |to| of.write(to));
-        self.list(command::GET_DEST, &question, attr::DEST, |bytes| {
+        let mut query = Writer::default();
+        query.nested(attr::SERVICE, |to| of.write(to));
+        self.list(command::GET_DEST, &query, attr::DEST, |bytes| {
             destinations.extend(DestinationStatus::read(bytes, of.family())?);
             Ok(())
         })?;
@@ -142,9 +142,9 @@ impl Client {
     /// If the kernel cannot be reached.
     pub fn table(&mut self) -> Result<Table, Error> {
         let services = self.services()?;
-        let with = |one: ServiceStatus| {
-            let destinations = self.destinations(&one.service.id)?;
-            Ok((one, destinations))
+        let with = |status: ServiceStatus| {
+            let destinations = self.destinations(&status.service.id)?;
+            Ok((status, destinations))
         };
         services.into_iter().map(with).collect()
     }
@@ -170,8 +170,8 @@ impl Client {
     pub fn timeouts(&mut self) -> Result<Timeouts, Error> {
         let mut timeouts = Timeouts::default();
         let none = Writer::default();
-        self.channel.ask(self.family, command::GET_CONFIG, 0, &none, |answer| {
-            attribute::read(answer).try_for_each(|one| timeouts.take(&one?))
+        self.channel.ask(self.family, command::GET_CONFIG, 0, &none, |reply| {
+            attribute::read(reply).try_for_each(|attribute| timeouts.take(&attribute?))
         })?;
         Ok(timeouts)
     }
@@ -181,15 +181,15 @@ impl Client {
     pub fn info(&mut self) -> Result<Info, Error> {
         let mut info = Info::default();
         let none = Writer::default();
-        self.channel.ask(self.family, command::GET_INFO, 0, &none, |answer| {
-            for attribute in attribute::read(answer) {
-                let one = attribute?;
-                match one.kind {
+        self.channel.ask(self.family, command::GET_INFO, 0, &none, |reply| {
+            for attribute in attribute::read(reply) {
+                let attribute = attribute?;
+                match attribute.kind {
                     1 => {
-                        let [_, major, minor, patch] = one.u32()?.to_be_bytes();
+                        let [_, major, minor, patch] = attribute.u32()?.to_be_bytes();
                         info.version = (major, minor, patch);
                     }
-                    2 => info.table_size = one.u32()?,
+                    2 => info.table_size = attribute.u32()?,
                     _ => {}
                 }
             }
@@ -203,15 +203,15 @@ impl Client {
     fn list(
         &mut self,
         command: u8,
-        question: &Writer,
+        query: &Writer,
         kind: u16,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.channel.ask(self.family, command, message::DUMP, question, |answer| {
-            for attribute in attribute::read(answer) {
-                let one = attribute?;
-                if one.kind == kind {
-                    each(one.value)?;
+        self.channel.ask(self.family, command, message::DUMP, query, |reply| {
+            for attribute in attribute::read(reply) {
+                let attribute = attribute?;
+                if attribute.kind == kind {
+                    each(attribute.value)?;
                 }
             }
             Ok(())
@@ -273,7 +273,7 @@ impl Channel {
         family: u16,
         command: u8,
         flags: u16,
-        question: &Writer,
+        query: &Writer,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let sequence = self.next();
@@ -281,7 +281,7 @@ impl Channel {
         // end.
         let flags = if flags == 0 { message::ACK } else { flags };
         let mut bytes = Vec::new();
-        message::write(&mut bytes, family, command, flags, sequence, question);
+        message::write(&mut bytes, family, command, flags, sequence, query);
         self.send(&bytes)?;
         loop {
             let length = self.receive()?;
@@ -347,7 +347,7 @@ mod tests {
         let mut client = Client { channel, family: family::CONTROL };
         let requests = vec![Request::Flush; 3000];
         let refusals = client.apply(&requests).expect("the buffer holds what is refused at once");
-        let indexes: Vec<usize> = refusals.iter().map(|one| one.index).collect();
+        let indexes: Vec<usize> = refusals.iter().map(|refusal| refusal.index).collect();
         assert_eq!(indexes, (0..requests.len()).collect::<Vec<_>>());
     }
 }

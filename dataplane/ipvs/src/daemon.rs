@@ -106,16 +106,16 @@ impl SyncDaemon {
         };
         let mut state = None;
         for attribute in attribute::read(bytes) {
-            let one = attribute?;
-            match one.kind {
-                attr::STATE => state = Some(one.u32()?),
-                attr::MCAST_IFN => daemon.interface = one.string(),
-                attr::SYNC_ID => daemon.sync_id = one.u32()?,
-                attr::SYNC_MAXLEN => daemon.max_length = Some(one.u16()?),
-                attr::MCAST_GROUP => daemon.group = Some(address(Family::V4, one.value)?),
-                attr::MCAST_GROUP6 => daemon.group = Some(address(Family::V6, one.value)?),
-                attr::MCAST_PORT => daemon.port = Some(one.u16()?),
-                attr::MCAST_TTL => daemon.ttl = Some(one.u8()?),
+            let attribute = attribute?;
+            match attribute.kind {
+                attr::STATE => state = Some(attribute.u32()?),
+                attr::MCAST_IFN => daemon.interface = attribute.string(),
+                attr::SYNC_ID => daemon.sync_id = attribute.u32()?,
+                attr::SYNC_MAXLEN => daemon.max_length = Some(attribute.u16()?),
+                attr::MCAST_GROUP => daemon.group = Some(address(Family::V4, attribute.value)?),
+                attr::MCAST_GROUP6 => daemon.group = Some(address(Family::V6, attribute.value)?),
+                attr::MCAST_PORT => daemon.port = Some(attribute.u16()?),
+                attr::MCAST_TTL => daemon.ttl = Some(attribute.u8()?),
                 _ => {}
             }
         }
@@ -139,11 +139,11 @@ impl Timeouts {
         }
     }
 
-    pub(crate) fn take(&mut self, one: &Attribute<'_>) -> Result<(), Error> {
-        match one.kind {
-            timeout::TCP => self.tcp = Some(one.u32()?),
-            timeout::TCP_FIN => self.tcp_fin = Some(one.u32()?),
-            timeout::UDP => self.udp = Some(one.u32()?),
+    pub(crate) fn take(&mut self, attribute: &Attribute<'_>) -> Result<(), Error> {
+        match attribute.kind {
+            timeout::TCP => self.tcp = Some(attribute.u32()?),
+            timeout::TCP_FIN => self.tcp_fin = Some(attribute.u32()?),
+            timeout::UDP => self.udp = Some(attribute.u32()?),
             _ => {}
         }
         Ok(())

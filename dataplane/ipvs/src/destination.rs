@@ -149,23 +149,23 @@ impl DestinationStatus {
         let (mut active, mut inactive, mut persistent) = (0, 0, 0);
         let (mut stats, mut stats64) = (None, None);
         for attribute in attribute::read(bytes) {
-            let one = attribute?;
-            match one.kind {
-                attr::ADDR => ip = Some(one.value),
-                attr::PORT => port = one.be16()?,
-                attr::FWD_METHOD => method = one.u32()? & METHODS,
-                attr::WEIGHT => weight = one.u32()?,
-                attr::U_THRESH => upper = one.u32()?,
-                attr::L_THRESH => lower = one.u32()?,
-                attr::ACTIVE_CONNS => active = one.u32()?,
-                attr::INACT_CONNS => inactive = one.u32()?,
-                attr::PERSIST_CONNS => persistent = one.u32()?,
-                attr::STATS => stats = Some(Stats::read(one.value)?),
-                attr::ADDR_FAMILY => family = one.u16()?,
-                attr::STATS64 => stats64 = Some(Stats::read(one.value)?),
-                attr::TUN_TYPE => tunnel.0 = one.u8()?,
-                attr::TUN_PORT => tunnel.1 = one.be16()?,
-                attr::TUN_FLAGS => tunnel.2 = one.u16()?,
+            let attribute = attribute?;
+            match attribute.kind {
+                attr::ADDR => ip = Some(attribute.value),
+                attr::PORT => port = attribute.be16()?,
+                attr::FWD_METHOD => method = attribute.u32()? & METHODS,
+                attr::WEIGHT => weight = attribute.u32()?,
+                attr::U_THRESH => upper = attribute.u32()?,
+                attr::L_THRESH => lower = attribute.u32()?,
+                attr::ACTIVE_CONNS => active = attribute.u32()?,
+                attr::INACT_CONNS => inactive = attribute.u32()?,
+                attr::PERSIST_CONNS => persistent = attribute.u32()?,
+                attr::STATS => stats = Some(Stats::read(attribute.value)?),
+                attr::ADDR_FAMILY => family = attribute.u16()?,
+                attr::STATS64 => stats64 = Some(Stats::read(attribute.value)?),
+                attr::TUN_TYPE => tunnel.0 = attribute.u8()?,
+                attr::TUN_PORT => tunnel.1 = attribute.be16()?,
+                attr::TUN_FLAGS => tunnel.2 = attribute.u16()?,
                 _ => {}
             }
         }

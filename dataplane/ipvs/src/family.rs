@@ -47,12 +47,12 @@ fn modprobe() {
 
 /// Waits for `child` to exit, and kills it after `limit`.
 fn end_within(mut child: Child, limit: Duration) {
-    let (tell, ended) = sync_channel(1);
+    let (sender, ended) = sync_channel(1);
     let stdout = child.stdout.take();
     thread::spawn(move || {
         // The pipe closes when the child exits.
         let _ = stdout.map(|mut pipe| pipe.read_to_end(&mut Vec::new()));
-        let _ = tell.send(());
+        let _ = sender.send(());
     });
     if ended.recv_timeout(limit).is_err() {
         let _ = child.kill();
@@ -67,9 +67,9 @@ fn ask(channel: &mut Channel) -> Result<Option<u16>, Error> {
     let mut id = None;
     let asked = channel.ask(CONTROL, GET_FAMILY, 0, &attributes, |answer| {
         for attribute in attribute::read(answer) {
-            let one = attribute?;
-            if one.kind == FAMILY_ID {
-                id = Some(one.u16()?);
+            let attribute = attribute?;
+            if attribute.kind == FAMILY_ID {
+                id = Some(attribute.u16()?);
             }
         }
         Ok(())

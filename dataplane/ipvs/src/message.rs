@@ -57,7 +57,7 @@ pub(crate) enum Said<'a> {
 #[derive(Debug)]
 pub(crate) struct Message<'a> {
     pub(crate) sequence: u32,
-    pub(crate) said: Said<'a>,
+    pub(crate) payload: Said<'a>,
 }
 
 /// The messages in one datagram.
@@ -84,7 +84,7 @@ fn read_one(bytes: &[u8]) -> Result<(Message<'_>, usize), Error> {
     let body = bytes.get(HEADER..length).ok_or(CUT)?;
     // The errno is negative in `struct nlmsgerr`. `DONE` can carry an errno too.
     let number = || u32_at(body, 0).map(|number| i32::from_ne_bytes(number.to_ne_bytes()));
-    let said = match kind {
+    let payload = match kind {
         ERROR => Said::Outcome(number().ok_or(CUT)?.saturating_neg()),
         DONE => match number() {
             Some(failed) if failed < 0 => Said::Outcome(failed.saturating_neg()),
@@ -92,5 +92,5 @@ fn read_one(bytes: &[u8]) -> Result<(Message<'_>, usize), Error> {
         },
         _ => Said::Data(body.get(GENERIC..).ok_or(CUT)?),
     };
-    Ok((Message { sequence, said }, length))
+    Ok((Message { sequence, said: payload }, length))
 }

@@ -71,14 +71,14 @@ impl Request {
                 id(&mut to, service);
                 command::DEL_SERVICE
             }
-            Self::AddDestination(service, one) => {
+            Self::AddDestination(service, destination) => {
                 id(&mut to, service);
-                to.nested(attr::DEST, |to| one.write(to));
+                to.nested(attr::DEST, |to| destination.write(to));
                 command::NEW_DEST
             }
-            Self::SetDestination(service, one) => {
+            Self::SetDestination(service, destination) => {
                 id(&mut to, service);
-                to.nested(attr::DEST, |to| one.write(to));
+                to.nested(attr::DEST, |to| destination.write(to));
                 command::SET_DEST
             }
             Self::DeleteDestination(service, address) => {
@@ -114,18 +114,22 @@ impl Request {
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::AddService(one) => write!(f, "-A {} -s {}", one.id, one.scheduler),
-            Self::SetService(one) => write!(f, "-E {} -s {}", one.id, one.scheduler),
+            Self::AddService(service) => write!(f, "-A {} -s {}", service.id, service.scheduler),
+            Self::SetService(service) => write!(f, "-E {} -s {}", service.id, service.scheduler),
             Self::DeleteService(id) => write!(f, "-D {id}"),
-            Self::AddDestination(id, one) => write!(f, "-a {id} -r {}", one.address),
-            Self::SetDestination(id, one) => write!(f, "-e {id} -r {}", one.address),
+            Self::AddDestination(id, destination) => {
+                write!(f, "-a {id} -r {}", destination.address)
+            }
+            Self::SetDestination(id, destination) => {
+                write!(f, "-e {id} -r {}", destination.address)
+            }
             Self::DeleteDestination(id, address) => write!(f, "-d {id} -r {address}"),
             Self::Flush => f.write_str("-C"),
             Self::Zero(None) => f.write_str("-Z"),
             Self::Zero(Some(id)) => write!(f, "-Z {id}"),
             Self::SetTimeouts(_) => f.write_str("--set"),
-            Self::StartSync(one) => {
-                write!(f, "--start-daemon {} --mcast-interface {}", one.state, one.interface)
+            Self::StartSync(daemon) => {
+                write!(f, "--start-daemon {} --mcast-interface {}", daemon.state, daemon.interface)
             }
             Self::StopSync(state) => write!(f, "--stop-daemon {state}"),
         }

@@ -139,7 +139,7 @@ impl Protocol {
 
     /// `None` for a protocol that is unknown to this crate.
     fn from_number(number: u16) -> Option<Self> {
-        [Self::Tcp, Self::Udp, Self::Sctp].into_iter().find(|one| one.number() == number)
+        [Self::Tcp, Self::Udp, Self::Sctp].into_iter().find(|protocol| protocol.number() == number)
     }
 }
 
@@ -217,7 +217,9 @@ impl Service {
         to.bytes(attr::FLAGS, &both);
         let family = self.id.family();
         let (timeout, prefix) = match &self.persistence {
-            Some(one) => (one.timeout, one.prefix.min(family.longest_prefix())),
+            Some(persistence) => {
+                (persistence.timeout, persistence.prefix.min(family.longest_prefix()))
+            }
             None => (0, family.longest_prefix()),
         };
         to.u32(attr::TIMEOUT, timeout);
@@ -227,7 +229,8 @@ impl Service {
             Family::V6 => to.u32(attr::NETMASK, prefix.into()),
         }
         // An empty name removes the persistence engine.
-        let engine = self.persistence.as_ref().and_then(|one| one.engine.as_deref());
+        let engine =
+            self.persistence.as_ref().and_then(|persistence| persistence.engine.as_deref());
         to.string(attr::PE_NAME, engine.unwrap_or_default());
     }
 }
@@ -245,20 +248,20 @@ impl ServiceStatus {
         let (mut scheduler, mut engine) = (String::new(), None);
         let (mut stats, mut stats64) = (None, None);
         for attribute in attribute::read(bytes) {
-            let one = attribute?;
-            match one.kind {
-                attr::AF => family = Some(one.u16()?),
-                attr::PROTOCOL => protocol = Some(one.u16()?),
-                attr::ADDR => addressed = Some(one.value),
-                attr::PORT => port = one.be16()?,
-                attr::FWMARK => mark = one.u32()?,
-                attr::SCHED_NAME => scheduler = one.string(),
-                attr::FLAGS => flags = one.u32()?,
-                attr::TIMEOUT => timeout = one.u32()?,
-                attr::NETMASK => netmask = Some(one.u32()?),
-                attr::PE_NAME => engine = Some(one.string()).filter(|name| !name.is_empty()),
-                attr::STATS => stats = Some(Stats::read(one.value)?),
-                attr::STATS64 => stats64 = Some(Stats::read(one.value)?),
+            let attribute = attribute?;
+            match attribute.kind {
+                attr::AF => family = Some(attribute.u16()?),
+                attr::PROTOCOL => protocol = Some(attribute.u16()?),
+                attr::ADDR => addressed = Some(attribute.value),
+                attr::PORT => port = attribute.be16()?,
+                attr::FWMARK => mark = attribute.u32()?,
+                attr::SCHED_NAME => scheduler = attribute.string(),
+                attr::FLAGS => flags = attribute.u32()?,
+                attr::TIMEOUT => timeout = attribute.u32()?,
+                attr::NETMASK => netmask = Some(attribute.u32()?),
+                attr::PE_NAME => engine = Some(attribute.string()).filter(|name| !name.is_empty()),
+                attr::STATS => stats = Some(Stats::read(attribute.value)?),
+                attr::STATS64 => stats64 = Some(Stats::read(attribute.value)?),
                 _ => {}
             }
         }

@@ -23,8 +23,8 @@ impl Stats {
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Error> {
         let mut stats = Self::default();
         for attribute in attribute::read(bytes) {
-            let one = attribute?;
-            let field = match one.kind {
+            let attribute = attribute?;
+            let field = match attribute.kind {
                 1 => &mut stats.connections,
                 2 => &mut stats.in_packets,
                 3 => &mut stats.out_packets,
@@ -37,7 +37,7 @@ impl Stats {
                 10 => &mut stats.out_bytes_per_second,
                 _ => continue,
             };
-            *field = one.number()?;
+            *field = attribute.number()?;
         }
         Ok(stats)
     }

@@ -79,17 +79,17 @@ impl SyncSender {
 
     /// # Errors
     /// If a full message cannot be sent.
-    pub fn push(&mut self, one: &Synced) -> io::Result<()> {
+    pub fn push(&mut self, synced: &Synced) -> io::Result<()> {
         // A receiver may still have an earlier connection from the same port to another real
         // server. Only an active entry replaces that connection, so an inactive entry is sent as
         // active first.
-        self.append(&entry(one, 0))?;
-        let is_inactive = match one.connection.kind {
+        self.append(&entry(synced, 0))?;
+        let is_inactive = match synced.connection.kind {
             Kind::Tcp(state) => !state.is_active(),
             Kind::Udp => true,
             Kind::Template(_) => false,
         };
-        if is_inactive { self.append(&entry(one, INACTIVE)) } else { Ok(()) }
+        if is_inactive { self.append(&entry(synced, INACTIVE)) } else { Ok(()) }
     }
 
     /// Sends the current message, even if it is not full.

@@ -68,13 +68,13 @@ proptest! {
     }
 
     #[test]
-    fn a_destination_that_is_written_is_read_back(one in any_destination()) {
+    fn a_destination_that_is_written_is_read_back(destination in any_destination()) {
         let mut to = Writer::default();
-        one.write(&mut to);
+        destination.write(&mut to);
         // The destination's own family applies, not its service's family.
         let read = DestinationStatus::read(&to.bytes, Family::V4).expect("what was written");
         let read = read.expect("known");
-        prop_assert_eq!(read.destination, one);
+        prop_assert_eq!(read.destination, destination);
     }
 
     #[test]
@@ -161,9 +161,10 @@ fn outcomes_are_told_apart() {
     message(3, &0_i32.to_ne_bytes());
     message(3, &(-3_i32).to_ne_bytes());
     message(0x1c, &[1, 1, 0, 0, 9]);
-    let said: Vec<String> =
-        message::read(&bytes).map(|one| format!("{:?}", one.expect("a message").said)).collect();
-    assert_eq!(said, ["Outcome(17)", "Outcome(0)", "Done", "Outcome(3)", "Data([9])"]);
+    let payloads: Vec<String> = message::read(&bytes)
+        .map(|message| format!("{:?}", message.expect("a message").said))
+        .collect();
+    assert_eq!(payloads, ["Outcome(17)", "Outcome(0)", "Done", "Outcome(3)", "Data([9])"]);
 }
 
 #[test]
@@ -198,7 +199,7 @@ fn a_kind_that_is_unknown_spoils_no_list() {
         to.u16(11, family);
         to.u8(13, tunnel);
         let read = DestinationStatus::read(&to.bytes, Family::V4).expect("no error");
-        read.map(|one| one.destination.forward)
+        read.map(|status| status.destination.forward)
     };
     assert_eq!(destination(2, 3, 0), Some(Forward::Direct));
     assert_eq!(destination(2, 7, 0), Some(Forward::Other { method: 7, tunnel: 0 }));

@@ -43,16 +43,16 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_that_comes_soon_after_a_long_stop_is_heard() {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let stop = async {
             // The timer is set by now. Block the runtime for three times the limit.
             tokio::task::yield_now().await;
             let (_open, never) = mpsc::channel::<()>();
             let _ = never.recv_timeout(LIMIT * 3);
             let _ = timeout(LIMIT / 4, std::future::pending::<()>()).await;
-            tell.send(7)
+            sender.send(7)
         };
-        let (heard, sent) = tokio::join!(within(LIMIT, told), stop);
-        assert_eq!((heard, sent), (Some(Ok(7)), Ok(())));
+        let (received, sent) = tokio::join!(within(LIMIT, receiver), stop);
+        assert_eq!((received, sent), (Some(Ok(7)), Ok(())));
     }
 }

@@ -94,13 +94,13 @@ impl Prober {
         let address = check.connect.unwrap_or(real);
         let protocol = match &check.kind {
             CheckKind::Tcp => Protocol::Tcp,
-            CheckKind::Http(one) => Protocol::Http(http::Pages::new(one, address, virtualhost)),
-            CheckKind::Smtp(one) => Protocol::Smtp(smtp::Hosts::new(one)),
-            CheckKind::Dns(one) => Protocol::Dns(dns::Lookup::new(one)),
-            CheckKind::Udp(one) => Protocol::Udp(udp::Exchange::new(one)),
+            CheckKind::Http(kind) => Protocol::Http(http::Pages::new(kind, address, virtualhost)),
+            CheckKind::Smtp(kind) => Protocol::Smtp(smtp::Hosts::new(kind)),
+            CheckKind::Dns(kind) => Protocol::Dns(dns::Lookup::new(kind)),
+            CheckKind::Udp(kind) => Protocol::Udp(udp::Exchange::new(kind)),
             CheckKind::Ping => Protocol::Ping,
-            CheckKind::Misc(one) => return Err(Elsewhere::Program(one)),
-            CheckKind::File(one) => return Err(Elsewhere::File(one)),
+            CheckKind::Misc(kind) => return Err(Elsewhere::Program(kind)),
+            CheckKind::File(kind) => return Err(Elsewhere::File(kind)),
         };
         let target = Target {
             address,

@@ -73,7 +73,7 @@ fn open(target: &Target) -> Result<(Datagrams, Echo), CheckError> {
 
 fn is_not_to_be_had(error: &io::Error) -> bool {
     let number = error.raw_os_error();
-    number.is_some_and(|one| [libc::EACCES, libc::EPERM, libc::EPROTONOSUPPORT].contains(&one))
+    number.is_some_and(|errno| [libc::EACCES, libc::EPERM, libc::EPROTONOSUPPORT].contains(&errno))
 }
 
 /// A socket filter that passes only replies with this identifier and sequence number. On a raw
@@ -107,10 +107,10 @@ fn filter(family: Family, identifier: u16, sequence: u16) -> [SockFilter; 7] {
 fn is_of_others(socket: &Datagrams, echo: &Echo) -> bool {
     loop {
         let mut bytes = [0; PACKET_MAX];
-        let mut room = [io::IoSliceMut::new(&mut bytes)];
+        let mut slices = [io::IoSliceMut::new(&mut bytes)];
         let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
         let descriptor = socket.socket().as_raw_fd();
-        let Ok(quote) = recvmsg::<()>(descriptor, &mut room, None, flags) else {
+        let Ok(quote) = recvmsg::<()>(descriptor, &mut slices, None, flags) else {
             return true;
         };
         let length = quote.bytes;

@@ -67,7 +67,7 @@ pub struct Said(Option<String>);
 impl fmt::Display for Said {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Some(said) => write!(to, " (received `{said}`)"),
+            Some(line) => write!(to, " (received `{line}`)"),
             None => Ok(()),
         }
     }
@@ -96,10 +96,10 @@ impl Hosts {
     }
 
     async fn converse(&self, host: &Target) -> Result<(), CheckError> {
-        let mut talk = Talk { host, stream: tcp::connect(host).await? };
-        talk.step(Step::Hello, "").await?;
-        talk.step(Step::Helo, &self.helo).await?;
-        talk.step(Step::Quit, "QUIT\r\n").await
+        let mut session = Talk { host, stream: tcp::connect(host).await? };
+        session.step(Step::Hello, "").await?;
+        session.step(Step::Helo, &self.helo).await?;
+        session.step(Step::Quit, "QUIT\r\n").await
     }
 }
 
@@ -113,9 +113,9 @@ impl Talk<'_> {
     async fn step(&mut self, step: Step, command: &str) -> Result<(), CheckError> {
         let Target { address, limit, .. } = *self.host;
         let mut reply = Reply::default();
-        let heard = awake::within(limit, self.reply(step, command, &mut reply)).await;
+        let received = awake::within(limit, self.reply(step, command, &mut reply)).await;
         let late = || SmtpError::Silent(address, step, limit, Said(reply.unfinished()));
-        let Answer { status, text } = heard.unwrap_or_else(|| Err(late().into()))?;
+        let Answer { status, text } = received.unwrap_or_else(|| Err(late().into()))?;
         match step.wanted() {
             Some(wanted) if wanted != status => {
                 Err(SmtpError::Status(address, step, text, wanted).into())

@@ -30,8 +30,8 @@ pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
 async fn part(mut stream: TcpStream) -> io::Result<()> {
     SockRef::from(&stream).set_linger(None)?;
     stream.shutdown().await?;
-    let mut greeting = [0; 512];
-    while stream.read(&mut greeting).await? > 0 {}
+    let mut banner = [0; 512];
+    while stream.read(&mut banner).await? > 0 {}
     Ok(())
 }
 

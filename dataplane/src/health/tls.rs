@@ -183,7 +183,7 @@ static SHARED: Mutex<Vec<(Key, Weak<ClientConfig>)>> = Mutex::new(Vec::new());
 fn shared(key: &Key) -> io::Result<Arc<ClientConfig>> {
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
     shared.retain(|(_, config)| config.strong_count() > 0);
-    let found = shared.iter().find(|(one, _)| one == key);
+    let found = shared.iter().find(|(known, _)| known == key);
     if let Some(config) = found.and_then(|(_, config)| config.upgrade()) {
         return Ok(config);
     }
@@ -314,18 +314,18 @@ mod tests {
             tls.config().expect("made").clone()
         };
         for trust in [file, Trust::System] {
-            let one = setting(&trust, Sni::Virtualhost, HttpVersion::Http11);
+            let base = setting(&trust, Sni::Virtualhost, HttpVersion::Http11);
             let named = Sni::Name("a".to_owned());
-            assert!(Arc::ptr_eq(&one, &setting(&trust, named, HttpVersion::Http10)));
-            assert!(!Arc::ptr_eq(&one, &setting(&trust, Sni::Virtualhost, HttpVersion::Http2)));
-            assert!(!Arc::ptr_eq(&one, &setting(&trust, Sni::Off, HttpVersion::Http11)));
-            assert!(!Arc::ptr_eq(&one, &setting(&Trust::Any, Sni::Off, HttpVersion::Http11)));
+            assert!(Arc::ptr_eq(&base, &setting(&trust, named, HttpVersion::Http10)));
+            assert!(!Arc::ptr_eq(&base, &setting(&trust, Sni::Virtualhost, HttpVersion::Http2)));
+            assert!(!Arc::ptr_eq(&base, &setting(&trust, Sni::Off, HttpVersion::Http11)));
+            assert!(!Arc::ptr_eq(&base, &setting(&Trust::Any, Sni::Off, HttpVersion::Http11)));
         }
         let any = || tls(Trust::Any, Sni::Off, HttpVersion::Http11);
-        let (one, two) = (any(), any());
-        let (one, two) = (one.config().expect("made"), two.config().expect("made"));
-        assert!(!Arc::ptr_eq(one, two), "each has its own sessions");
-        assert!(Arc::ptr_eq(one.crypto_provider(), two.crypto_provider()));
+        let (first, second) = (any(), any());
+        let (first, second) = (first.config().expect("made"), second.config().expect("made"));
+        assert!(!Arc::ptr_eq(first, second), "each has its own sessions");
+        assert!(Arc::ptr_eq(first.crypto_provider(), second.crypto_provider()));
         assert!(size_of::<ClientConfig>() <= 512, "{}", size_of::<ClientConfig>());
     }
 

@@ -55,8 +55,8 @@ impl Exchange {
             };
         };
         // One extra byte reveals a reply that is too long.
-        let room = usize::try_from(reply.max_length).unwrap_or(LENGTH_MAX).min(LENGTH_MAX) + 1;
-        let mut bytes = vec![0; room];
+        let size = usize::try_from(reply.max_length).unwrap_or(LENGTH_MAX).min(LENGTH_MAX) + 1;
+        let mut bytes = vec![0; size];
         let answer = async { socket.receive(&mut bytes).await.map_err(failed) };
         let length = target.within(answer).await?;
         judge(target.address, reply, &bytes[..length]).map_err(CheckError::from)
@@ -73,7 +73,7 @@ fn judge(from: SocketAddr, reply: &UdpReply, bytes: &[u8]) -> Result<(), UdpErro
         return Err(UdpError::Long(from, reply.max_length));
     }
     let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0x0f]);
-    let wanted = |(wanted, found): (&Option<u8>, u8)| wanted.is_none_or(|one| one == found);
+    let wanted = |(wanted, found): (&Option<u8>, u8)| wanted.is_none_or(|nibble| nibble == found);
     if reply.begins.iter().zip(nibbles).all(wanted) {
         return Ok(());
     }
@@ -86,7 +86,10 @@ mod tests {
     use super::*;
 
     fn begins(pattern: &str) -> Vec<Option<u8>> {
-        pattern.chars().map(|one| one.to_digit(16).and_then(|one| one.try_into().ok())).collect()
+        pattern
+            .chars()
+            .map(|digit| digit.to_digit(16).and_then(|nibble| nibble.try_into().ok()))
+            .collect()
     }
 
     fn passes(pattern: &str, lengths: (u32, u32), bytes: &[u8]) -> bool {
@@ -113,8 +116,8 @@ mod tests {
 
     #[test]
     fn both_lengths_are_included() {
-        for (length, well) in [(1, false), (2, true), (4, true), (5, false)] {
-            assert_eq!(passes("", (2, 4), &vec![0; length]), well, "{length} bytes");
+        for (length, valid) in [(1, false), (2, true), (4, true), (5, false)] {
+            assert_eq!(passes("", (2, 4), &vec![0; length]), valid, "{length} bytes");
         }
         assert!(passes("a1", (0, 4), &[]), "an empty one is one");
     }

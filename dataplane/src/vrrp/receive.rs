@@ -123,8 +123,8 @@ fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
     let mut slices = [IoSliceMut::new(&mut bytes)];
     let (fd, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
     let message = recvmsg::<()>(fd, &mut slices, Some(&mut space), flags)?;
-    let info = message.cmsgs()?.find_map(|one| {
-        if let ControlMessageOwned::Ipv4PacketInfo(info) = one { Some(info) } else { None }
+    let info = message.cmsgs()?.find_map(|control| {
+        if let ControlMessageOwned::Ipv4PacketInfo(info) = control { Some(info) } else { None }
     });
     let length = message.bytes;
     bytes.truncate(length);
@@ -146,10 +146,10 @@ fn take_v6(socket: &Socket) -> io::Result<Option<Arrival>> {
     let source = message.address.and_then(|from| Some(from.as_sockaddr_in6()?.ip()));
     let (mut info, mut hops) = (None, None);
     for control in message.cmsgs()? {
-        if let ControlMessageOwned::Ipv6PacketInfo(it) = control {
-            info = Some(it);
-        } else if let ControlMessageOwned::Ipv6HopLimit(it) = control {
-            hops = u8::try_from(it).ok();
+        if let ControlMessageOwned::Ipv6PacketInfo(value) = control {
+            info = Some(value);
+        } else if let ControlMessageOwned::Ipv6HopLimit(value) = control {
+            hops = u8::try_from(value).ok();
         }
     }
     let length = message.bytes;

@@ -22,7 +22,7 @@ pub fn source_of(interface: &str, family: Family, exclude: &BTreeSet<IpAddr>) ->
     addresses.find_map(|entry| {
         let storage = entry.address?;
         let v4 = storage.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-        let address = v4.or_else(|| storage.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))?;
+        let address = v4.or_else(|| storage.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))?;
         (fits(&address) && !exclude.contains(&address)).then_some(address)
     })
 }

@@ -70,15 +70,15 @@ impl Transmitter {
         source: IpAddr,
         to: &[IpAddr],
         advert: &Advert,
-        manner: Manner,
+        options: Manner,
     ) -> Result<(), VrrpError> {
         let index = index_of(interface)?;
-        self.be_heard_here(manner.heard_here);
+        self.be_heard_here(options.heard_here);
         // Skip the identification 0, which the kernel would replace.
         self.id = self.id.checked_add(1).unwrap_or(1);
         let mut outcome = Ok(());
         for destination in to.iter().copied() {
-            let Manner { ttl, checksum_as_v2, .. } = manner;
+            let Manner { ttl, checksum_as_v2, .. } = options;
             let envelope = Envelope { source, destination, ttl, id: self.id, checksum_as_v2 };
             let bytes = encode(advert, &envelope)?;
             let sent = self.pass_on(index, &envelope, &bytes);

@@ -30,7 +30,7 @@ fn http(path: &str, status_code: &[(u16, u16)]) -> Check {
 }
 
 /// Replies to one request with `response`. The thread returns the request.
-fn serve(answer: &'static str) -> (SocketAddr, thread::JoinHandle<String>) {
+fn serve(response: &'static str) -> (SocketAddr, thread::JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     let asked = thread::spawn(move || {
@@ -40,7 +40,7 @@ fn serve(answer: &'static str) -> (SocketAddr, thread::JoinHandle<String>) {
         while !request.ends_with(b"\r\n\r\n") && stream.read(&mut byte).is_ok_and(|n| n > 0) {
             request.push(byte[0]);
         }
-        stream.write_all(answer.as_bytes()).expect("a reader");
+        stream.write_all(response.as_bytes()).expect("a reader");
         String::from_utf8_lossy(&request).into_owned()
     });
     (address, asked)
@@ -113,9 +113,9 @@ async fn the_time_is_for_each_page_and_not_for_all() {
 #[test]
 fn what_this_machine_lacks_is_no_verdict() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
-    let ip = |words: &str| {
-        let status = Command::new("ip").args(words.split(' ')).status().expect("ip");
-        assert!(status.success(), "ip {words}");
+    let ip = |arguments: &str| {
+        let status = Command::new("ip").args(arguments.split(' ')).status().expect("ip");
+        assert!(status.success(), "ip {arguments}");
     };
     ip("link set lo up");
     // Allow only one local port, which the first connection then takes.

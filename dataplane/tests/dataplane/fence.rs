@@ -99,12 +99,12 @@ fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
     assert!(client.asks(VIP.into(), PATIENCE), "the fence closed with its process");
 
     let pin_dir = bed.pin_dir.clone();
-    let (next, seen_to, unguarded) = bed.on_director(move || {
+    let (next, attached_to, unguarded) = bed.on_director(move || {
         let mut fence = Fence::open(&pin_dir).unwrap();
         let unguarded = fence.unguarded().unwrap();
         (fence.attach_all().map(|attached| (fence, attached.lacking, unguarded))).unwrap()
     });
-    assert_eq!((seen_to, unguarded), (vec![], vec![]), "what was attached is adopted");
+    assert_eq!((attached_to, unguarded), (vec![], vec![]), "what was attached is adopted");
     assert_eq!(next.gate().unwrap().deadline(GROUP).unwrap(), Some(deadline));
     assert_eq!(next.gate().unwrap().vips().unwrap(), [(vip(VIP), GROUP)].into());
     silent_after(&client, VIP.into(), deadline);
@@ -237,11 +237,11 @@ fn nothing_leaves_in_a_closed_vips_name() {
         assert!(!director.offer(&frame), "{frame:x?}");
     }
 
-    let heard = client.hears(PATIENCE, |frame| {
+    let received = client.hears(PATIENCE, |frame| {
         Ethernet::parse(frame).is_some_and(|(header, _)| header.source == director.mac)
             && (client.is_claim(frame, VIP.into()) || client.is_claim(frame, VIP6.into()))
     });
-    assert_eq!(heard, None);
+    assert_eq!(received, None);
     let egress = fence.gate().unwrap().drops().unwrap().egress;
     assert_eq!((egress.arp, egress.ipv6 + egress.neighbour_discovery), (3, 1));
 

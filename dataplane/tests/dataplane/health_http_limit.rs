@@ -29,8 +29,8 @@ fn a_machine_without_a_descriptor_left_has_no_verdict() {
     let before = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(64), ..before }).expect("less");
     let mut all = Vec::new();
-    while let Ok(one) = File::open("/dev/null") {
-        all.push(one);
+    while let Ok(file) = File::open("/dev/null") {
+        all.push(file);
     }
     for kind in [CheckKind::Tcp, CheckKind::Http(plain), CheckKind::Http(tls)] {
         let prober = Prober::new(&Check::new(kind), address, None).expect("it asks the network");

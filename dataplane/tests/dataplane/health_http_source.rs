@@ -22,18 +22,18 @@ fn http() -> CheckKind {
 /// Replies to every request at `address` in the client's namespace, and reports each peer address.
 fn listen(bed: &Bed, address: SocketAddr) -> Receiver<SocketAddr> {
     let listener = in_ns(&bed.client, move || TcpListener::bind(address).expect("a free port"));
-    let (tell, told) = mpsc::sync_channel(1000);
+    let (sender, receiver) = mpsc::sync_channel(1000);
     thread::spawn(move || {
         // Take the peer address from `accept`: the connection may already be gone.
         while let Ok((mut stream, peer)) = listener.accept() {
-            tell.send(peer).expect("a test");
+            sender.send(peer).expect("a test");
             // A `TCP_CHECK` closes without sending anything.
             if stream.read(&mut [0; 1024]).is_ok_and(|length| length > 0) {
                 stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").expect("a reader");
             }
         }
     });
-    told
+    receiver
 }
 
 fn ask(bed: &Bed, kind: CheckKind, source: Source, real: SocketAddr) -> Result<(), CheckError> {
@@ -154,7 +154,7 @@ fn ten_thousand_checks_leave_nothing_with_the_real_server() {
     let real = SocketAddr::new(CLIENT_IP.into(), 80);
     let listener = in_ns(&bed.client, move || TcpListener::bind(real).expect("a free port"));
     // With HTTP/1.0 the server closes first, which would normally leave it in TIME_WAIT.
-    let (tell, told) = mpsc::sync_channel(1);
+    let (sender, receiver) = mpsc::sync_channel(1);
     let server = thread::spawn(move || {
         let mut answered = 0;
         loop {
@@ -166,7 +166,7 @@ fn ten_thousand_checks_leave_nothing_with_the_real_server() {
             if asked > 0 && stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nwell").is_ok() {
                 answered += 1;
             }
-            tell.send(()).expect("a test");
+            sender.send(()).expect("a test");
         }
     });
     let left = block_in_ns(&bed.director, move || async move {
@@ -175,7 +175,7 @@ fn ten_thousand_checks_leave_nothing_with_the_real_server() {
             for _ in 0..times {
                 prober.ask().await.expect("the check passes");
                 // Wait for the server after each probe, or its accept queue would overflow.
-                told.recv_timeout(PATIENT).expect("the server goes on");
+                receiver.recv_timeout(PATIENT).expect("the server goes on");
             }
         }
         connections()

@@ -54,9 +54,9 @@ fn sync_daemon(interface: &str) -> SyncDaemon {
     }
 }
 
-fn ip(words: &str) -> Result<()> {
-    let status = Command::new("ip").args(words.split(' ')).status().map_err(any)?;
-    if status.success() { Ok(()) } else { Err(any(format!("ip {words}"))) }
+fn ip(arguments: &str) -> Result<()> {
+    let status = Command::new("ip").args(arguments.split(' ')).status().map_err(any)?;
+    if status.success() { Ok(()) } else { Err(any(format!("ip {arguments}"))) }
 }
 
 fn any(error: impl std::fmt::Display) -> LabError {
@@ -95,7 +95,7 @@ impl Pass {
     }
 
     fn put(&self, balancer: &mut Balancer) -> Result<Done> {
-        let wishes = DesiredServices {
+        let desired = DesiredServices {
             table: &self.table,
             owned: &self.owned,
             sync: self.sync.as_ref(),
@@ -103,13 +103,13 @@ impl Pass {
             timeouts: self.timeouts,
             drain_for: Duration::ZERO,
         };
-        balancer.put(&wishes, &mut Drains::default(), boot_now()).map_err(any)
+        balancer.put(&desired, &mut Drains::default(), boot_now()).map_err(any)
     }
 }
 
 fn listed() -> Result<BTreeSet<Key>> {
     let services = Ipvs::open().map_err(any)?.client().services().map_err(any)?;
-    Ok(services.into_iter().map(|one| key(one.service.id)).collect())
+    Ok(services.into_iter().map(|status| key(status.service.id)).collect())
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn an_nft_that_fails_does_not_stop_ipvs() -> Result<()> {
         assert_eq!(pass.put(&mut balancer)?.failures.len(), 0);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
-        Journal::open(&path).and_then(|mut journal| journal.write(owned)).map_err(any)?;
+        Journal::open(&path).and_then(|mut record| record.write(owned)).map_err(any)?;
         clear(&path).map_err(any)?;
         assert_eq!(listed()?.len(), 0);
         assert_eq!(Journal::open(&path).map_err(any)?.keys().len(), 0);
@@ -234,13 +234,13 @@ fn what_a_dead_daemon_noted_is_cleared_with_its_sync_daemon() -> Result<()> {
         assert_eq!(pass.put(&mut balancer)?.unsynced, None);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
-        let mut journal = Journal::open(&path).map_err(any)?;
-        journal.write([named("-t 10.0.0.1:80"), named("-f 8")].into()).map_err(any)?;
+        let mut record = Journal::open(&path).map_err(any)?;
+        record.write([named("-t 10.0.0.1:80"), named("-f 8")].into()).map_err(any)?;
         clear(&path).map_err(any)?;
         assert_eq!(listed()?, BTreeSet::from([named("-f 9")]), "nobody noted this one");
         assert_eq!(sync_threads().len(), 2, "nobody noted these");
-        let mut journal = Journal::open(&path).map_err(any)?;
-        journal.note_sync(true).map_err(any)?;
+        let mut record = Journal::open(&path).map_err(any)?;
+        record.note_sync(true).map_err(any)?;
         clear(&path).map_err(any)?;
         assert_eq!(sync_threads(), Vec::<String>::new());
         assert!(!Journal::open(&path).map_err(any)?.has_sync());
@@ -260,10 +260,10 @@ fn greet(address: &'static str) -> Result<()> {
 }
 
 fn greeting() -> Result<String> {
-    let mut said = String::new();
+    let mut text = String::new();
     let mut stream = TcpStream::connect("10.0.0.1:80").map_err(any)?;
-    stream.read_to_string(&mut said).map_err(any)?;
-    Ok(said)
+    stream.read_to_string(&mut text).map_err(any)?;
+    Ok(text)
 }
 
 #[test]
@@ -285,9 +285,9 @@ fn a_client_with_persistence_leaves_a_real_server_of_weight_0() -> Result<()> {
         greet("10.9.0.2")?;
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
-        let mut journal = Journal::open(&path).map_err(any)?;
+        let mut record = Journal::open(&path).map_err(any)?;
         let others_persist = pass.put(&mut balancer)?.others_persist;
-        assert_eq!(returning::follow(&pass.table, others_persist, &mut journal), None);
+        assert_eq!(returning::follow(&pass.table, others_persist, &mut record), None);
 
         let first = greeting()?;
         assert_eq!(greeting()?, first, "it comes back");
@@ -365,17 +365,17 @@ fn a_backup_daemon_takes_in_what_is_handed_over() -> Result<()> {
         until("the receiver to have just these", Duration::from_secs(5), || {
             let read = || leasehold_ipvs::connections()?.collect::<std::io::Result<Vec<_>>>();
             let there = receiver.enter(read).ok()?.ok()?;
-            let is_same = |one: &Connection, other: &Connection| {
-                one.expires.abs_diff(other.expires) < 30
-                    && *one == Connection { expires: one.expires, ..*other }
+            let is_same = |sent: &Connection, other: &Connection| {
+                sent.expires.abs_diff(other.expires) < 30
+                    && *sent == Connection { expires: sent.expires, ..*other }
             };
-            let is_there = |one| there.iter().any(|other| is_same(one, other));
+            let is_there = |sent| there.iter().any(|other| is_same(sent, other));
             (there.len() == 65 && sent.iter().all(is_there)).then_some(())
         })?;
         let table = receiver.enter(|| Client::open()?.table())?.map_err(any)?;
         let servers = table.iter().flat_map(|(_, servers)| servers);
         let counts: BTreeSet<_> =
-            servers.map(|one| (one.active, one.inactive, one.persistent)).collect();
+            servers.map(|server| (server.active, server.inactive, server.persistent)).collect();
         assert_eq!(counts, [(60, 1, 1), (0, 0, 1)].into(), "each is bound to its real server");
         Ok(())
     })

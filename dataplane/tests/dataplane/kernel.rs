@@ -69,9 +69,9 @@ fn nothing_is_bound_that_is_not_behind_the_fence() {
     let pin_dir = bed.pin_dir.clone();
     bed::block_in_ns(&bed.director, || async move {
         let mut kernel = bed::fenced_kernel(&pin_dir);
-        let stranger = binding("10.77.0.200".parse().unwrap());
+        let unknown = binding("10.77.0.200".parse().unwrap());
         let other_group = Binding { group: GroupId(99), ..binding(VIP.into()) };
-        for bare in [stranger, other_group] {
+        for bare in [unknown, other_group] {
             let group = [binding(VIP6.into()), bare];
             let error = kernel.reconcile(&group, &BTreeSet::new(), LIFETIME).await.unwrap_err();
             assert!(matches!(error, DataplaneError::Unfenced { .. }), "{error}");
@@ -122,7 +122,8 @@ fn an_address_is_bound_as_it_was_asked_for() {
         let group = [wanted.clone(), binding(VIP6.into())];
         kernel.reconcile(&group, &BTreeSet::new(), LIFETIME).await.unwrap();
         let all = kernel.addresses.read().await.unwrap();
-        let bound: Vec<&Bound> = all.iter().filter(|one| one.address == wanted.address).collect();
+        let bound: Vec<&Bound> =
+            all.iter().filter(|bound| bound.address == wanted.address).collect();
         assert!(bound.len() == 1 && wanted.is(bound[0]), "{bound:?}");
         let shown = bed::run("ip", &format!("-n {director} addr show dev eth0"));
         assert!(shown.contains("scope link dynamic eth0:web"), "{shown}");
@@ -176,7 +177,7 @@ fn changes_are_told_and_an_overrun_asks_for_a_resync() {
         ];
         while !expected.is_empty() {
             let event = tokio::time::timeout(LONG, watch.next()).await.unwrap();
-            expected.retain(|one| *one != event);
+            expected.retain(|pending| *pending != event);
         }
 
         // Cause more events than the socket's buffer holds, while nothing reads them.

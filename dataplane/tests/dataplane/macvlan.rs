@@ -40,8 +40,8 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
         let macvlans = Macvlans::new(kernel.addresses.handle().clone());
         let failed = macvlans.reconcile(&wanted).await.unwrap();
         assert!(failed.is_empty(), "{failed:?}");
-        let on = |address: IpAddr, one: &Macvlan| Binding {
-            interface: one.name.clone(),
+        let on = |address: IpAddr, macvlan: &Macvlan| Binding {
+            interface: macvlan.name.clone(),
             ..binding(address)
         };
         let group = [on(VIP.into(), &wanted[0]), on(VIP6.into(), &wanted[1])];
@@ -53,11 +53,11 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
         gate.open_until(GROUP, ahead(LONG)).unwrap();
         kernel.announce(&group).await.unwrap();
-        for (vip, one) in vips.into_iter().zip(&wanted) {
+        for (vip, macvlan) in vips.into_iter().zip(&wanted) {
             let claim = client.hears(LONG, |frame| client.is_claim(frame, vip)).unwrap();
-            assert_eq!(sender(&claim), one.mac, "{vip} is announced from there");
+            assert_eq!(sender(&claim), macvlan.mac, "{vip} is announced from there");
         }
-        for (vip, one) in vips.into_iter().zip(&wanted) {
+        for (vip, macvlan) in vips.into_iter().zip(&wanted) {
             assert!(client.reaches(vip), "{vip}");
             client.send(&match vip {
                 IpAddr::V4(vip) => client.arp_question(vip),
@@ -65,9 +65,10 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
             });
             let answers = |frame: &[u8]| client.is_answer(frame, vip);
             let answer = client.hears(LONG, answers).unwrap();
-            assert_eq!(sender(&answer), one.mac, "{vip}");
+            assert_eq!(sender(&answer), macvlan.mac, "{vip}");
             // No other MAC address replies.
-            let other = client.hears(PATIENCE, |frame| answers(frame) && sender(frame) != one.mac);
+            let other =
+                client.hears(PATIENCE, |frame| answers(frame) && sender(frame) != macvlan.mac);
             assert!(other.is_none(), "{vip}: {other:?}");
         }
     });

@@ -82,8 +82,8 @@ fn the_kernel_takes_every_form() {
         .expect("apt-get install nftables");
     child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("a reader");
     let output = child.wait_with_output().expect("a child");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{said}\n{text}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{stderr}\n{text}");
     let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("nft");
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     for wanted in ["dnat ip6 to [fd00::8]:8080", "dnat ip to 10.1.0.2", "seed 0x1ea5e401"] {
@@ -93,7 +93,7 @@ fn the_kernel_takes_every_form() {
 
 fn put(balancer: &mut Balancer, table: &Table) -> Failures {
     let owned = table.keys().copied().collect();
-    let wishes = DesiredServices {
+    let services = DesiredServices {
         table,
         owned: &owned,
         sync: None,
@@ -101,14 +101,14 @@ fn put(balancer: &mut Balancer, table: &Table) -> Failures {
         timeouts: None,
         drain_for: Duration::ZERO,
     };
-    let done = balancer.put(&wishes, &mut Drains::default(), boot_now()).expect("nft");
+    let done = balancer.put(&services, &mut Drains::default(), boot_now()).expect("nft");
     balancer.retire(table, &owned).expect("nft");
     done.failures
 }
 
-fn nft(words: &[&str]) -> String {
-    let output = Command::new("nft").args(words).output().expect("nft");
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+fn nft(arguments: &[&str]) -> String {
+    let output = Command::new("nft").args(arguments).output().expect("nft");
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -150,8 +150,8 @@ fn one_service_that_is_refused_stops_no_other() {
     let mut servers = all();
     servers.push(server("10.0.0.1:99", Protocol::Tcp, &[("10.1.0.66:80", 1)]));
     let failures = put(&mut balancer, &table(servers));
-    let told: Vec<String> = failures.iter().map(|(key, why)| format!("{key}: {why}")).collect();
-    assert_eq!(told, ["-t 10.0.0.1:99: nft refused the service: no such luck"]);
+    let messages: Vec<String> = failures.iter().map(|(key, why)| format!("{key}: {why}")).collect();
+    assert_eq!(messages, ["-t 10.0.0.1:99: nft refused the service: no such luck"]);
     let is = nft(&["list", "table", "inet", "leasehold"]);
     assert!(is.contains("dnat ip6 to [fd00::8]:8080"), "{is}");
     assert_eq!(put(&mut balancer, &table(all())), Failures::new());

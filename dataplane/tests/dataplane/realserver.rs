@@ -21,10 +21,10 @@ fn nat(gateway: &str) -> Use {
 
 const DR: Use = Use { mode: Mode::Dr, gateway: None };
 
-fn ip(words: &str) -> String {
-    let output = Command::new("ip").args(words.split_whitespace()).output().expect("ip");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "ip {words}: {said}");
+fn ip(arguments: &str) -> String {
+    let output = Command::new("ip").args(arguments.split_whitespace()).output().expect("ip");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "ip {arguments}: {stderr}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -58,9 +58,9 @@ fn old_routes_come_back_before_ours_goes() {
     let mut servers = open(state.path());
     servers.up(vip(), nat("10.88.0.254")).expect("it succeeds");
     assert_eq!(routes(), ["default via 10.88.0.254 dev eth0"]);
-    let told = servers.down(vip()).expect("it succeeds");
+    let commands = servers.down(vip()).expect("it succeeds");
     assert_eq!(routes(), before);
-    assert!(told.last().expect("commands").contains("route del default via 10.88.0.254"));
+    assert!(commands.last().expect("commands").contains("route del default via 10.88.0.254"));
 }
 
 #[test]

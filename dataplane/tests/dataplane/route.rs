@@ -119,11 +119,14 @@ fn what_others_made_stays_and_keeps_its_place() {
         let some = [taken.to_vec(), vec![nowhere, free]].concat();
         let desired = wishes(some, rules()[..1].to_vec());
         let refused = routes.add(&desired).await.unwrap();
-        let words: Vec<String> = refused.iter().map(ToString::to_string).collect();
+        let messages: Vec<String> = refused.iter().map(ToString::to_string).collect();
         // Our rule is added alongside an identical foreign rule, so only the routes fail.
-        assert_eq!(words.len(), 3, "{words:?}");
-        assert!(words[0].starts_with("cannot add the route 10.1.0.0/16 dev eth0 "), "{words:?}");
-        assert!(words[2].contains("there is no interface none0"), "{words:?}");
+        assert_eq!(messages.len(), 3, "{messages:?}");
+        assert!(
+            messages[0].starts_with("cannot add the route 10.1.0.0/16 dev eth0 "),
+            "{messages:?}"
+        );
+        assert!(messages[2].contains("there is no interface none0"), "{messages:?}");
         // Removing our routes leaves the conflicting foreign routes in place.
         let refused = routes.remove(&desired).await.unwrap();
         assert!(refused.is_empty(), "{refused:?}");

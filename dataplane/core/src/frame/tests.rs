@@ -35,11 +35,11 @@ fn an_unsolicited_advertisement_is_these_bytes() {
 
 #[test]
 fn a_router_says_that_it_is_one() {
-    let says = |router: bool| {
+    let has_router_flag = |router: bool| {
         let frame = announcement("fd00::1".parse().unwrap(), MAC, router);
-        matches!(Nd::parse(&frame), Some(Nd::Advertisement(one)) if one.router)
+        matches!(Nd::parse(&frame), Some(Nd::Advertisement(advertisement)) if advertisement.router)
     };
-    assert!(says(true) && !says(false));
+    assert!(has_router_flag(true) && !has_router_flag(false));
 }
 
 #[test]

@@ -150,10 +150,10 @@ impl Checker {
     }
 
     /// Records a probe's result. Returns true if the verdict or the effect changed.
-    pub fn handle_answer(&mut self, answer: Answer, now: BootNanos) -> bool {
+    pub fn handle_answer(&mut self, result: Answer, now: BootNanos) -> bool {
         let before = (self.verdict, self.effect);
         self.asked = true;
-        let wait = match answer {
+        let wait = match result {
             Answer::Passed(effect) => self.pass(effect),
             Answer::Failed => self.fail(),
             Answer::Unknown => self.soon(self.delay_loop),
@@ -184,11 +184,11 @@ impl Checker {
     fn fail(&mut self) -> Duration {
         self.successes = 0;
         self.failures = self.failures.saturating_add(1);
-        let patience = match self.verdict {
+        let retries = match self.verdict {
             Some(Verdict::Up) => self.retry,
             Some(Verdict::Down) | None => 0,
         };
-        if self.failures <= patience {
+        if self.failures <= retries {
             return self.delay_before_retry;
         }
         self.verdict = Some(Verdict::Down);

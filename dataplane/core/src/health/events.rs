@@ -98,8 +98,8 @@ impl Reporter {
     /// Reports the virtual servers `names`, which were removed from the configuration, as down.
     pub fn handle_removed(&mut self, names: &BTreeSet<Name>) {
         for name in names {
-            let mut page = self.told.remove(name).unwrap_or_default();
-            self.close(name, &mut page, Cause::Removed);
+            let mut reports = self.told.remove(name).unwrap_or_default();
+            self.close(name, &mut reports, Cause::Removed);
         }
     }
 
@@ -113,19 +113,19 @@ impl Reporter {
 
     /// Queues events for changes in one virtual server and all its real servers.
     pub fn handle_server(&mut self, facts: &Facts<'_>, server: &VirtualServer) {
-        let there: BTreeSet<_> = server.real_servers.iter().map(|one| one.address).collect();
-        self.turn(server.key(), |this, name, page| {
-            let gone = page.real.extract_if(.., |address, _| !there.contains(address));
+        let configured: BTreeSet<_> = server.real_servers.iter().map(|real| real.address).collect();
+        self.turn(server.key(), |this, name, reports| {
+            let gone = reports.real.extract_if(.., |address, _| !configured.contains(address));
             let mut gone = Page { real: gone.collect(), quorum: None };
             this.close(name, &mut gone, Cause::Removed);
             if server.omega && !facts.served.contains(name) {
-                this.close(name, page, Cause::GivenUp);
+                this.close(name, reports, Cause::GivenUp);
                 return;
             }
             for real in &server.real_servers {
-                this.tell_real_server(facts, server, real, name, page);
+                this.tell_real_server(facts, server, real, name, reports);
             }
-            this.tell_quorum(facts, server, name, page);
+            this.tell_quorum(facts, server, name, reports);
         });
     }
 
@@ -141,9 +141,9 @@ impl Reporter {
         if server.omega && !facts.served.contains(&name) {
             return;
         }
-        self.turn(name, |this, name, page| {
-            this.tell_real_server(facts, server, real, name, page);
-            this.tell_quorum(facts, server, name, page);
+        self.turn(name, |this, name, reports| {
+            this.tell_real_server(facts, server, real, name, reports);
+            this.tell_quorum(facts, server, name, reports);
         });
     }
 
@@ -153,9 +153,9 @@ impl Reporter {
     }
 
     fn turn(&mut self, name: Name, change: impl FnOnce(&mut Self, &Name, &mut Page)) {
-        let mut page = self.told.remove(&name).unwrap_or_default();
-        change(self, &name, &mut page);
-        self.told.insert(name, page);
+        let mut reports = self.told.remove(&name).unwrap_or_default();
+        change(self, &name, &mut reports);
+        self.told.insert(name, reports);
     }
 
     fn tell_real_server(
@@ -164,11 +164,11 @@ impl Reporter {
         server: &VirtualServer,
         real: &RealServer,
         name: &Name,
-        page: &mut Page,
+        reports: &mut Page,
     ) {
-        let standing = facts.health.effective(server, real, facts.overrides).standing;
-        let last = page.real.get(&real.address).map(|told| told.up);
-        let Some(up) = next(last, standing) else { return };
+        let state = facts.health.effective(server, real, facts.overrides).standing;
+        let last = reports.real.get(&real.address).map(|report| report.up);
+        let Some(up) = next(last, state) else { return };
         // A server's initial up state is reported only with `alpha`.
         if last.map_or(!up || has_alpha(server, real), |last| last != up) {
             let script = if up { &real.notify_up } else { &real.notify_down };
@@ -176,13 +176,13 @@ impl Reporter {
                 server: name.clone(),
                 subject: Subject::RealServer(real.address),
                 up,
-                cause: Cause::Standing(standing),
+                cause: Cause::Standing(state),
                 script: script.clone(),
                 smtp_alert: real.smtp_alert,
             });
         }
         let (on_down, smtp_alert) = (real.notify_down.clone().map(Box::new), real.smtp_alert);
-        page.real.insert(real.address, Told { up, on_down, smtp_alert });
+        reports.real.insert(real.address, Told { up, on_down, smtp_alert });
     }
 
     fn tell_quorum(
@@ -190,10 +190,10 @@ impl Reporter {
         facts: &Facts<'_>,
         server: &VirtualServer,
         name: &Name,
-        page: &mut Page,
+        reports: &mut Page,
     ) {
         let up = facts.health.has_quorum(server);
-        let last = page.quorum.as_ref().map(|told| told.up);
+        let last = reports.quorum.as_ref().map(|report| report.up);
         if last.map_or(up || server.sorry_server.is_some(), |last| last != up) {
             let script = if up { &server.quorum_up } else { &server.quorum_down };
             self.queue.push_back(Event {
@@ -206,22 +206,22 @@ impl Reporter {
             });
         }
         let (on_down, smtp_alert) = (server.quorum_down.clone().map(Box::new), server.smtp_alert);
-        page.quorum = Some(Told { up, on_down, smtp_alert });
+        reports.quorum = Some(Told { up, on_down, smtp_alert });
     }
 
     /// Reports as down every server in `reports` that was last reported up.
-    fn close(&mut self, name: &Name, page: &mut Page, cause: Cause) {
-        let real = page.real.iter_mut().map(|(at, told)| (Subject::RealServer(*at), told));
-        let quorum = page.quorum.iter_mut().map(|told| (Subject::VirtualServer, told));
-        for (subject, told) in real.chain(quorum) {
-            if std::mem::replace(&mut told.up, false) {
+    fn close(&mut self, name: &Name, reports: &mut Page, cause: Cause) {
+        let real = reports.real.iter_mut().map(|(at, report)| (Subject::RealServer(*at), report));
+        let quorum = reports.quorum.iter_mut().map(|report| (Subject::VirtualServer, report));
+        for (subject, report) in real.chain(quorum) {
+            if std::mem::replace(&mut report.up, false) {
                 self.queue.push_back(Event {
                     server: name.clone(),
                     subject,
                     up: false,
                     cause,
-                    script: told.on_down.as_deref().cloned(),
-                    smtp_alert: told.smtp_alert,
+                    script: report.on_down.as_deref().cloned(),
+                    smtp_alert: report.smtp_alert,
                 });
             }
         }
@@ -229,8 +229,8 @@ impl Reporter {
 }
 
 /// Whether to report the server as up. `None`: its state is not known yet.
-fn next(last: Option<bool>, standing: Standing) -> Option<bool> {
-    match standing {
+fn next(last: Option<bool>, state: Standing) -> Option<bool> {
+    match state {
         Standing::Up | Standing::Drained => Some(true),
         Standing::Failed | Standing::Held | Standing::Disabled => Some(false),
         Standing::Unproven => last.map(|_| false),

@@ -69,10 +69,10 @@ impl Effective {
         finding: Finding,
         up: bool,
         held: bool,
-        said: Option<Override>,
+        overridden: Option<Override>,
     ) -> Self {
-        let down = |standing| Self { standing, weight: 0 };
-        if said == Some(Override::Disable) {
+        let down = |state| Self { standing: state, weight: 0 };
+        if overridden == Some(Override::Disable) {
             return down(Standing::Disabled);
         }
         match (up, finding.verdict) {
@@ -82,7 +82,7 @@ impl Effective {
             // Some checks may have passed while others have not run yet.
             (false, Some(Verdict::Up) | None) => return down(Standing::Unproven),
         }
-        match said {
+        match overridden {
             Some(Override::Drain) => down(Standing::Drained),
             Some(Override::Weight(weight)) => Self { standing: Standing::Up, weight },
             Some(Override::Disable) | None => {

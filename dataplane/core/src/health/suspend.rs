@@ -16,13 +16,13 @@ pub fn served(
     open: &BTreeSet<GroupId>,
 ) -> BTreeSet<Name> {
     let homes = config.homes();
-    let is_open = |home: Option<&str>| {
-        home.and_then(|one| groups.get(one)).is_some_and(|one| open.contains(one))
+    let is_open = |instance: Option<&str>| {
+        instance.and_then(|name| groups.get(name)).is_some_and(|group| open.contains(group))
     };
     let served = config
         .virtual_servers
         .iter()
-        .filter(|one| homes.of_server(one).iter().any(|(_, home)| is_open(*home)));
+        .filter(|server| homes.of_server(server).iter().any(|(_, instance)| is_open(*instance)));
     served.map(VirtualServer::key).collect()
 }
 
@@ -41,15 +41,15 @@ pub fn suspended(
 ) -> BTreeSet<Name> {
     let homes = config.homes();
     let mut names = BTreeSet::new();
-    for server in config.virtual_servers.iter().filter(|one| one.ha_suspend) {
+    for server in config.virtual_servers.iter().filter(|server| server.ha_suspend) {
         let mut addresses = 0;
         let mut here = 0;
-        for (entrance, home) in homes.of_server(server) {
-            match entrance {
+        for (service_match, instance) in homes.of_server(server) {
+            match service_match {
                 ServiceMatch::Fwmark { .. } => continue,
                 ServiceMatch::Address { .. } => addresses += 1,
             }
-            let group = home.and_then(|name| groups.get(name));
+            let group = instance.and_then(|name| groups.get(name));
             here += usize::from(group.is_some_and(|group| open.contains(group)));
         }
         if addresses > 0 && here == 0 {

@@ -64,9 +64,9 @@ impl Keyed for View {
 
 impl Known {
     fn new(server: &VirtualServer, real: &RealServer, others_serve: bool) -> Self {
-        let on_trial = others_serve && !real.checks.is_empty();
-        let up = !on_trial && !has_alpha(server, real);
-        Self { finding: Finding::default(), up, on_trial, damper: None, counted: 0 }
+        let pending = others_serve && !real.checks.is_empty();
+        let up = !pending && !has_alpha(server, real);
+        Self { finding: Finding::default(), up, on_trial: pending, damper: None, counted: 0 }
     }
 
     /// Records `finding`. If replaced checks have no verdict yet, a server that was up stays up
@@ -112,10 +112,10 @@ impl View {
     fn count_all(&mut self, server: &VirtualServer, overrides: &Overrides) {
         (self.live, self.total, self.trials) = (0, 0, 0);
         for real in &server.real_servers {
-            let Some(one) = self.real.get_mut(&real.address) else { continue };
-            one.counted = u64::from(effective(server, real, one, overrides).weight);
-            self.live += one.counted;
-            if one.on_trial {
+            let Some(known) = self.real.get_mut(&real.address) else { continue };
+            known.counted = u64::from(effective(server, real, known, overrides).weight);
+            self.live += known.counted;
+            if known.on_trial {
                 self.trials += 1;
             } else {
                 self.total += u64::from(real.weight);
@@ -148,10 +148,10 @@ impl View {
             return;
         }
         for real in &server.real_servers {
-            let known = self.real.get_mut(&real.address).filter(|one| one.on_trial);
-            if let Some(one) = known {
-                one.on_trial = false;
-                one.judge(server, real);
+            let known = self.real.get_mut(&real.address).filter(|known| known.on_trial);
+            if let Some(known) = known {
+                known.on_trial = false;
+                known.judge(server, real);
             }
         }
         self.count_all(server, overrides);
@@ -180,7 +180,7 @@ impl View {
     fn is_served(&self, server: &VirtualServer) -> bool {
         let sorry = server.sorry_server.is_some() && !self.quorum;
         let counts =
-            |one: &RealServer| self.real.get(&one.address).is_some_and(|it| it.counted > 0);
+            |real: &RealServer| self.real.get(&real.address).is_some_and(|known| known.counted > 0);
         sorry || self.live > 0 && server.real_servers.iter().any(counts)
     }
 }
@@ -188,7 +188,7 @@ impl View {
 impl Health {
     /// The virtual servers whose health differs from `before`.
     pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Name> {
-        self.servers.since(&before.servers).map(|one| one.key)
+        self.servers.since(&before.servers).map(|change| change.key)
     }
 
     /// Forgets the virtual servers `names`, which were removed from the configuration.
@@ -218,13 +218,13 @@ impl Health {
             let mut all = BTreeMap::new();
             for real in &server.real_servers {
                 let before = known.remove(&real.address);
-                let mut one =
+                let mut entry =
                     before.unwrap_or_else(|| Known::new(server, real, others_serve).into());
                 let place = (name.clone(), real.address);
-                one.find(server, real, findings.get(&place).copied().unwrap_or_default());
-                one.damper = damper(server, &one, now);
-                self.holds.extend(one.hold().map(|until| (until, place.0, place.1)));
-                all.insert(real.address, one);
+                entry.find(server, real, findings.get(&place).copied().unwrap_or_default());
+                entry.damper = damper(server, &entry, now);
+                self.holds.extend(entry.hold().map(|until| (until, place.0, place.1)));
+                all.insert(real.address, entry);
             }
             self.servers.put(View::new(server, quorum, all, overrides));
         }
@@ -254,7 +254,7 @@ impl Health {
         let Some(known) = view.real.get_mut(&real.address) else { return false };
         let before = effective(server, real, known, overrides);
         let (hold, was) = (known.hold(), (known.up, known.is_held()));
-        let on_trial = known.on_trial;
+        let pending = known.on_trial;
         known.find(server, real, finding);
         if let Some(damper) = &mut known.damper {
             damper.handle_state(known.up, now);
@@ -263,7 +263,7 @@ impl Health {
         let after = effective(server, real, known, overrides);
         let moved = was != (known.up, known.is_held());
         let quorum = view.quorum;
-        if on_trial && !known.on_trial {
+        if pending && !known.on_trial {
             view.trials -= 1;
             view.total += u64::from(real.weight);
         }
@@ -296,12 +296,15 @@ impl Health {
         while self.poll_timeout().is_some_and(|until| until <= now) {
             let Some((_, name, address)) = self.holds.pop_first() else { break };
             let Some(view) = self.servers.get_mut(&name) else { continue };
-            if let Some(damper) = view.real.get_mut(&address).and_then(|one| one.damper.as_mut()) {
+            if let Some(damper) =
+                view.real.get_mut(&address).and_then(|known| known.damper.as_mut())
+            {
                 damper.handle_timeout(now);
             }
             let server = config.virtual_servers.get(&name);
-            let of = |one: &&RealServer| one.address == address;
-            let found = server.and_then(|one| Some((one, one.real_servers.iter().find(of)?)));
+            let of = |real: &&RealServer| real.address == address;
+            let found =
+                server.and_then(|server| Some((server, server.real_servers.iter().find(of)?)));
             if let Some((server, real)) = found
                 && let Some(known) = view.real.get(&address)
             {
@@ -349,8 +352,8 @@ fn effective(
     known: &Known,
     overrides: &Overrides,
 ) -> Effective {
-    let said = said(overrides, server, real.address);
-    Effective::of(real, known.finding, known.up, known.is_held(), said)
+    let overridden = said(overrides, server, real.address);
+    Effective::of(real, known.finding, known.up, known.is_held(), overridden)
 }
 
 /// The server's existing damper, or a new one, updated with its current state.

@@ -125,10 +125,11 @@ pub fn diff(desired: &[Binding], actual: &[Bound], owned: &BTreeSet<Zoned>) -> V
 #[must_use]
 pub fn missing(desired: &[Binding], actual: &[Bound]) -> Vec<Binding> {
     let wanted = by_vip(desired);
-    let serves =
-        |bound: &&Bound| wanted.get(&bound.vip()).is_some_and(|one| one.is_served_by(bound));
+    let serves = |bound: &&Bound| {
+        wanted.get(&bound.vip()).is_some_and(|binding| binding.is_served_by(bound))
+    };
     let there: BTreeSet<Zoned> = actual.iter().filter(serves).map(Bound::vip).collect();
-    desired.iter().filter(|one| !there.contains(&one.vip())).cloned().collect()
+    desired.iter().filter(|binding| !there.contains(&binding.vip())).cloned().collect()
 }
 
 /// The VIPs that are present only as the machine's own addresses. Renewing one would give that
@@ -166,7 +167,7 @@ pub fn ahead_of_own(
     // have one of the machine's own addresses after the current address.
     let (mut behind, mut beside) = (BTreeSet::new(), BTreeSet::new());
     let (mut ours, mut ahead) = (Vec::new(), BTreeSet::new());
-    for bound in actual.iter().rev().filter(|one| one.address.is_ipv4() && one.scope == 0) {
+    for bound in actual.iter().rev().filter(|bound| bound.address.is_ipv4() && bound.scope == 0) {
         let (binding, place) = (
             wanted.get(&bound.vip()),
             (&bound.interface, Network::of(bound.address, bound.prefix)),
@@ -178,7 +179,7 @@ pub fn ahead_of_own(
                 behind.insert(&bound.interface);
             }
             beside.insert(place);
-        } else if let Some(binding) = binding.filter(|one| !bound.own && one.is(bound)) {
+        } else if let Some(binding) = binding.filter(|binding| !bound.own && binding.is(bound)) {
             let is_first = !bound.secondary && beside.contains(&place);
             if is_first || behind.contains(&bound.interface) {
                 ahead.insert(place);

@@ -58,14 +58,14 @@ impl Announcements {
     /// Schedules the repeats for VIPs that this director has just taken over and announced once.
     pub fn handle_taken(&mut self, taken: &[Announced<'_>], now: BootNanos) {
         self.schedule(taken, now, takeover);
-        for one in taken {
-            let every = Duration::from_secs(one.garp.master_refresh_s.unwrap_or(0).into());
+        for announced in taken {
+            let every = Duration::from_secs(announced.garp.master_refresh_s.unwrap_or(0).into());
             if every.is_zero() {
-                self.refresh.remove(&one.vip);
+                self.refresh.remove(&announced.vip);
             } else {
-                let repeat = one.garp.master_refresh_repeat.unwrap_or(MASTER_REFRESH_REPEAT);
+                let repeat = announced.garp.master_refresh_repeat.unwrap_or(MASTER_REFRESH_REPEAT);
                 let next = now.after(every);
-                self.refresh.insert(one.vip, Refresh { next, every, repeat: repeat.max(1) });
+                self.refresh.insert(announced.vip, Refresh { next, every, repeat: repeat.max(1) });
             }
         }
     }
@@ -84,9 +84,9 @@ impl Announcements {
         let once = in_time.flat_map(|(_, vips)| vips);
         let mut send: Vec<Zoned> = once.filter(|vip| held.contains(vip)).collect();
         self.refresh.retain(|vip, _| held.contains(vip));
-        for (vip, one) in self.refresh.iter_mut().filter(|(_, one)| one.next <= now) {
-            one.next = now.after(one.every);
-            send.extend((0..one.repeat).map(|_| *vip));
+        for (vip, refresh) in self.refresh.iter_mut().filter(|(_, refresh)| refresh.next <= now) {
+            refresh.next = now.after(refresh.every);
+            send.extend((0..refresh.repeat).map(|_| *vip));
         }
         send
     }
@@ -94,7 +94,7 @@ impl Announcements {
     /// When the next announcement is due.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
-        let refresh = self.refresh.values().map(|one| one.next).min();
+        let refresh = self.refresh.values().map(|refresh| refresh.next).min();
         [self.due.keys().next().copied(), refresh].into_iter().flatten().min()
     }
 
@@ -105,13 +105,14 @@ impl Announcements {
         plan: fn(&Garp, &[Duration]) -> Bursts,
     ) {
         let mut queued: BTreeMap<&str, u32> = BTreeMap::new();
-        for one in taken {
-            let place = queued.entry(one.interface).or_default();
-            let usual: &[_] = if one.vip.address.is_ipv4() { &REPEATS } else { &REPEATS_IPV6 };
-            for (after, times) in plan(&one.garp, usual) {
+        for announced in taken {
+            let place = queued.entry(announced.interface).or_default();
+            let usual: &[_] =
+                if announced.vip.address.is_ipv4() { &REPEATS } else { &REPEATS_IPV6 };
+            for (after, times) in plan(&announced.garp, usual) {
                 for time in 0..times {
-                    let wait = one.apart * (*place + time);
-                    self.due.entry(now.after(after + wait)).or_default().push(one.vip);
+                    let wait = announced.apart * (*place + time);
+                    self.due.entry(now.after(after + wait)).or_default().push(announced.vip);
                 }
             }
             *place += 1;

@@ -32,8 +32,8 @@ impl Home {
     /// Whether the network's subnet route is missing. `lookup` is the route to `neighbour`. A
     /// default route does not count, because it leads away from the link.
     #[must_use]
-    pub fn is_lost(&self, way: Option<RouteLookup>) -> bool {
-        way.is_none_or(|way| way.ours || way.prefix < self.network.prefix)
+    pub fn is_lost(&self, lookup: Option<RouteLookup>) -> bool {
+        lookup.is_none_or(|lookup| lookup.ours || lookup.prefix < self.network.prefix)
     }
 
     /// The subnet route as the kernel would create it, except for the metric.
@@ -62,10 +62,10 @@ impl Home {
 /// The networks of the non-VIP addresses in `actual` that contain a VIP on the same interface.
 #[must_use]
 pub fn homes(vips: &[Binding], actual: &[Bound]) -> Vec<Home> {
-    let ours: BTreeSet<IpAddr> = vips.iter().map(|one| one.address).collect();
-    let taken: BTreeSet<IpAddr> = actual.iter().map(|one| one.address).collect();
+    let ours: BTreeSet<IpAddr> = vips.iter().map(|vip| vip.address).collect();
+    let taken: BTreeSet<IpAddr> = actual.iter().map(|bound| bound.address).collect();
     let mut homes: BTreeMap<(&str, Network), Home> = BTreeMap::new();
-    for own in actual.iter().filter(|one| !ours.contains(&one.address)) {
+    for own in actual.iter().filter(|bound| !ours.contains(&bound.address)) {
         let network = Network::of(own.address, own.prefix);
         let interface = &own.interface;
         let is_here = |vip: &&Binding| vip.interface == *interface && network.contains(vip.address);
@@ -87,8 +87,8 @@ pub fn homes(vips: &[Binding], actual: &[Bound]) -> Vec<Home> {
 
 fn is_link_local(address: IpAddr) -> bool {
     match address {
-        IpAddr::V4(one) => one.is_link_local(),
-        IpAddr::V6(one) => one.is_unicast_link_local(),
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
     }
 }
 
@@ -132,9 +132,13 @@ mod tests {
             bound("fd00::1", 64, "eth0"),
         ];
         let found = homes(&vips, &actual);
-        let told: Vec<_> = found.iter().map(|one| (one.own, one.neighbour.to_string())).collect();
-        let own = actual.map(|one| one.address);
-        assert_eq!(told, [(own[1], "192.0.2.101".to_owned()), (own[2], "fd00::101".to_owned())]);
+        let addresses: Vec<_> =
+            found.iter().map(|network| (network.own, network.neighbour.to_string())).collect();
+        let own = actual.map(|bound| bound.address);
+        assert_eq!(
+            addresses,
+            [(own[1], "192.0.2.101".to_owned()), (own[2], "fd00::101".to_owned())]
+        );
         let route = found[0].route();
         assert_eq!((route.src, route.scope), (Some(own[1]), 253));
     }
@@ -151,10 +155,10 @@ mod tests {
     #[test]
     fn the_route_is_lost_where_there_is_none_but_ours_or_the_default_one() {
         let actual = [bound("192.0.2.1", 24, "eth0")];
-        let home = homes(&[vip("192.0.2.100", 24)], &actual).remove(0);
+        let network = homes(&[vip("192.0.2.100", 24)], &actual).remove(0);
         let lost =
-            |prefix, ours| home.is_lost(Some(RouteLookup { prefix, interface: Some(2), ours }));
-        assert!(home.is_lost(None) && lost(0, false) && lost(24, true));
+            |prefix, ours| network.is_lost(Some(RouteLookup { prefix, interface: Some(2), ours }));
+        assert!(network.is_lost(None) && lost(0, false) && lost(24, true));
         assert!(!lost(24, false));
     }
 }

@@ -17,14 +17,14 @@ impl Macvlan {
     /// The macvlan that `instance` needs on `director`. `None` without `use_vmac`.
     #[must_use]
     pub fn of(instance: &Instance, director: &str) -> Option<Self> {
-        let wish = instance.use_vmac.as_ref()?;
+        let vmac = instance.use_vmac.as_ref()?;
         let vrid = instance.virtual_router_id;
         let number = match instance.family() {
             Family::Inet => 1,
             Family::Inet6 => 2,
         };
         Some(Self {
-            name: wish.name.clone().unwrap_or_else(|| instance.default_vmac_name()),
+            name: vmac.name.clone().unwrap_or_else(|| instance.default_vmac_name()),
             parent: instance.interface_at(director).to_owned(),
             mac: Mac([0, 0, 0x5e, 0, number, vrid]),
         })
@@ -39,8 +39,8 @@ impl Macvlan {
     /// The interface to bind on: the macvlan if `interface` is its parent, else `interface`.
     #[must_use]
     pub fn or<'a>(this: Option<&'a Self>, interface: &'a str) -> &'a str {
-        let own = this.filter(|one| one.parent == interface);
-        own.map_or(interface, |one| &one.name)
+        let own = this.filter(|macvlan| macvlan.parent == interface);
+        own.map_or(interface, |macvlan| &macvlan.name)
     }
 }
 
@@ -89,9 +89,9 @@ mod tests {
 
     #[test]
     fn only_what_is_on_the_interface_below_moves_up() {
-        let one = Macvlan::of(&instance("10.0.0.1", None), "d1");
-        assert_eq!(Macvlan::or(one.as_ref(), "eth0"), "vrrp.51");
-        assert_eq!(Macvlan::or(one.as_ref(), "eth1"), "eth1");
+        let macvlan = Macvlan::of(&instance("10.0.0.1", None), "d1");
+        assert_eq!(Macvlan::or(macvlan.as_ref(), "eth0"), "vrrp.51");
+        assert_eq!(Macvlan::or(macvlan.as_ref(), "eth1"), "eth1");
         assert_eq!(Macvlan::or(None, "eth0"), "eth0");
     }
 }

@@ -72,8 +72,8 @@ impl Routing {
             let own = *written == instance.interface;
             if own { instance.interface_at(director).to_owned() } else { written.clone() }
         };
-        let routes = instance.virtual_routes.iter().map(|one| KernelRoute::of(one, &name));
-        let rules = instance.virtual_rules.iter().map(|one| KernelRule::of(one, &name));
+        let routes = instance.virtual_routes.iter().map(|route| KernelRoute::of(route, &name));
+        let rules = instance.virtual_rules.iter().map(|rule| KernelRule::of(rule, &name));
         Self { routes: routes.collect(), rules: rules.collect() }
     }
 
@@ -136,8 +136,8 @@ impl KernelRoute {
 
 impl KernelRule {
     fn of(rule: &Rule, name: &impl Fn(&String) -> String) -> Self {
-        let some = rule.from.or(rule.to).map(|one| one.address);
-        let limited = |network: Option<Network>| network.filter(|one| one.prefix > 0);
+        let some = rule.from.or(rule.to).map(|network| network.address);
+        let limited = |network: Option<Network>| network.filter(|network| network.prefix > 0);
         Self {
             family: some.map_or(Family::Inet, Family::of),
             from: limited(rule.from),
@@ -163,10 +163,10 @@ impl KernelRule {
 pub fn routing_diff(desired: &Routing, actual: &Routing) -> RoutingOps {
     let mut places = BTreeSet::new();
     // Of several routes with the same key, the first wins.
-    let wanted = desired.routes.iter().filter(|one| places.insert(one.place()));
+    let wanted = desired.routes.iter().filter(|route| places.insert(route.place()));
     let (gone, new) = parted(wanted, &actual.routes, KernelRoute::is);
     let mut rules = BTreeSet::new();
-    let wanted = desired.rules.iter().filter(|one| rules.insert(*one));
+    let wanted = desired.rules.iter().filter(|rule| rules.insert(*rule));
     let (gone_rules, new_rules) = parted(wanted, &actual.rules, KernelRule::is);
     RoutingOps {
         remove: Routing { routes: gone, rules: gone_rules },
@@ -182,11 +182,11 @@ fn parted<'a, T: Clone + 'a>(
 ) -> (Vec<T>, Vec<T>) {
     let mut left = actual.to_vec();
     let mut new = Vec::new();
-    for one in wanted {
-        match left.iter().position(|there| is(one, there)) {
+    for entry in wanted {
+        match left.iter().position(|there| is(entry, there)) {
             // Each existing entry matches at most one wanted entry.
             Some(index) => drop(left.remove(index)),
-            None => new.push(one.clone()),
+            None => new.push(entry.clone()),
         }
     }
     (left, new)
@@ -238,7 +238,7 @@ mod tests {
         let rule = |iif: &str| Rule { iif: Some(iif.into()), table: 5, ..Rule::default() };
         let routing = Routing::of(&instance(vec![route], vec![rule("eth0"), rule("eth1")]), "d2");
         assert_eq!(routing.routes[0].dev.as_deref(), Some("ens3"));
-        let names: Vec<_> = routing.rules.iter().map(|one| one.iif.as_deref()).collect();
+        let names: Vec<_> = routing.rules.iter().map(|rule| rule.iif.as_deref()).collect();
         assert_eq!(names, [Some("ens3"), Some("eth1")]);
     }
 

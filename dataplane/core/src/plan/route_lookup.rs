@@ -56,9 +56,11 @@ impl ClientRoutes {
     #[must_use]
     pub fn shortfall(&self) -> Option<Shortfall> {
         // Ignore routes installed for a lease, which vanish with it, unless the VIP is held here.
-        let [near, far] = [self.near, self.far].map(|way| way.filter(|way| self.here || !way.ours));
-        let leaves_here = |way: RouteLookup| way.interface.is_none_or(|index| index == self.index);
-        if !self.at_home && !near.is_some_and(|way| self.here || leaves_here(way)) {
+        let [near, far] =
+            [self.near, self.far].map(|route| route.filter(|route| self.here || !route.ours));
+        let leaves_here =
+            |route: RouteLookup| route.interface.is_none_or(|index| index == self.index);
+        if !self.at_home && !near.is_some_and(|route| self.here || leaves_here(route)) {
             return Some(match near {
                 _ if !self.alone => Shortfall::Borrowed,
                 Some(_) => Shortfall::Detour,
@@ -67,7 +69,7 @@ impl ClientRoutes {
         }
         match far {
             None => Some(Shortfall::NoDefault),
-            Some(way) if self.strict && !leaves_here(way) => Some(Shortfall::Filtered),
+            Some(route) if self.strict && !leaves_here(route) => Some(Shortfall::Filtered),
             Some(_) => None,
         }
     }
@@ -107,11 +109,11 @@ pub fn beside(vip: IpAddr, network: Network, taken: &BTreeSet<IpAddr>) -> Option
     const TRIED: u32 = 1 << 13;
     let nth = |n: u32| -> IpAddr {
         match vip {
-            IpAddr::V4(one) => Ipv4Addr::from_bits(one.to_bits() ^ n).into(),
-            IpAddr::V6(one) => Ipv6Addr::from_bits(one.to_bits() ^ u128::from(n)).into(),
+            IpAddr::V4(vip) => Ipv4Addr::from_bits(vip.to_bits() ^ n).into(),
+            IpAddr::V6(vip) => Ipv6Addr::from_bits(vip.to_bits() ^ u128::from(n)).into(),
         }
     };
-    (1..TRIED).map(nth).find(|one| network.contains(*one) && !taken.contains(one))
+    (1..TRIED).map(nth).find(|address| network.contains(*address) && !taken.contains(address))
 }
 
 /// An address that represents clients behind routers. No machine has it (RFC 7600, RFC 9637).
@@ -146,11 +148,11 @@ mod tests {
 
     #[test]
     fn what_came_with_the_vip_is_missed_elsewhere_and_no_fault_where_it_is() {
-        let brought = DEFAULT.map(|way| RouteLookup { ours: true, ..way });
-        let ways = ways(way(24, ETH1), brought);
-        assert_eq!(ways.shortfall(), Some(Shortfall::Detour));
-        assert_eq!(ClientRoutes { here: true, ..ways }.shortfall(), None);
-        let home = ClientRoutes { at_home: true, ..ways };
+        let brought = DEFAULT.map(|route| RouteLookup { ours: true, ..route });
+        let routes = ways(way(24, ETH1), brought);
+        assert_eq!(routes.shortfall(), Some(Shortfall::Detour));
+        assert_eq!(ClientRoutes { here: true, ..routes }.shortfall(), None);
+        let home = ClientRoutes { at_home: true, ..routes };
         assert_eq!(home.shortfall(), Some(Shortfall::NoDefault));
         assert_eq!(ClientRoutes { here: true, ..home }.shortfall(), None);
     }
@@ -190,10 +192,10 @@ mod tests {
 
     #[test]
     fn the_address_beside_is_nobodys_here() {
-        let taken = ["192.0.2.8", "192.0.2.9"].map(|one| one.parse().unwrap()).into();
+        let taken = ["192.0.2.8", "192.0.2.9"].map(|text| text.parse().unwrap()).into();
         let found = |vip: &str, prefix| {
             let vip: IpAddr = vip.parse().unwrap();
-            beside(vip, Network::of(vip, prefix), &taken).map(|one| one.to_string())
+            beside(vip, Network::of(vip, prefix), &taken).map(|address| address.to_string())
         };
         assert_eq!(found("192.0.2.9", 24).as_deref(), Some("192.0.2.11"));
         assert_eq!(found("192.0.2.9", 31), None);

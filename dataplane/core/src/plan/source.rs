@@ -36,8 +36,8 @@ impl SourceTable {
     pub fn new<'a>(vips: impl Iterator<Item = (IpAddr, &'a String)>, actual: &[Bound]) -> Self {
         let vips = vips.filter(|(vip, _)| vip.is_ipv4());
         let vips: BTreeMap<_, _> = vips.map(|(vip, interface)| (vip, interface.clone())).collect();
-        let is_own = |one: &&Bound| {
-            one.address.is_ipv4() && one.scope == 0 && !vips.contains_key(&one.address)
+        let is_own = |bound: &&Bound| {
+            bound.address.is_ipv4() && bound.scope == 0 && !vips.contains_key(&bound.address)
         };
         Self { own: actual.iter().filter(is_own).cloned().collect(), vips }
     }
@@ -57,15 +57,15 @@ impl SourceTable {
         let Some(interface) = self.vips.get(&picked).filter(|_| picked != to) else {
             return SourceChoice::Kernel;
         };
-        let rank = |one: &&Bound| {
+        let rank = |bound: &&Bound| {
             let (network, here) =
-                (Network::of(one.address, one.prefix), one.interface == *interface);
-            [network.contains(to), network.contains(picked), here && one.prefix == 32, here]
+                (Network::of(bound.address, bound.prefix), bound.interface == *interface);
+            [network.contains(to), network.contains(picked), here && bound.prefix == 32, here]
         };
         // On a tie, the first address wins.
         match self.own.iter().rev().max_by_key(rank) {
             Some(best) if rank(&best)[..3].contains(&true) => SourceChoice::Own(best.address),
-            best => SourceChoice::OnlyVip { elsewhere: best.map(|one| one.address) },
+            best => SourceChoice::OnlyVip { elsewhere: best.map(|bound| bound.address) },
         }
     }
 }

@@ -44,11 +44,11 @@ fn own(address: &str) -> Bound {
 /// Orders IPv4 addresses as the kernel lists them: each subnet's primary first, then secondaries.
 fn listed(mut some: Vec<Bound>) -> Vec<Bound> {
     let mut seen = BTreeSet::new();
-    for one in &mut some {
-        let IpAddr::V4(address) = one.address else { continue };
-        one.secondary = !seen.insert((address.to_bits() >> 8, one.prefix));
+    for bound in &mut some {
+        let IpAddr::V4(address) = bound.address else { continue };
+        bound.secondary = !seen.insert((address.to_bits() >> 8, bound.prefix));
     }
-    some.sort_by_key(|one| one.secondary);
+    some.sort_by_key(|bound| bound.secondary);
     some
 }
 
@@ -77,9 +77,9 @@ fn a_missing_vip_is_bound_and_a_stale_one_unbound_first() {
 
 #[test]
 fn a_strangers_address_is_not_touched() {
-    let stranger = bound(&binding("10.0.0.9", "eth0"));
+    let foreign = bound(&binding("10.0.0.9", "eth0"));
     let owned = [binding("10.0.0.1", "eth0").vip()].into();
-    assert_eq!(diff(&[], &[stranger], &owned), []);
+    assert_eq!(diff(&[], &[foreign], &owned), []);
 }
 
 #[test]
@@ -237,7 +237,7 @@ proptest! {
         actual.dedup();
         let wanted: BTreeSet<Zoned> = desired.iter().map(Binding::vip).collect();
         let ours = |bound: &Bound| wanted.contains(&bound.vip()) || owned.contains(&bound.vip());
-        let strangers: Vec<Bound> = actual.iter().filter(|bound| !ours(bound)).cloned().collect();
+        let foreign: Vec<Bound> = actual.iter().filter(|bound| !ours(bound)).cloned().collect();
 
         apply(&diff(&desired, &actual, &owned), &mut actual);
 
@@ -247,6 +247,6 @@ proptest! {
             prop_assert_eq!(times, 1);
         }
         let left: Vec<Bound> = actual.iter().filter(|bound| !ours(bound)).cloned().collect();
-        prop_assert_eq!(left, strangers);
+        prop_assert_eq!(left, foreign);
     }
 }

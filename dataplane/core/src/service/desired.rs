@@ -30,17 +30,17 @@ pub fn desired(
     let homes = config.homes();
     for server in &config.virtual_servers {
         let servers = servers(server, health, overrides);
-        let serving: BTreeSet<_> = servers.iter().map(|one| one.address).collect();
+        let serving: BTreeSet<_> = servers.iter().map(|entry| entry.address).collect();
         // An unproven server is not failed: it may still have connections from earlier.
-        let failed = server.real_servers.iter().filter(|one| {
-            !serving.contains(&one.address)
-                && health.effective(server, one, overrides).standing != Standing::Unproven
+        let failed = server.real_servers.iter().filter(|real| {
+            !serving.contains(&real.address)
+                && health.effective(server, real, overrides).standing != Standing::Unproven
         });
-        let failed: Vec<_> = failed.map(|one| one.address).collect();
-        for (entrance, instance) in homes.of_server(server) {
+        let failed: Vec<_> = failed.map(|real| real.address).collect();
+        for (service_match, instance) in homes.of_server(server) {
             let group = instance.and_then(|name| groups.get(name));
             let Some(group) = group.copied().filter(|group| open.contains(group)) else { continue };
-            let key = Key::new(entrance, server.protocol);
+            let key = Key::new(service_match, server.protocol);
             let service = Service {
                 group,
                 settings: settings(server, key.family()),
@@ -62,10 +62,10 @@ fn settings(server: &VirtualServer, family: Family) -> Settings {
         scheduler: Scheduler::name(server.lb_algo).to_owned(),
         flags: server.flags,
         one_packet: server.ops,
-        persistence: server.persistence.as_ref().map(|one| Stickiness {
-            timeout_s: one.timeout_s,
-            prefix: one.granularity.unwrap_or(longest).min(longest),
-            engine: one.engine.clone(),
+        persistence: server.persistence.as_ref().map(|persistence| Stickiness {
+            timeout_s: persistence.timeout_s,
+            prefix: persistence.granularity.unwrap_or(longest).min(longest),
+            engine: persistence.engine.clone(),
         }),
     }
 }
@@ -94,9 +94,9 @@ fn servers(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Ve
         .collect();
     if let Some(SorryServer { address, lb_kind, inhibit }) = server.sorry_server {
         // The sorry server may also be a real server: it gets only one entry.
-        let twice = server.real_servers.iter().any(|one| one.address == address);
+        let twice = server.real_servers.iter().any(|real| real.address == address);
         if replaced {
-            servers.retain(|one| one.address != address);
+            servers.retain(|entry| entry.address != address);
         }
         if replaced || inhibit && !twice {
             servers.push(Server {

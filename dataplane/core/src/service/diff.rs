@@ -56,16 +56,16 @@ pub fn diff(
         match actual.get(key) {
             None => {
                 ops.push(Op::Service(Put::New, *key, service.settings.clone()));
-                let new = |one: &Server| Op::Server(Put::New, *key, *one);
+                let new = |server: &Server| Op::Server(Put::New, *key, *server);
                 ops.extend(service.servers.iter().map(new));
             }
             Some(existing) => {
                 if existing.settings != service.settings {
                     ops.push(Op::Service(Put::Changed, *key, service.settings.clone()));
                 }
-                let mut leaves = |one: &ExistingServer| {
-                    service.failed.contains(&one.address)
-                        || drains.is_over(*key, one.address, one.load, now, drain_for)
+                let mut leaves = |server: &ExistingServer| {
+                    service.failed.contains(&server.address)
+                        || drains.is_over(*key, server.address, server.load, now, drain_for)
                 };
                 servers(*key, service, &existing.servers, &mut leaves, &mut ops);
             }
@@ -93,7 +93,13 @@ pub fn amend(desired: &Table, programmed: &Table) -> Option<Vec<Op>> {
             ExistingServer { address, forward, weight, upper, lower, load }
         };
         let there: Vec<_> = was.servers.iter().map(existing).collect();
-        servers(*key, service, &there, &mut |one| service.failed.contains(&one.address), &mut ops);
+        servers(
+            *key,
+            service,
+            &there,
+            &mut |real| service.failed.contains(&real.address),
+            &mut ops,
+        );
     }
     Some(ops)
 }
@@ -107,25 +113,25 @@ fn servers(
     ops: &mut Vec<Op>,
 ) {
     let there: BTreeMap<SocketAddr, &ExistingServer> =
-        existing.iter().map(|one| (one.address, one)).collect();
+        existing.iter().map(|server| (server.address, server)).collect();
     let mut wanted = BTreeSet::new();
-    for one in &service.servers {
-        wanted.insert(one.address);
-        match there.get(&one.address) {
-            None => ops.push(Op::Server(Put::New, key, *one)),
-            Some(is) if is.is(one) => {}
-            Some(_) => ops.push(Op::Server(Put::Changed, key, *one)),
+    for server in &service.servers {
+        wanted.insert(server.address);
+        match there.get(&server.address) {
+            None => ops.push(Op::Server(Put::New, key, *server)),
+            Some(is) if is.is(server) => {}
+            Some(_) => ops.push(Op::Server(Put::Changed, key, *server)),
         }
     }
-    for one in existing.iter().filter(|one| !wanted.contains(&one.address)) {
-        if leaves(one) {
-            ops.push(Op::RemoveServer(key, one.address));
-        } else if one.weight != 0
-            && let Some(forward) = one.forward
+    for server in existing.iter().filter(|server| !wanted.contains(&server.address)) {
+        if leaves(server) {
+            ops.push(Op::RemoveServer(key, server.address));
+        } else if server.weight != 0
+            && let Some(forward) = server.forward
         {
-            let ExistingServer { address, upper, lower, .. } = *one;
-            let silent = Server { address, forward, weight: 0, upper, lower };
-            ops.push(Op::Server(Put::Changed, key, silent));
+            let ExistingServer { address, upper, lower, .. } = *server;
+            let draining = Server { address, forward, weight: 0, upper, lower };
+            ops.push(Op::Server(Put::Changed, key, draining));
         }
     }
 }

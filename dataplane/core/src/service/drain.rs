@@ -37,11 +37,11 @@ impl Load {
             active: self.active.saturating_add(other.active),
             inactive: self.inactive.saturating_add(other.inactive),
             traffic: Traffic {
-                connections: sum(|one| one.connections),
-                in_packets: sum(|one| one.in_packets),
-                out_packets: sum(|one| one.out_packets),
-                in_bytes: sum(|one| one.in_bytes),
-                out_bytes: sum(|one| one.out_bytes),
+                connections: sum(|traffic| traffic.connections),
+                in_packets: sum(|traffic| traffic.in_packets),
+                out_packets: sum(|traffic| traffic.out_packets),
+                in_bytes: sum(|traffic| traffic.in_bytes),
+                out_bytes: sum(|traffic| traffic.out_bytes),
             },
         }
     }

@@ -43,11 +43,11 @@ pub fn unservable(key: &Key, service: &Service) -> Option<Unservable> {
         Some(Unservable::Flags)
     } else if *one_packet {
         Some(Unservable::OnePacket)
-    } else if persistence.as_ref().is_some_and(|one| one.engine.is_some()) {
+    } else if persistence.as_ref().is_some_and(|persistence| persistence.engine.is_some()) {
         Some(Unservable::Engine)
-    } else if servers.iter().any(|one| one.forward != Forward::Nat) {
+    } else if servers.iter().any(|server| server.forward != Forward::Nat) {
         Some(Unservable::Forward)
-    } else if servers.iter().any(|one| one.upper != 0 || one.lower != 0) {
+    } else if servers.iter().any(|server| server.upper != 0 || server.lower != 0) {
         Some(Unservable::Limit)
     } else {
         None
@@ -87,7 +87,7 @@ pub fn refused<E>(
             let middle = taken.midpoint(not_taken);
             match ask(&with(&good, &rest[..middle]))? {
                 None => taken = middle,
-                Some(said) => (not_taken, why) = (middle, said),
+                Some(reason) => (not_taken, why) = (middle, reason),
             }
         }
         good = with(&good, &rest[..taken]);
@@ -103,21 +103,22 @@ const UNTRIED: &str = "this service was not tried, because too many other servic
 /// nftables cannot serve. If no service remains, the transaction removes the table.
 #[must_use]
 pub fn ruleset(name: &str, table: &Table) -> String {
-    let served = || table.iter().filter(|(key, one)| unservable(key, one).is_none());
+    let served = || table.iter().filter(|(key, service)| unservable(key, service).is_none());
     let mut text = format!("add table inet {name}\ndelete table inet {name}\n");
     if served().next().is_none() {
         return text;
     }
-    let mut entrances = VerdictMaps::default();
+    let mut verdict_maps = VerdictMaps::default();
     let mut chains = String::new();
     for (index, (key, service)) in served().enumerate() {
         let Key::Address { protocol, address, port } = *key else { continue };
-        let open: Vec<&Server> = service.servers.iter().filter(|one| one.weight > 0).collect();
+        let open: Vec<&Server> =
+            service.servers.iter().filter(|server| server.weight > 0).collect();
         // Without a map entry, this machine itself refuses the connection.
         if open.is_empty() {
             continue;
         }
-        entrances.add(protocol, address, port, index);
+        verdict_maps.add(protocol, address, port, index);
         for (nth, server) in open.iter().enumerate() {
             let to = translation(protocol, server.address);
             line(&mut chains, &format!("\tchain s{index}-{nth} {{\n\t\t{to}\n\t}}"));
@@ -127,7 +128,7 @@ pub fn ruleset(name: &str, table: &Table) -> String {
     }
     line(&mut text, &format!("table inet {name} {{"));
     text.push_str(&chains);
-    text.push_str(&entrances.maps());
+    text.push_str(&verdict_maps.maps());
     for (chain, hook) in [
         ("prerouting", "type nat hook prerouting priority dstnat; policy accept;"),
         // For connections that this machine itself opens.
@@ -189,8 +190,8 @@ fn reduced(open: &[&Server], weighted: bool) -> Vec<u32> {
     if !weighted {
         return vec![1; open.len()];
     }
-    let divisor = open.iter().fold(0, |so_far, one| common(so_far, one.weight)).max(1);
-    open.iter().map(|one| one.weight / divisor).collect()
+    let divisor = open.iter().fold(0, |so_far, server| common(so_far, server.weight)).max(1);
+    open.iter().map(|server| server.weight / divisor).collect()
 }
 
 fn common(a: u32, b: u32) -> u32 {
@@ -213,7 +214,7 @@ fn ranges(weights: &[u32]) -> Vec<(String, usize)> {
 /// Assigns the numbers one by one, interleaving the servers as evenly as their weights allow
 /// (smooth weighted round robin).
 fn dealt(weights: &[u32]) -> Vec<(String, usize)> {
-    let sum: i64 = weights.iter().map(|one| i64::from(*one)).sum();
+    let sum: i64 = weights.iter().map(|weight| i64::from(*weight)).sum();
     let mut behind = vec![0_i64; weights.len()];
     let mut all = Vec::new();
     for number in 0..sum {
@@ -221,7 +222,7 @@ fn dealt(weights: &[u32]) -> Vec<(String, usize)> {
             *behind += i64::from(*weight);
         }
         let most = behind.iter().copied().max().unwrap_or(0);
-        let nth = behind.iter().position(|one| *one == most).unwrap_or(0);
+        let nth = behind.iter().position(|deficit| *deficit == most).unwrap_or(0);
         behind[nth] -= sum;
         all.push((number.to_string(), nth));
     }

@@ -24,7 +24,7 @@ pub enum Returning {
 /// services. `is_on` is the current value, and `ours` is true if Leasehold switched it on.
 #[must_use]
 pub fn returning(table: &Table, others: bool, is_on: bool, ours: bool) -> Returning {
-    let needed = table.values().any(|one| one.settings.persistence.is_some());
+    let needed = table.values().any(|service| service.settings.persistence.is_some());
     if ours {
         // If someone has switched the sysctl off since, assume that was deliberate.
         return if needed && !others { Returning::Leave } else { Returning::GiveBack };

@@ -47,8 +47,8 @@ pub(super) fn value(key: [u8; 8], ip: &[u8], header: &[u8], payload: &[u8]) -> [
 }
 
 /// Compares two values in constant time.
-pub(super) fn same(one: &[u8], other: &[u8]) -> bool {
-    one.len() == other.len() && one.iter().zip(other).fold(0, |all, (a, b)| all | (a ^ b)) == 0
+pub(super) fn same(left: &[u8], right: &[u8]) -> bool {
+    left.len() == right.len() && left.iter().zip(right).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
 /// The AH sequence numbers of an instance. A receiver accepts no number twice, from any sender.

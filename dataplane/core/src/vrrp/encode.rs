@@ -117,19 +117,19 @@ fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError>
 /// type.
 fn interval(advert: &Advert) -> Result<[u8; 2], EncodeError> {
     let ms = advert.interval_ms;
-    let unspeakable = EncodeError::Interval(ms);
+    let invalid = EncodeError::Interval(ms);
     let units = |unit: u32| {
-        if ms > 0 && ms.is_multiple_of(unit) { Ok(ms / unit) } else { Err(unspeakable) }
+        if ms > 0 && ms.is_multiple_of(unit) { Ok(ms / unit) } else { Err(invalid) }
     };
     match advert.version {
         VrrpVersion::V2 => {
-            let seconds = u8::try_from(units(SECOND_MS)?).map_err(|_| unspeakable)?;
+            let seconds = u8::try_from(units(SECOND_MS)?).map_err(|_| invalid)?;
             Ok([advert.auth.number(), seconds])
         }
         VrrpVersion::V3 => {
             let hundredths = units(CENTISECOND_MS)?;
             if hundredths > LONGEST_V3_CS {
-                return Err(unspeakable);
+                return Err(invalid);
             }
             Ok([(hundredths >> 8) as u8, hundredths as u8])
         }

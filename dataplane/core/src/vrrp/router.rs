@@ -102,7 +102,7 @@ pub struct Router {
 impl Router {
     #[must_use]
     pub fn new(settings: Settings, now: BootNanos) -> Self {
-        let mut one = Self {
+        let mut router = Self {
             settings,
             standing: Standing::Unknown,
             next_advert: None,
@@ -116,8 +116,8 @@ impl Router {
             commands: VecDeque::new(),
             counters: Counters::default(),
         };
-        one.listen(now);
-        one
+        router.listen(now);
+        router
     }
 
     /// With the `yield` policy, starts a listening period long enough to detect any existing
@@ -145,12 +145,12 @@ impl Router {
         }
     }
 
-    pub fn handle_standing(&mut self, standing: Standing, now: BootNanos) {
-        let before = std::mem::replace(&mut self.standing, standing);
-        if before == standing {
+    pub fn handle_standing(&mut self, lease: Standing, now: BootNanos) {
+        let before = std::mem::replace(&mut self.standing, lease);
+        if before == lease {
             return;
         }
-        match standing {
+        match lease {
             Standing::Another => {
                 // The holder watches for foreign masters from now on.
                 self.foreign.clear();
@@ -191,8 +191,8 @@ impl Router {
             && self.claimed
             && self.standing == Standing::Open
         {
-            let fitter = self.settings.priority.saturating_add(1);
-            self.hear(source, fitter, interval(&self.settings), now);
+            let higher = self.settings.priority.saturating_add(1);
+            self.hear(source, higher, interval(&self.settings), now);
         }
     }
 
@@ -242,8 +242,8 @@ impl Router {
             // The sender resigned: the backup with the highest priority goes first (RFC 9568,
             // 6.4.2).
             let wait = skew(self.settings.expected.version, self.settings.priority, interval);
-            if let Some(one) = self.foreign.get_mut(&source) {
-                one.down = one.down.min(now.after(wait));
+            if let Some(foreign) = self.foreign.get_mut(&source) {
+                foreign.down = foreign.down.min(now.after(wait));
             }
             // RFC 9568, 6.4.3: "If the Priority in the ADVERTISEMENT is 0, then: Send an
             // ADVERTISEMENT." Otherwise the sender's backups would elect another master.
@@ -257,14 +257,14 @@ impl Router {
             return;
         }
         let down = now.after(down_after(&self.settings, interval));
-        let one = self.foreign.entry(source);
-        let one = one.or_insert(Foreign { source, priority, since: now, down });
-        (one.priority, one.down) = (priority, down);
-        let one = *one;
+        let entry = self.foreign.entry(source);
+        let foreign = entry.or_insert(Foreign { source, priority, since: now, down });
+        (foreign.priority, foreign.down) = (priority, down);
+        let foreign = *foreign;
         if self.standing != Standing::Open {
             return;
         }
-        if self.is_above(&one) {
+        if self.is_above(&foreign) {
             if self.settings.policy == ForeignMaster::Yield {
                 self.commands.push_back(Command::Yield);
             }
@@ -276,7 +276,7 @@ impl Router {
     }
 
     pub fn handle_timeout(&mut self, now: BootNanos) {
-        self.foreign.retain(|_, one| one.down > now);
+        self.foreign.retain(|_, foreign| foreign.down > now);
         self.listens_until = self.listens_until.filter(|until| *until > now);
         if self.next_advert.is_some_and(|next| next <= now) {
             self.advertise(now);
@@ -295,8 +295,8 @@ impl Router {
     /// The live master outside the cluster with the highest priority.
     #[must_use]
     pub fn foreign_master(&self, now: BootNanos) -> Option<Foreign> {
-        let alive = self.foreign.values().filter(|one| one.down > now);
-        alive.max_by_key(|one| (one.priority, one.source)).copied()
+        let alive = self.foreign.values().filter(|foreign| foreign.down > now);
+        alive.max_by_key(|foreign| (foreign.priority, foreign.source)).copied()
     }
 
     /// Whether the policy is to yield to a master outside the cluster.
@@ -327,13 +327,13 @@ impl Router {
     /// When to call [`Self::handle_timeout`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
-        let down = self.foreign.values().map(|one| one.down).min();
+        let down = self.foreign.values().map(|foreign| foreign.down).min();
         [self.next_advert, down, self.listens_until].into_iter().flatten().min()
     }
 
     /// Whether a foreign router outranks this router: by priority, then by address, as in VRRP.
-    fn is_above(&self, one: &Foreign) -> bool {
-        (one.priority, Some(one.source)) > (self.settings.priority, self.settings.source)
+    fn is_above(&self, foreign: &Foreign) -> bool {
+        (foreign.priority, Some(foreign.source)) > (self.settings.priority, self.settings.source)
     }
 
     fn advertise(&mut self, now: BootNanos) {

@@ -157,7 +157,7 @@ pub(crate) fn outcomes(input: &[u8]) -> BTreeSet<Option<Reason>> {
         Ok(packet) => packet,
         Err(malformed) => return [Some(malformed.into())].into(),
     };
-    let one = |instance: &Expected| match judge(instance, &packet) {
+    let outcome = |instance: &Expected| match judge(instance, &packet) {
         Heard::Dropped(reason) => Some(reason),
         Heard::Advert { advert, source, note } => {
             assert_eq!(source, packet.source());
@@ -168,5 +168,5 @@ pub(crate) fn outcomes(input: &[u8]) -> BTreeSet<Option<Reason>> {
             note
         }
     };
-    instances().iter().map(one).collect()
+    instances().iter().map(outcome).collect()
 }

@@ -123,8 +123,8 @@ mod tests {
     fn a_body_is_the_same_wherever_it_is_cut() {
         let coded = b"5\r\nhello\r\n1;x=\"y\"\r\n,\r\nB \n wide world\n00\r\nTrailer: 1\r\n\r\n";
         for cut in 0..=coded.len() {
-            let (one, two) = coded.split_at(cut);
-            assert_eq!(decode([one, two]), Ok((b"hello, wide world".to_vec(), true)), "{cut}");
+            let (head, tail) = coded.split_at(cut);
+            assert_eq!(decode([head, tail]), Ok((b"hello, wide world".to_vec(), true)), "{cut}");
         }
         let single = decode(coded.chunks(1));
         assert_eq!(single, Ok((b"hello, wide world".to_vec(), true)));

@@ -173,25 +173,25 @@ impl Framing {
     fn take(
         &mut self,
         mut input: &[u8],
-        mut hand_on: impl FnMut(&[u8]) -> Result<(), HttpFault>,
+        mut consume: impl FnMut(&[u8]) -> Result<(), HttpFault>,
     ) -> Result<bool, HttpFault> {
         match self {
             Self::Length(left) => {
                 let length = usize::try_from(*left).unwrap_or(usize::MAX).min(input.len());
                 *left -= length as u64;
-                hand_on(&input[..length])?;
+                consume(&input[..length])?;
                 Ok(*left == 0)
             }
             Self::Chunked(decoder) => {
                 while !input.is_empty() {
                     let (piece, rest) =
                         decoder.next(input).map_err(|chunked::Malformed| HttpFault::Malformed)?;
-                    hand_on(piece)?;
+                    consume(piece)?;
                     input = rest;
                 }
                 Ok(decoder.is_end())
             }
-            Self::UntilClosed => hand_on(input).map(|()| false),
+            Self::UntilClosed => consume(input).map(|()| false),
         }
     }
 }
@@ -274,8 +274,8 @@ mod tests {
     fn an_answer_is_the_same_wherever_it_is_cut() {
         for answer in ANSWERS {
             for cut in 1..answer.len() {
-                let (one, two) = answer.split_at(cut);
-                let asked = ask([one, two], None);
+                let (head, two) = answer.split_at(cut);
+                let asked = ask([head, two], None);
                 assert!(asked.is_ok(), "{cut} of {answer:?}: {asked:?}");
             }
             ask(answer.chunks(1), None).expect("byte for byte");

@@ -39,13 +39,13 @@ impl Sessions {
         what: impl FnOnce(&mut Session) -> Option<T>,
     ) -> Option<T> {
         let mut sessions = self.lock();
-        let found = sessions.iter_mut().find(|(one, _)| one == name);
+        let found = sessions.iter_mut().find(|(known, _)| known == name);
         found.and_then(|(_, session)| what(session))
     }
 
     fn edit(&self, name: ServerName<'static>, edit: impl FnOnce(&mut Session)) {
         let mut sessions = self.lock();
-        if let Some((_, session)) = sessions.iter_mut().find(|(one, _)| *one == name) {
+        if let Some((_, session)) = sessions.iter_mut().find(|(known, _)| *known == name) {
             return edit(session);
         }
         let mut session = Session::default();

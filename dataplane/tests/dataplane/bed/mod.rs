@@ -118,14 +118,14 @@ impl Drop for Bed {
     }
 }
 
-pub(crate) fn ip(words: &str) {
-    run("ip", words);
+pub(crate) fn ip(arguments: &str) {
+    run("ip", arguments);
 }
 
-pub(crate) fn run(program: &str, words: &str) -> String {
-    let output = Command::new(program).args(words.split_whitespace()).output().unwrap();
+pub(crate) fn run(program: &str, arguments: &str) -> String {
+    let output = Command::new(program).args(arguments.split_whitespace()).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{program} {words}: {stderr}");
+    assert!(output.status.success(), "{program} {arguments}: {stderr}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -245,7 +245,7 @@ impl Client {
         let fd = self.socket.as_raw_fd();
         let flags = MsgFlags::MSG_DONTWAIT;
         let message = recvmsg::<()>(fd, &mut slices, Some(&mut space), flags).ok()?;
-        let stamp = message.cmsgs().unwrap().find_map(|one| match one {
+        let stamp = message.cmsgs().unwrap().find_map(|control| match control {
             ControlMessageOwned::ScmTimestampns(stamp) => Some(Duration::from(stamp)),
             _ => None,
         });

@@ -86,8 +86,8 @@ fn nsd_answers_for_its_zone_and_nobody_once_it_is_gone() {
         // keepalived's default query, to a server that answers only for its own zones.
         let other = ask_in(&host, &dns(RecordType::Soa, "."), server);
         assert_eq!(code(&other), "REFUSED");
-        let said = other.expect_err("refused").to_string();
-        assert_eq!(said, format!("{server} returned REFUSED for the SOA query of `.`"));
+        let message = other.expect_err("refused").to_string();
+        assert_eq!(message, format!("{server} returned REFUSED for the SOA query of `.`"));
     }
     drop(nsd);
     for server in ["127.0.0.1:53", "[::1]:53"] {
@@ -121,14 +121,14 @@ async fn what_is_not_the_answer_is_passed_over() {
 
 #[tokio::test]
 async fn an_answer_of_another_address_is_none() {
-    let stranger = UdpSocket::bind("127.0.0.8:0").await.expect("a port");
+    let other_host = UdpSocket::bind("127.0.0.8:0").await.expect("a port");
     let asked = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = asked.local_addr().expect("bound");
     let server = tokio::spawn(async move {
         let mut question = [0; 512];
         let (length, peer) = asked.recv_from(&mut question).await.expect("a question");
         // A reply from another address, which the check must ignore.
-        let _ = stranger.send_to(&reply(&question[..length], 0x8180), peer).await;
+        let _ = other_host.send_to(&reply(&question[..length], 0x8180), peer).await;
         std::future::pending::<()>().await;
     });
     let short = Check { connect_timeout_ms: 200, ..dns(RecordType::A, "www.example.com") };
@@ -152,8 +152,8 @@ async fn errors_silence_and_names_that_are_none() {
     assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");
 
     let unnamed = ask(&dns(RecordType::A, "www..example.com"), address).await;
-    let said = unnamed.expect_err("no name").to_string();
-    assert!(said.contains("the name `www..example.com` has an empty label"), "{said}");
+    let message = unnamed.expect_err("no name").to_string();
+    assert!(message.contains("the name `www..example.com` has an empty label"), "{message}");
 }
 
 /// The server replies to the previous query: each query must have its own ID and port.

@@ -57,8 +57,9 @@ fn an_echo_comes_back_or_is_dropped_or_can_not_get_there() {
         }
         for real in ["10.88.1.1:80", "[fd88::1]:80"] {
             let unreachable = asked(&bed, real, ping(20_000)).expect_err("no way leads there");
-            let told = matches!(&unreachable, CheckError::Connect(..)) && unreachable.is_verdict();
-            assert!(told, "{real}, {who}: {unreachable:?}");
+            let is_verdict =
+                matches!(&unreachable, CheckError::Connect(..)) && unreachable.is_verdict();
+            assert!(is_verdict, "{real}, {who}: {unreachable:?}");
         }
     }
     in_client(&bed, "nft add table inet t");
@@ -210,7 +211,7 @@ fn it_asks_from_where_the_check_says() {
     for who in [NOBODY, ALL] {
         allow(&bed, who);
         let from = |bindto: Option<&str>| {
-            let bindto = bindto.map(|one| one.parse().expect("an address"));
+            let bindto = bindto.map(|text| text.parse().expect("an address"));
             // The ping check must ignore `bind_port`.
             let source = Source { bindto, bind_port: Some(9), ..Source::default() };
             asked(&bed, "10.77.0.2:80", Check { source, ..ping(500) })

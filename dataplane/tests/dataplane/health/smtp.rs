@@ -27,14 +27,14 @@ fn smtp(helo_name: &str, hosts: &[SocketAddr]) -> Check {
 type Says = Vec<&'static [u8]>;
 
 /// A server for one connection. Its task returns the client's address and the lines received.
-async fn serve(says: Says, pause: Duration) -> (SocketAddr, JoinHandle<(IpAddr, Vec<String>)>) {
+async fn serve(replies: Says, pause: Duration) -> (SocketAddr, JoinHandle<(IpAddr, Vec<String>)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let server = tokio::spawn(async move {
         let (stream, peer) = listener.accept().await.expect("a connection");
         let mut stream = BufReader::new(stream);
-        let mut heard = Vec::new();
-        for packets in says {
+        let mut received = Vec::new();
+        for packets in replies {
             let mut clock = tokio::time::interval(pause.max(Duration::from_millis(1)));
             clock.tick().await;
             // A NUL byte separates packets.
@@ -46,26 +46,26 @@ async fn serve(says: Says, pause: Duration) -> (SocketAddr, JoinHandle<(IpAddr, 
             }
             let mut line = String::new();
             match stream.read_line(&mut line).await {
-                Ok(length) if length > 0 => heard.push(line),
+                Ok(length) if length > 0 => received.push(line),
                 Ok(_) | Err(_) => break,
             }
         }
-        (peer.ip(), heard)
+        (peer.ip(), received)
     });
     (address, server)
 }
 
-async fn told(says: &[&'static [u8]]) -> Result<(), CheckError> {
-    let (address, _server) = serve(says.to_vec(), Duration::ZERO).await;
+async fn told(replies: &[&'static [u8]]) -> Result<(), CheckError> {
+    let (address, _server) = serve(replies.to_vec(), Duration::ZERO).await;
     ask(&smtp("lb.example.com", &[]), address).await
 }
 
 fn text(asked: &Result<(), CheckError>) -> String {
     let error = asked.as_ref().expect_err("the check fails");
     assert!(error.is_verdict(), "{error:?}");
-    let said = error.to_string();
+    let message = error.to_string();
     // Strip the prefix that names the server.
-    said.split_once(": ").expect("an address prefix").1.to_owned()
+    message.split_once(": ").expect("an address prefix").1.to_owned()
 }
 
 #[test]
@@ -97,13 +97,13 @@ fn exim_greets_in_two_lines_and_is_well_until_it_ends() {
 
 #[tokio::test]
 async fn the_conversation_is_keepalived_s() {
-    let says: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
-    let (address, server) = serve(says, Duration::ZERO).await;
+    let replies: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
+    let (address, server) = serve(replies, Duration::ZERO).await;
     ask(&smtp("lb.example.com", &[]), address).await.expect("the check passes");
-    let (_, heard) = server.await.expect("a server");
-    assert_eq!(heard, ["HELO lb.example.com\r\n", "QUIT\r\n"]);
+    let (_, received) = server.await.expect("a server");
+    assert_eq!(received, ["HELO lb.example.com\r\n", "QUIT\r\n"]);
 
-    for says in [
+    for replies in [
         // Replies that are split into packets, have several lines, or end in a bare line feed.
         [b"2\x002\x000 mx1\x00\r\x00\n".as_slice(), b"250\r\n", b"221 bye\n"],
         [
@@ -114,7 +114,7 @@ async fn the_conversation_is_keepalived_s() {
         // The reply to QUIT does not matter.
         [b"220 mx1\r\n", b"250 hello\r\n", b"500 no such command\r\n"],
     ] {
-        told(&says).await.expect("the check passes");
+        told(&replies).await.expect("the check passes");
     }
 }
 
@@ -122,7 +122,7 @@ async fn the_conversation_is_keepalived_s() {
 async fn a_wrong_answer_is_told_with_its_step() {
     let long = [b"220 ".as_slice(), &[b'x'; 600]].concat();
     let long: &'static [u8] = Box::leak(long.into_boxed_slice());
-    for (says, why) in [
+    for (replies, why) in [
         (vec![b"554 no\r\n".as_slice()], "the greeting is `554 no`, but status 220 was expected"),
         (vec![b"250 hello\r\n"], "the greeting is `250 hello`, but status 220 was expected"),
         (
@@ -142,7 +142,7 @@ async fn a_wrong_answer_is_told_with_its_step() {
             "invalid reply to QUIT: `bye` is not an SMTP reply",
         ),
     ] {
-        assert_eq!(text(&told(&says).await), why);
+        assert_eq!(text(&told(&replies).await), why);
     }
     let asked = told(&[long]).await;
     assert!(
@@ -164,8 +164,8 @@ async fn an_end_is_told_with_its_step_and_so_is_a_reset() {
             "the server closed the connection before the reply to QUIT was complete",
         ),
     ];
-    for (says, why) in ended {
-        assert_eq!(text(&told(&says).await), why);
+    for (replies, why) in ended {
+        assert_eq!(text(&told(&replies).await), why);
     }
 
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -192,8 +192,8 @@ async fn silence_is_told_with_its_step_and_what_there_was() {
             "no complete greeting within 100ms (received `220 and th`)",
         ),
     ];
-    for (says, why) in silences {
-        let (address, _server) = serve(says, Duration::ZERO).await;
+    for (replies, why) in silences {
+        let (address, _server) = serve(replies, Duration::ZERO).await;
         let short = Check { connect_timeout_ms: 100, ..smtp("lb", &[]) };
         assert_eq!(text(&ask(&short, address).await), why);
     }
@@ -202,8 +202,8 @@ async fn silence_is_told_with_its_step_and_what_there_was() {
 #[tokio::test]
 async fn the_time_is_for_each_whole_reply() {
     // Each reply takes almost half the timeout, so the three together exceed it.
-    let says: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
-    let (address, _server) = serve(says, LIMIT.mul_f64(0.45)).await;
+    let replies: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
+    let (address, _server) = serve(replies, LIMIT.mul_f64(0.45)).await;
     ask(&smtp("lb", &[]), address).await.expect("each was in time");
     // Bytes keep arriving, but the line is not complete within the timeout.
     let drops: Says = vec![b"2\x002\x000\x00 \x00m\x00x\x001\x00 \x00g\x00o\x00\r\n"];
@@ -216,19 +216,19 @@ async fn the_time_is_for_each_whole_reply() {
 #[tokio::test]
 async fn every_host_must_answer_each_asked_from_where_it_says() {
     let good = || -> Says { vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"] };
-    let (first, one) = serve(good(), Duration::ZERO).await;
-    let (second, two) = serve(good(), Duration::ZERO).await;
+    let (first, first_server) = serve(good(), Duration::ZERO).await;
+    let (second, second_server) = serve(good(), Duration::ZERO).await;
     let mut check = smtp("lb", &[first, second]);
     let CheckKind::Smtp(kind) = &mut check.kind else { panic!("it is one") };
     kind.hosts[1].source.bindto = Some("127.0.0.7".parse().expect("an address"));
     // Nothing listens on the real server's own address, so the check must not connect to it.
     let real = "127.0.0.1:1".parse().expect("an address");
     ask(&check, real).await.expect("both hosts pass");
-    assert_eq!(one.await.expect("a server").0.to_string(), "127.0.0.1");
-    assert_eq!(two.await.expect("a server").0.to_string(), "127.0.0.7");
+    assert_eq!(first_server.await.expect("a server").0.to_string(), "127.0.0.1");
+    assert_eq!(second_server.await.expect("a server").0.to_string(), "127.0.0.7");
 
-    let (first, _one) = serve(good(), Duration::ZERO).await;
-    let (second, _two) = serve(vec![b"554 no\r\n"], Duration::ZERO).await;
+    let (first, _first_server) = serve(good(), Duration::ZERO).await;
+    let (second, _second_server) = serve(vec![b"554 no\r\n"], Duration::ZERO).await;
     let asked = ask(&smtp("lb", &[first, second]), real).await;
     let Err(CheckError::Smtp(SmtpError::Status(at, ..))) = asked else { panic!("{asked:?}") };
     assert_eq!(at, second);

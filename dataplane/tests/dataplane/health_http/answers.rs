@@ -11,17 +11,17 @@ use super::{ask, fault, pages, request, says, serve, url, version};
 
 /// A healthy server, and the requests that it receives.
 fn listens() -> (SocketAddr, mpsc::Receiver<String>) {
-    let (tell, told) = mpsc::sync_channel(100);
+    let (sender, requests) = mpsc::sync_channel(100);
     let address = serve(move |mut stream| {
-        tell.send(request(&mut stream)).expect("a test");
+        sender.send(request(&mut stream)).expect("a test");
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nwell").expect("a reader");
     });
-    (address, told)
+    (address, requests)
 }
 
 #[test]
 fn a_request_is_of_the_version_that_is_wanted() {
-    let (address, told) = listens();
+    let (address, requests) = listens();
     let host = "Host: www.example.com\r\nUser-Agent: leasehold\r\n";
     for (wanted, line, close) in [
         (HttpVersion::Http10, "GET / HTTP/1.0\r\n", ""),
@@ -29,31 +29,31 @@ fn a_request_is_of_the_version_that_is_wanted() {
         (HttpVersion::Http11, "GET / HTTP/1.1\r\n", "Connection: close\r\n"),
     ] {
         ask(version(wanted), address).expect("the check passes");
-        assert_eq!(told.recv().expect("asked"), format!("{line}{host}{close}\r\n"));
+        assert_eq!(requests.recv().expect("asked"), format!("{line}{host}{close}\r\n"));
     }
 }
 
 #[test]
 fn a_page_is_asked_of_its_own_virtual_host_and_each_over_its_own_connection() {
-    let (address, told) = listens();
+    let (address, requests) = listens();
     let own = Url { virtualhost: Some("own.example.com:8080".to_owned()), ..url("/1") };
     ask(pages(vec![own, url("/2?x=%20")]), address).expect("the check passes");
-    let first = told.recv().expect("asked");
+    let first = requests.recv().expect("asked");
     assert!(first.starts_with("GET /1 HTTP/1.0\r\nHost: own.example.com:8080\r\n"), "{first}");
-    let second = told.recv().expect("asked");
+    let second = requests.recv().expect("asked");
     assert!(second.starts_with("GET /2?x=%20 HTTP/1.0\r\nHost: www.example.com\r\n"), "{second}");
 }
 
 #[test]
 fn the_first_page_that_is_not_well_ends_the_question() {
-    let (address, told) = listens();
+    let (address, requests) = listens();
     let strict = Url { status_code: vec![(404, 404)], ..url("/1") };
     let asked = ask(pages(vec![strict, url("/2")]), address);
     assert!(asked.as_ref().is_err_and(CheckError::is_verdict), "{asked:?}");
     let error = asked.expect_err("404 is wanted").to_string();
     assert_eq!(error, format!("{address}/1: unexpected HTTP status 200"));
-    assert!(told.recv().expect("asked").starts_with("GET /1 "));
-    assert!(told.try_recv().is_err());
+    assert!(requests.recv().expect("asked").starts_with("GET /1 "));
+    assert!(requests.try_recv().is_err());
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_digest_is_of_the_body_alone() {
 /// Configuration rejects these checks; if one runs anyway, it gives no verdict on the server.
 #[test]
 fn what_cannot_be_asked_is_no_verdict() {
-    let (address, told) = listens();
+    let (address, requests) = listens();
     let spaced = Url { virtualhost: Some("two words".to_owned()), ..url("/") };
     for (check, expected) in [
         (matching("("), "unclosed group"),
@@ -170,7 +170,7 @@ fn what_cannot_be_asked_is_no_verdict() {
         assert!(!error.is_verdict(), "{error}");
         assert!(error.to_string().contains(expected), "{error}");
     }
-    assert!(told.try_recv().is_err());
+    assert!(requests.try_recv().is_err());
 }
 
 #[test]

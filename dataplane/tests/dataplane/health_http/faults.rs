@@ -30,8 +30,8 @@ fn with_digest() -> HttpCheck {
 /// Sends one byte at a time until the client disconnects.
 fn trickle(stream: &mut TcpStream, bytes: &[u8]) {
     for byte in bytes.iter().cycle() {
-        let said = stream.write_all(&[*byte]);
-        if said.is_err() || closes_within(stream, Duration::from_millis(10)) {
+        let written = stream.write_all(&[*byte]);
+        if written.is_err() || closes_within(stream, Duration::from_millis(10)) {
             return;
         }
     }

@@ -74,12 +74,12 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// A server that passes its connections to `handle`, one at a time.
-pub(crate) fn serve(talk: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
+pub(crate) fn serve(handle: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     thread::spawn(move || {
         for stream in listener.incoming() {
-            talk(stream.expect("a connection"));
+            handle(stream.expect("a connection"));
         }
     });
     address

@@ -23,16 +23,16 @@ fn nginx_hears_what_is_asked() {
     let servers = r#"server { listen 8080; return 200 "$server_protocol|$http_host|$http_connection"; }
         server { listen 8081 http2; return 200 "$server_protocol|$host|$scheme"; }"#;
     let mut nginx = Nginx::start(servers, |_| ());
-    let (one, two) = (nginx.at(8080), nginx.at(8081));
-    for (version, address, said) in [
-        (HttpVersion::Http10, one, "HTTP/1.0|www.example.com|"),
-        (HttpVersion::Http10Close, one, "HTTP/1.0|www.example.com|close"),
-        (HttpVersion::Http11, one, "HTTP/1.1|www.example.com|close"),
-        (HttpVersion::Http2, two, "HTTP/2.0|www.example.com|http"),
+    let (http1, http2) = (nginx.at(8080), nginx.at(8081));
+    for (version, address, body) in [
+        (HttpVersion::Http10, http1, "HTTP/1.0|www.example.com|"),
+        (HttpVersion::Http10Close, http1, "HTTP/1.0|www.example.com|close"),
+        (HttpVersion::Http11, http1, "HTTP/1.1|www.example.com|close"),
+        (HttpVersion::Http2, http2, "HTTP/2.0|www.example.com|http"),
     ] {
-        ask(HttpCheck { version, ..pages(saying(said)) }, address).expect(said);
+        ask(HttpCheck { version, ..pages(saying(body)) }, address).expect(body);
         let wrong = fault(ask(HttpCheck { version, ..pages(saying("no")) }, address));
-        assert!(matches!(wrong, HttpFault::NoMatch), "{said}: {wrong}");
+        assert!(matches!(wrong, HttpFault::NoMatch), "{body}: {wrong}");
     }
 }
 
@@ -46,7 +46,7 @@ fn a_digest_is_as_genhash_prints_it() {
     let page: Vec<u8> = (0..300_000_u32).flat_map(|n| n.to_string().into_bytes()).collect();
     let mut nginx =
         Nginx::start(servers, |dir| fs::write(dir.join("page"), &page).expect("a file"));
-    let (one, two) = (nginx.at(8080), nginx.at(8081));
+    let (http1, http2) = (nginx.at(8080), nginx.at(8081));
     let output = Command::new("genhash")
         .args(["-s", "127.0.0.1", "-p", "8080", "-u", "/page"])
         .output()
@@ -60,15 +60,15 @@ fn a_digest_is_as_genhash_prints_it() {
     for digest in [md5, sha256] {
         let check = || pages(vec![Url { digest: Some(digest), ..url("/page") }]);
         for (version, address) in [
-            (HttpVersion::Http10, one),
-            (HttpVersion::Http10Close, one),
-            (HttpVersion::Http11, one),
-            (HttpVersion::Http2, two),
+            (HttpVersion::Http10, http1),
+            (HttpVersion::Http10Close, http1),
+            (HttpVersion::Http11, http1),
+            (HttpVersion::Http2, http2),
         ] {
             ask(HttpCheck { version, ..check() }, address).expect("the same");
         }
         fs::write(nginx.dir().join("page"), "another").expect("a file");
-        for (version, address) in [(HttpVersion::Http11, one), (HttpVersion::Http2, two)] {
+        for (version, address) in [(HttpVersion::Http11, http1), (HttpVersion::Http2, http2)] {
             let asked = fault(ask(HttpCheck { version, ..check() }, address));
             assert!(matches!(asked, HttpFault::Digest(_)), "{asked}");
         }

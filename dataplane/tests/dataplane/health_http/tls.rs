@@ -23,8 +23,8 @@ fn tls(sni: Sni, trust: Trust) -> HttpCheck {
     over_tls(TlsCheck { sni, trust }, pages(vec![url("/")]))
 }
 
-fn tls_says(sni: Sni, trust: Trust, said: &str) -> HttpCheck {
-    over_tls(TlsCheck { sni, trust }, pages(saying(said)))
+fn tls_says(sni: Sni, trust: Trust, body: &str) -> HttpCheck {
+    over_tls(TlsCheck { sni, trust }, pages(saying(body)))
 }
 
 fn tls_fault(asked: Result<(), CheckError>) -> TlsFault {
@@ -117,20 +117,20 @@ fn the_name_is_sent_where_it_is_to_be_and_both_versions_are_spoken() {
                 if name == "sub.example.com" && *trust != Trust::Any {
                     continue;
                 }
-                let said = format!("HTTP/1.0|{version}|{name}|{FRESH}");
-                ask(tls_says(sni, trust.clone(), &said), address).expect(&said);
+                let body = format!("HTTP/1.0|{version}|{name}|{FRESH}");
+                ask(tls_says(sni, trust.clone(), &body), address).expect(&body);
             }
         }
     }
-    let two = |trust: &Trust, said: &str| HttpCheck {
+    let http2 = |trust: &Trust, body: &str| HttpCheck {
         version: HttpVersion::Http2,
-        ..tls_says(Sni::Virtualhost, trust.clone(), said)
+        ..tls_says(Sni::Virtualhost, trust.clone(), body)
     };
     for trust in &trusts {
-        let said = format!("HTTP/2.0|TLSv1.3|www.example.com|{FRESH}");
-        ask(two(trust, &said), nginx.at(8442)).expect("it speaks HTTP/2");
+        let body = format!("HTTP/2.0|TLSv1.3|www.example.com|{FRESH}");
+        ask(http2(trust, &body), nginx.at(8442)).expect("it speaks HTTP/2");
         for port in [8440, 8441] {
-            let fault = tls_fault(ask(two(trust, &said), nginx.at(port)));
+            let fault = tls_fault(ask(http2(trust, &body), nginx.at(port)));
             assert!(matches!(fault, TlsFault::NoHttp2), "{fault}");
         }
     }
@@ -146,16 +146,16 @@ fn sessions_are_resumed_only_where_any_certificate_will_do() {
     let file = Trust::File(nginx.dir().join("authority.pem").display().to_string());
     for (port, version) in [(8440, "TLSv1.2"), (8441, "TLSv1.3")] {
         let address = nginx.at(port);
-        let said = |reused: &str| format!("HTTP/1.0|{version}|www.example.com|{reused}");
+        let body = |reused: &str| format!("HTTP/1.0|{version}|www.example.com|{reused}");
         let prober = |trust: &Trust, reused: &str| {
-            let check = tls_says(Sni::Virtualhost, trust.clone(), &said(reused));
+            let check = tls_says(Sni::Virtualhost, trust.clone(), &body(reused));
             super::prober(check, address, PATIENT)
         };
         // One check fetches three pages: the first needs a full handshake, and the other two
         // resume.
-        let mut pages = pages(saying(&said(FRESH)));
-        pages.urls.extend(saying(&said("r")));
-        pages.urls.extend(saying(&said("r")));
+        let mut pages = pages(saying(&body(FRESH)));
+        pages.urls.extend(saying(&body("r")));
+        pages.urls.extend(saying(&body("r")));
         let any = TlsCheck { sni: Sni::Virtualhost, trust: Trust::Any };
         ask(over_tls(any, pages), address).expect("the first handshake is the only whole one");
         let verified = prober(&file, FRESH);
@@ -198,10 +198,10 @@ fn old_keys_and_ciphers_pass_unless_the_certificate_is_verified() {
     });
     let mut nginx = Nginx::start(&servers.concat(), |dir| {
         for bits in [1024, 2048] {
-            let words = format!(
+            let arguments = format!(
                 "req -x509 -nodes -newkey rsa:{bits} -subj /CN=a -keyout {bits}.key -out {bits}.pem"
             );
-            let made = Command::new("openssl").args(words.split(' ')).current_dir(dir).output();
+            let made = Command::new("openssl").args(arguments.split(' ')).current_dir(dir).output();
             assert!(made.expect("apt-get install openssl").status.success());
         }
     });

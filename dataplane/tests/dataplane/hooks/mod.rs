@@ -43,8 +43,8 @@ fn fence_at(bed: &Bed, pin_dir: &Path, hook: Hook) -> Fence {
 
 fn attach_all(bed: &Bed, mut fence: Fence) -> (Fence, Vec<String>) {
     bed.on_director(move || {
-        let seen_to = fence.attach_all().unwrap().lacking;
-        (fence, seen_to)
+        let attached_to = fence.attach_all().unwrap().lacking;
+        (fence, attached_to)
     })
 }
 
@@ -67,8 +67,8 @@ fn either_hook_closes_opens_and_outlives_its_owner() {
         gate.open_until(SLOT, later()).unwrap();
         assert!(client.reaches(VIP.into()), "{hook:?}");
 
-        let (_, seen_to) = attach_all(&bed, fence(&bed, hook));
-        assert_eq!(seen_to, [""; 0], "{hook:?}");
+        let (_, attached_to) = attach_all(&bed, fence(&bed, hook));
+        assert_eq!(attached_to, [""; 0], "{hook:?}");
         let pin_dir = bed.pin_dir.clone();
         bed.on_director(move || Fence::remove(&pin_dir)).unwrap();
         assert!(!bed.pin_dir.exists());
@@ -110,18 +110,18 @@ fn a_filter_that_someone_deleted_is_noticed_and_put_back() {
     assert!(client.reaches(VIP.into()), "without its filter there is no fence");
     let (fence, missing) = unguarded(&bed, fence);
     assert_eq!(missing, ["eth0"]);
-    let (fence, seen_to) = attach_all(&bed, fence);
-    assert_eq!(seen_to, ["eth0"]);
+    let (fence, attached_to) = attach_all(&bed, fence);
+    assert_eq!(attached_to, ["eth0"]);
     assert!(!client.asks(VIP.into(), PATIENCE));
     assert_eq!(unguarded(&bed, fence).1, [""; 0]);
 }
 
 #[test]
 fn strangers_filters_stay() {
-    let (bed, stranger) = (Bed::new(), Bed::new());
+    let (bed, other_bed) = (Bed::new(), Bed::new());
     // The other program is a fence on the same interface, with its own maps.
     let ours = fence(&bed, Hook::Clsact);
-    let theirs = fence_at(&bed, &stranger.pin_dir, Hook::Clsact);
+    let theirs = fence_at(&bed, &other_bed.pin_dir, Hook::Clsact);
     drop(ours);
     let pin_dir = bed.pin_dir.clone();
     bed.on_director(move || Fence::remove(&pin_dir)).unwrap();
@@ -138,8 +138,8 @@ fn a_link_whose_pin_is_gone_is_hung_again() {
     assert!(client.reaches(VIP.into()), "without its link there is no fence");
     let (fence, missing) = unguarded(&bed, fence);
     assert_eq!(missing, ["eth0"]);
-    let (_, seen_to) = attach_all(&bed, fence);
-    assert_eq!(seen_to, ["eth0"]);
+    let (_, attached_to) = attach_all(&bed, fence);
+    assert_eq!(attached_to, ["eth0"]);
     assert!(!client.asks(VIP.into(), PATIENCE));
 }
 
@@ -151,14 +151,14 @@ fn a_new_interface_is_unguarded_until_it_is_seen_to() {
         bed.wire("eth1");
         let (fence, missing) = unguarded(&bed, fence);
         assert_eq!(missing, ["eth1"]);
-        let (fence, seen_to) = attach_all(&bed, fence);
-        assert_eq!(seen_to, ["eth1"]);
+        let (fence, attached_to) = attach_all(&bed, fence);
+        assert_eq!(attached_to, ["eth1"]);
 
         // The interface is deleted and recreated with the same name, and maybe the same index.
         bed::ip(&format!("-n {} link del eth1", bed.director));
         bed.wire("eth1");
-        let (_, seen_to) = attach_all(&bed, fence);
-        assert_eq!(seen_to, ["eth1"], "{hook:?}");
+        let (_, attached_to) = attach_all(&bed, fence);
+        assert_eq!(attached_to, ["eth1"], "{hook:?}");
     }
 }
 

@@ -45,7 +45,7 @@ fn a_program_that_got_ahead_of_the_fence_is_overtaken_each_time() {
             assert!(client.reaches(VIP.into()), "{hook:?}: it does not bypass the fence");
             fence = bed.on_director(move || {
                 let displaced = fence.attach_all().unwrap().displaced;
-                let sides: Vec<Side> = displaced.iter().map(|it| it.side).collect();
+                let sides: Vec<Side> = displaced.iter().map(|entry| entry.side).collect();
                 assert_eq!(sides, [Side::Ingress, Side::Egress]);
                 assert!(displaced[0].program.contains("id "), "{displaced:?}");
                 assert_eq!(fence.attach_all().unwrap(), Default::default());

@@ -79,7 +79,8 @@ fn arrives(sender: &UdpSocket, to: IpAddr, receiver: &UdpSocket, patience: Durat
 
 #[test]
 fn a_guest_behind_a_router_or_a_bridge_reaches_the_holder() {
-    for (hook, connect) in hooks().flat_map(|hook| [route_guest, bridge_guest].map(|it| (hook, it)))
+    for (hook, connect) in
+        hooks().flat_map(|hook| [route_guest, bridge_guest].map(|connect| (hook, connect)))
     {
         let (bed, other) = (Bed::new(), Bed::new());
         let guest = with_guest(&bed, &other);

@@ -21,8 +21,8 @@ use crate::bed::Client;
 fn transmit(host: &Host, kinds: &[Kind]) {
     let send = || {
         let mut transmitter = Transmitter::open().expect("sockets");
-        for Kind { name, advert, source, to, manner } in kinds {
-            let sent = transmitter.send("eth0", *source, &[*to], advert, *manner);
+        for Kind { name, advert, source, to, options } in kinds {
+            let sent = transmitter.send("eth0", *source, &[*to], advert, *options);
             sent.unwrap_or_else(|error| panic!("{name}: {error}"));
         }
     };
@@ -74,7 +74,7 @@ fn both_groups() -> [(&'static str, IpAddr); 2] {
 fn assert_same(arrival: &Arrival, kind: &Kind) {
     assert_eq!(arrival.interface, "eth0", "{}", kind.name);
     let packet = arrival.packet.as_ref().expect("sound");
-    assert_eq!(packet.ttl(), kind.manner.ttl, "{}", kind.name);
+    assert_eq!(packet.ttl(), kind.options.ttl, "{}", kind.name);
     assert_eq!(packet.destination(), kind.to, "{}", kind.name);
     let (advert, source) = (kind.advert.clone(), kind.source);
     let expected = Heard::Advert { advert, source, note: None };
@@ -85,8 +85,8 @@ fn assert_same(arrival: &Arrival, kind: &Kind) {
 fn every_kind_is_heard_as_it_was_sent() {
     let wire = Wire::new();
     for kind in Kind::all() {
-        let one = [kind.clone()];
-        let arrivals = hear(&wire.two, &both_groups(), 1, || transmit(&wire.one, &one));
+        let kinds = [kind.clone()];
+        let arrivals = hear(&wire.second, &both_groups(), 1, || transmit(&wire.first, &kinds));
         assert_same(&arrivals[0], &kind);
     }
 }
@@ -101,9 +101,9 @@ fn what_is_sent_here_is_not_heard_here() {
         Kind::new("mark IPv6", VrrpVersion::V3, Auth::None, GROUP6.into()),
     ];
     (marks[0].source, marks[1].source) = (ip("10.78.0.2"), ip("fe80::2"));
-    let arrivals = hear(&wire.one, &both_groups(), 2, || {
-        transmit(&wire.one, &group);
-        transmit(&wire.two, &marks);
+    let arrivals = hear(&wire.first, &both_groups(), 2, || {
+        transmit(&wire.first, &group);
+        transmit(&wire.second, &marks);
     });
     let sources = |arrival: &Arrival| arrival.packet.as_ref().expect("sound").source();
     let sources: BTreeSet<_> = arrivals.iter().map(sources).collect();
@@ -120,9 +120,11 @@ fn more_groups_than_a_socket_may_hold() {
     let groups: Vec<_> = to.iter().map(|group| ("eth0", *group)).collect();
     let kinds: Vec<_> =
         to.iter().map(|to| Kind::new("group", VrrpVersion::V3, Auth::None, *to)).collect();
-    let arrivals = hear(&wire.two, &groups, kinds.len(), || transmit(&wire.one, &kinds));
-    let heard: BTreeSet<_> =
-        arrivals.iter().map(|one| one.packet.as_ref().expect("sound").destination()).collect();
+    let arrivals = hear(&wire.second, &groups, kinds.len(), || transmit(&wire.first, &kinds));
+    let heard: BTreeSet<_> = arrivals
+        .iter()
+        .map(|arrival| arrival.packet.as_ref().expect("sound").destination())
+        .collect();
     assert_eq!(heard, to.into_iter().collect());
     assert_eq!(heard.len(), arrivals.len(), "one came twice");
 }
@@ -133,7 +135,7 @@ fn a_group_that_was_left_is_silent() {
     let kind = |to: IpAddr| Kind::new("group", VrrpVersion::V3, Auth::None, to);
     for (left, kept) in [("239.1.2.3", "239.1.2.4"), ("ff02::1:3", "ff02::1:4")] {
         let (left, kept) = (ip(left), ip(kept));
-        let first = block_in(&wire.two, || {
+        let first = block_in(&wire.second, || {
             let wire = &wire;
             async move {
                 let mut receiver = Receiver::open().expect("sockets");
@@ -141,7 +143,7 @@ fn a_group_that_was_left_is_silent() {
                 receiver.join("eth0", kept).expect("joined");
                 receiver.join("eth0", left).expect("a second time changes nothing");
                 receiver.leave("eth0", left);
-                transmit(&wire.one, &[kind(left), kind(kept)]);
+                transmit(&wire.first, &[kind(left), kind(kept)]);
                 heard(&receiver, 1).await
             }
         });
@@ -153,47 +155,49 @@ fn a_group_that_was_left_is_silent() {
 #[test]
 fn interfaces_come_and_go() {
     let wire = Wire::new();
-    let (one, two) = (&wire.one, &wire.two);
+    let (first, second) = (&wire.first, &wire.second);
     let mut kinds = [
         Kind::new("v3", VrrpVersion::V3, Auth::None, GROUP4.into()),
         Kind::new("v3 IPv6", VrrpVersion::V3, Auth::None, GROUP6.into()),
     ];
     kinds[1].source = ip("fe80::1");
-    block_in(two, || async {
+    block_in(second, || async {
         let mut receiver = Receiver::open().expect("sockets");
         for group in [GROUP4.into(), GROUP6.into()] {
             let early = receiver.join("eth1", group);
             assert!(matches!(early, Err(VrrpError::NoInterface { .. })), "{early:?}");
         }
-        let absent = one.enter(|| {
+        let absent = first.enter(|| {
             let mut transmitter = Transmitter::open().expect("sockets");
-            let Kind { advert, source, to, manner, .. } = &kinds[0];
-            transmitter.send("eth1", *source, &[*to], advert, *manner)
+            let Kind { advert, source, to, options, .. } = &kinds[0];
+            transmitter.send("eth1", *source, &[*to], advert, *options)
         });
         assert!(matches!(absent, Ok(Err(VrrpError::NoInterface { .. }))), "{absent:?}");
         for _ in 0..25 {
-            let (here, there) = (two.namespace(), one.namespace());
-            two.ip(&format!("link add eth1 type veth peer name eth1 netns {there}")).expect(here);
-            for (host, last) in [(one, 1), (two, 2)] {
+            let (here, there) = (second.namespace(), first.namespace());
+            second
+                .ip(&format!("link add eth1 type veth peer name eth1 netns {there}"))
+                .expect(here);
+            for (host, last) in [(first, 1), (second, 2)] {
                 host.add_address("eth1", &format!("10.80.0.{last}/24")).expect("an address");
                 host.ip("link set eth1 up").expect("up");
                 host.add_address("eth1", &format!("fe80::{last}/64")).expect("an address");
             }
-            for host in [one, two] {
+            for host in [first, second] {
                 await_carrier(host, "eth1");
             }
             let missing = receiver.refresh();
             assert!(missing.is_empty(), "{missing:?}");
-            let sent = one.enter(|| {
+            let sent = first.enter(|| {
                 let mut transmitter = Transmitter::open().expect("sockets");
-                for Kind { advert, source, to, manner, .. } in &kinds {
-                    transmitter.send("eth1", *source, &[*to], advert, *manner).expect("sent");
+                for Kind { advert, source, to, options, .. } in &kinds {
+                    transmitter.send("eth1", *source, &[*to], advert, *options).expect("sent");
                 }
             });
             sent.expect("a thread in the host");
             let arrivals = heard(&receiver, 2).await;
             assert!(arrivals.iter().all(|arrival| arrival.interface == "eth1"), "{arrivals:?}");
-            two.ip("link del eth1").expect("gone");
+            second.ip("link del eth1").expect("gone");
             assert_eq!(receiver.refresh().len(), 2);
         }
     });
@@ -205,11 +209,11 @@ fn interfaces_come_and_go() {
 fn every_peer_is_tried() {
     let wire = Wire::new();
     let kind = Kind::new("v3 unicast", VrrpVersion::V3, Auth::None, ip("10.78.0.2"));
-    let arrivals = hear(&wire.two, &[], 1, || {
-        let outcome = wire.one.enter(|| {
+    let arrivals = hear(&wire.second, &[], 1, || {
+        let outcome = wire.first.enter(|| {
             let mut transmitter = Transmitter::open().expect("sockets");
             let to = [ip("10.78.0.255"), ip("10.78.0.2")];
-            transmitter.send("eth0", kind.source, &to, &kind.advert, kind.manner)
+            transmitter.send("eth0", kind.source, &to, &kind.advert, kind.options)
         });
         let outcome = outcome.expect("a thread in the host");
         let refused = ip("10.78.0.255");
@@ -224,22 +228,22 @@ fn every_peer_is_tried() {
 #[test]
 fn the_source_is_no_vip() {
     let wire = Wire::new();
-    wire.one.add_address("eth0", "10.78.0.100/24").expect("an address");
-    wire.one.add_address("eth0", "fd78::1/64").expect("an address");
+    wire.first.add_address("eth0", "10.78.0.100/24").expect("an address");
+    wire.first.add_address("eth0", "fd78::1/64").expect("an address");
     let source = |family, exclude: &[&str]| {
         let exclude = exclude.iter().map(|vip| ip(vip)).collect();
-        wire.one.enter(|| source_of("eth0", family, &exclude)).expect("a thread in the host")
+        wire.first.enter(|| source_of("eth0", family, &exclude)).expect("a thread in the host")
     };
     assert_eq!(source(Family::Inet, &[]), Some(ip("10.78.0.1")));
     assert_eq!(source(Family::Inet, &["10.78.0.1"]), Some(ip("10.78.0.100")));
     assert_eq!(source(Family::Inet, &["10.78.0.1", "10.78.0.100"]), None);
     let six = source(Family::Inet6, &[]).expect("a link-local address");
     assert!(matches!(six, IpAddr::V6(six) if six.is_unicast_link_local()), "{six}");
-    wire.one.ip("-6 addr flush dev eth0").expect("flushed");
-    wire.one.add_address("eth0", "fe80::100/64").expect("an address");
+    wire.first.ip("-6 addr flush dev eth0").expect("flushed");
+    wire.first.add_address("eth0", "fe80::100/64").expect("an address");
     assert_eq!(source(Family::Inet6, &["fe80::100"]), None);
     assert_eq!(source(Family::Inet6, &[]), Some(ip("fe80::100")));
-    let none = wire.one.enter(|| source_of("eth7", Family::Inet, &BTreeSet::new()));
+    let none = wire.first.enter(|| source_of("eth7", Family::Inet, &BTreeSet::new()));
     assert_eq!(none.expect("a thread in the host"), None);
 }
 
@@ -251,7 +255,7 @@ fn nonsense_pushes_nothing_out() {
     let Kind { source, to, .. } = good;
     let envelope = Envelope { source, destination: to, ttl: 255, id: 1, checksum_as_v2: false };
     let packet = encode(&good.advert, &envelope).expect("it has a form");
-    let sender = Client::new(wire.one.namespace(), "eth0");
+    let sender = Client::new(wire.first.namespace(), "eth0");
     let head =
         [&[0x01, 0, 0x5e, 0, 0, 0x12][..], &sender.mac.0, &[0x08, 0], &packet[..20]].concat();
     let mut random = Random::new(1);
@@ -264,12 +268,12 @@ fn nonsense_pushes_nothing_out() {
         [&head[..], &payload].concat()
     };
     let mut dropped: BTreeMap<Reason, u32> = BTreeMap::new();
-    block_in(&wire.two, || async {
+    block_in(&wire.second, || async {
         let mut receiver = Receiver::open().expect("sockets");
         receiver.join("eth0", to).expect("joined");
         for _ in 0..40 {
             (0..250).for_each(|_| sender.send(&nonsense()));
-            transmit(&wire.one, std::slice::from_ref(&good));
+            transmit(&wire.first, std::slice::from_ref(&good));
             for arrival in heard(&receiver, 251).await {
                 match judge(&good.expected(), &arrival.packet.expect("sound")) {
                     Heard::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
@@ -286,32 +290,36 @@ fn nonsense_pushes_nothing_out() {
 #[test]
 fn each_packet_names_its_interface() {
     let wire = Wire::new();
-    let there = wire.two.namespace();
-    wire.one.ip(&format!("link add eth1 type veth peer name eth1 netns {there}")).expect("a wire");
-    for (host, last) in [(&wire.one, 1), (&wire.two, 2)] {
+    let there = wire.second.namespace();
+    wire.first
+        .ip(&format!("link add eth1 type veth peer name eth1 netns {there}"))
+        .expect("a wire");
+    for (host, last) in [(&wire.first, 1), (&wire.second, 2)] {
         host.add_address("eth1", &format!("10.81.0.{last}/24")).expect("an address");
         host.ip("link set eth1 up").expect("up");
     }
-    for host in [&wire.one, &wire.two] {
+    for host in [&wire.first, &wire.second] {
         await_carrier(host, "eth1");
     }
     let kind = Kind::new("v3", VrrpVersion::V3, Auth::None, GROUP4.into());
     let groups = [("eth0", GROUP4.into()), ("eth1", GROUP4.into())];
-    let arrivals = hear(&wire.two, &groups, 2, || {
+    let arrivals = hear(&wire.second, &groups, 2, || {
         let send = || {
             let mut transmitter = Transmitter::open().expect("sockets");
             for (interface, priority) in [("eth1", 7), ("eth0", 1)] {
                 let advert = Advert { priority, ..kind.advert.clone() };
                 let sent =
-                    transmitter.send(interface, kind.source, &[kind.to], &advert, kind.manner);
+                    transmitter.send(interface, kind.source, &[kind.to], &advert, kind.options);
                 sent.expect(interface);
             }
         };
-        wire.one.enter(send).expect("a thread in the host");
+        wire.first.enter(send).expect("a thread in the host");
     });
     let seen: Vec<_> = arrivals
         .iter()
-        .map(|one| (one.interface.as_str(), one.packet.as_ref().expect("sound").bytes()[22]))
+        .map(|arrival| {
+            (arrival.interface.as_str(), arrival.packet.as_ref().expect("sound").bytes()[22])
+        })
         .collect();
     assert_eq!(seen, [("eth1", 7), ("eth0", 1)]);
 }
@@ -323,23 +331,24 @@ fn a_macvlan_sends_with_its_own_mac() {
     const MAC: &str = "00:00:5e:00:01:33";
     let wire = Wire::new();
     let vmac = format!("link add link eth0 name vrrp.51 address {MAC} type macvlan mode private");
-    wire.one.ip(&vmac).expect("a macvlan");
+    wire.first.ip(&vmac).expect("a macvlan");
     // The macvlan gets a link-local address when it comes up.
-    wire.one.ip("link set vrrp.51 up").expect("up");
-    await_carrier(&wire.one, "vrrp.51");
-    let v6 = wire.one.enter(|| source_of("vrrp.51", Family::Inet6, &BTreeSet::new()));
-    let below = wire.one.enter(|| source_of("eth0", Family::Inet6, &BTreeSet::new()));
+    wire.first.ip("link set vrrp.51 up").expect("up");
+    await_carrier(&wire.first, "vrrp.51");
+    let v6 = wire.first.enter(|| source_of("vrrp.51", Family::Inet6, &BTreeSet::new()));
+    let below = wire.first.enter(|| source_of("eth0", Family::Inet6, &BTreeSet::new()));
     // The parent's link-local address is the source if the macvlan has no address of its own.
-    let [v6, below] = [v6, below].map(|one| one.expect("a thread").expect("a link-local address"));
+    let [v6, below] =
+        [v6, below].map(|source| source.expect("a thread").expect("a link-local address"));
     let sources = [ip("10.78.0.1"), v6, below];
-    let witness = Client::new(wire.two.namespace(), "eth0");
+    let witness = Client::new(wire.second.namespace(), "eth0");
     let send = || {
         let mut transmitter = Transmitter::open().expect("sockets");
         for (source, group) in
             sources.into_iter().zip([GROUP4.into(), GROUP6.into(), GROUP6.into()])
         {
             let kind = Kind::new("vmac", VrrpVersion::V3, Auth::None, group);
-            let sent = transmitter.send("vrrp.51", source, &[group], &kind.advert, kind.manner);
+            let sent = transmitter.send("vrrp.51", source, &[group], &kind.advert, kind.options);
             sent.expect("sent");
         }
     };
@@ -348,16 +357,16 @@ fn a_macvlan_sends_with_its_own_mac() {
         Kind::new("mark IPv6", VrrpVersion::V3, Auth::None, GROUP6.into()),
     ];
     (marks[0].source, marks[1].source) = (ip("10.78.0.2"), ip("fe80::2"));
-    let arrivals = hear(&wire.one, &both_groups(), 2, || {
-        wire.one.enter(send).expect("a thread in the host");
+    let arrivals = hear(&wire.first, &both_groups(), 2, || {
+        wire.first.enter(send).expect("a thread in the host");
         for _ in sources {
             let frame = witness.hears(PATIENCE, is_advert).expect("an advert");
             assert_eq!(frame[6..12], [0, 0, 0x5e, 0, 1, 0x33]);
         }
-        transmit(&wire.two, &marks);
+        transmit(&wire.second, &marks);
     });
     let sources: BTreeSet<_> =
-        arrivals.iter().map(|one| one.packet.as_ref().expect("sound").source()).collect();
+        arrivals.iter().map(|arrival| arrival.packet.as_ref().expect("sound").source()).collect();
     assert_eq!(sources, [ip("10.78.0.2"), ip("fe80::2")].into());
 }
 
@@ -371,11 +380,11 @@ fn the_authentication_header_of_others_is_not_heard() {
     let envelope = Envelope { source, destination: to, ttl: 255, id: 1, checksum_as_v2: false };
     let mut packet = encode(&kind.advert, &envelope).expect("it has a form");
     packet[20] = 17;
-    let sender = Client::new(wire.one.namespace(), "eth0");
+    let sender = Client::new(wire.first.namespace(), "eth0");
     let head = [&[0x01, 0, 0x5e, 0, 0, 0x12][..], &sender.mac.0, &[0x08, 0]].concat();
-    let arrivals = hear(&wire.two, &both_groups(), 1, || {
+    let arrivals = hear(&wire.second, &both_groups(), 1, || {
         sender.send(&[&head[..], &packet].concat());
-        transmit(&wire.one, std::slice::from_ref(&kind));
+        transmit(&wire.first, std::slice::from_ref(&kind));
     });
     assert_same(&arrivals[0], &kind);
 }

@@ -35,16 +35,16 @@ fn write_pcap(path: &Path, frames: &[Vec<u8>]) {
 /// Sends each kind of advert through real sockets, and returns the captured frames.
 fn frames(kinds: &[Kind]) -> Vec<Vec<u8>> {
     let wire = Wire::new();
-    let witness = Client::new(wire.two.namespace(), "eth0");
+    let witness = Client::new(wire.second.namespace(), "eth0");
     let mut frames = Vec::new();
     let send = || {
         let mut transmitter = Transmitter::open().expect("sockets");
-        for Kind { name, advert, source, to, manner } in kinds {
-            transmitter.send("eth0", *source, &[*to], advert, *manner).expect(name);
+        for Kind { name, advert, source, to, options } in kinds {
+            transmitter.send("eth0", *source, &[*to], advert, *options).expect(name);
             frames.push(witness.hears(PATIENCE, is_advert).expect(name));
         }
     };
-    wire.one.enter(send).expect("a thread in the host");
+    wire.first.enter(send).expect("a thread in the host");
     frames
 }
 
@@ -65,7 +65,7 @@ const FIELDS: &str = "-T fields -E separator=| -E occurrence=f -e vrrp.version -
 
 /// The line that tshark should print for this kind of advert.
 fn fields(kind: &Kind) -> String {
-    let Kind { advert, source, to, manner, .. } = kind;
+    let Kind { advert, source, to, options, .. } = kind;
     let none = String::new;
     let v2 = advert.version == VrrpVersion::V2;
     let (seconds, hundredths) = (advert.interval_ms / 1000, advert.interval_ms / 10);
@@ -79,7 +79,7 @@ fn fields(kind: &Kind) -> String {
     let of = |wanted: bool, text: String| if wanted { text } else { none() };
     let (v4, v6) = (to.is_ipv4(), to.is_ipv6());
     let ends = |wanted| {
-        [source.to_string(), to.to_string(), manner.ttl.to_string()].map(|it| of(wanted, it))
+        [source.to_string(), to.to_string(), options.ttl.to_string()].map(|item| of(wanted, item))
     };
     let ([src4, dst4, ttl], [src6, dst6, hops]) = (ends(v4), ends(v6));
     let address = advert.addresses[0].to_string();
@@ -131,7 +131,7 @@ fn tshark_reads_every_kind_and_has_nothing_to_remark() {
 #[test]
 fn every_datagram_has_a_number_of_its_own() {
     let kinds: Vec<_> = Kind::all().into_iter().filter(|kind| kind.to.is_ipv4()).collect();
-    let numbers: BTreeSet<_> = frames(&kinds).iter().map(|it| [it[18], it[19]]).collect();
+    let numbers: BTreeSet<_> = frames(&kinds).iter().map(|item| [item[18], item[19]]).collect();
     assert_eq!(numbers.len(), kinds.len());
     assert!(!numbers.contains(&[0, 0]));
 }

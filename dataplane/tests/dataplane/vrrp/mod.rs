@@ -20,8 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Two hosts on one LAN.
 struct Wire {
     _lan: Lan,
-    one: Host,
-    two: Host,
+    first: Host,
+    second: Host,
 }
 
 impl Wire {
@@ -35,8 +35,8 @@ impl Wire {
             host.add_address("eth0", &format!("fe80::{nth}/64")).expect("an address");
             host
         };
-        let (one, two) = (host("one", 1), host("two", 2));
-        Self { _lan: lan, one, two }
+        let (first, second) = (host("one", 1), host("two", 2));
+        Self { _lan: lan, first, second }
     }
 }
 
@@ -47,7 +47,7 @@ struct Kind {
     advert: Advert,
     source: IpAddr,
     to: IpAddr,
-    manner: Manner,
+    options: Manner,
 }
 
 impl Kind {
@@ -63,7 +63,7 @@ impl Kind {
             addresses: vec![ip(vip)],
             auth,
         };
-        Self { name, advert, source: ip(source), to, manner: Manner::default() }
+        Self { name, advert, source: ip(source), to, options: Manner::default() }
     }
 
     /// Every kind of advert that the tests cover.
@@ -90,9 +90,9 @@ impl Kind {
         fast.advert.interval_ms = 10;
         fast.advert.addresses = (1..=255).map(|nth| ip(&format!("10.79.0.{nth}"))).collect();
         let mut far = Self::new("unicast_ttl", v3, Auth::None, peer);
-        far.manner.ttl = 64;
+        far.options.ttl = 64;
         let mut far6 = Self::new("unicast_ttl IPv6", v3, Auth::None, peer6);
-        far6.manner.ttl = 64;
+        far6.options.ttl = 64;
         all.extend([last, fast, far, far6]);
         all
     }
@@ -115,7 +115,7 @@ impl Kind {
             interval_ms: self.advert.interval_ms,
             addresses: self.advert.addresses.iter().copied().collect(),
             audience,
-            checksum_as_v2: self.manner.checksum_as_v2,
+            checksum_as_v2: self.options.checksum_as_v2,
         }
     }
 }

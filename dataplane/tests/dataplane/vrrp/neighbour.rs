@@ -67,7 +67,7 @@ impl<'a> Director<'a> {
     }
 
     fn advertise(&mut self, priority: u8) {
-        let Kind { advert, source, to, manner, .. } = self.kind;
+        let Kind { advert, source, to, options, .. } = self.kind;
         let auth = match advert.auth {
             Auth::Ah { key, .. } => {
                 let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -77,7 +77,7 @@ impl<'a> Director<'a> {
             other @ (Auth::None | Auth::Pass(_)) => other,
         };
         let advert = Advert { priority, auth, ..advert.clone() };
-        self.transmitter.send("eth0", *source, &[*to], &advert, *manner).expect("sent");
+        self.transmitter.send("eth0", *source, &[*to], &advert, *options).expect("sent");
     }
 
     /// Advertises for one interval longer than keepalived's master down interval.
@@ -119,12 +119,12 @@ impl<'a> Director<'a> {
 /// keepalived stays backup, takes over when we stop, sends a valid advert, and yields again.
 fn converse(kind: &Kind) {
     let wire = Wire::new();
-    let theirs = Keepalived::start(&wire.two, &config(kind)).expect("keepalived");
+    let theirs = Keepalived::start(&wire.second, &config(kind)).expect("keepalived");
     let line = |after, text: &str, limit| {
         let found = theirs.process().wait_for_line_after(after, text, limit);
         found.unwrap_or_else(|error| panic!("{}: {error}", kind.name))
     };
-    block_in(&wire.one, || async {
+    block_in(&wire.first, || async {
         let mut director = Director::open(kind);
         line(0, "Entering BACKUP STATE", PATIENCE);
         director.hold().await;

@@ -18,18 +18,18 @@ fn weights_of_several_checks_add_up_as_differences() {
 
 #[test]
 fn checks_of_one_real_server_speak_together() {
-    let say = |verdict, alpha| Said { verdict, alpha, ..Said::default() };
+    let state = |verdict, alpha| Said { verdict, alpha, ..Said::default() };
     let (up, down) = (Some(Verdict::Up), Some(Verdict::Down));
     let of = |all: &[Said]| Finding::of(all.iter().copied()).verdict;
-    assert_eq!(of(&[say(up, false), say(down, false), say(None, false)]), down);
-    assert_eq!(of(&[say(up, false), say(None, false)]), up);
-    assert_eq!(of(&[say(up, true), say(None, true)]), None, "one has proven nothing yet");
-    assert_eq!(of(&[say(up, true), say(None, false)]), up, "nor has it to");
-    assert_eq!(of(&[say(up, false), say(None, true)]), None, "alpha is each check's own");
-    assert_eq!(of(&[say(up, true), say(up, true)]), up);
-    assert_eq!(of(&[say(None, true), say(down, true)]), down);
+    assert_eq!(of(&[state(up, false), state(down, false), state(None, false)]), down);
+    assert_eq!(of(&[state(up, false), state(None, false)]), up);
+    assert_eq!(of(&[state(up, true), state(None, true)]), None, "one has proven nothing yet");
+    assert_eq!(of(&[state(up, true), state(None, false)]), up, "nor has it to");
+    assert_eq!(of(&[state(up, false), state(None, true)]), None, "alpha is each check's own");
+    assert_eq!(of(&[state(up, true), state(up, true)]), up);
+    assert_eq!(of(&[state(None, true), state(down, true)]), down);
     assert_eq!(of(&[]), None);
     let effect = Effect::Add(2);
-    let one = Said { verdict: up, effect, ..Said::default() };
-    assert_eq!(Finding::of([one, one]).adjustment, Adjustment::of([effect, effect]));
+    let check = Said { verdict: up, effect, ..Said::default() };
+    assert_eq!(Finding::of([check, check]).adjustment, Adjustment::of([effect, effect]));
 }

@@ -14,13 +14,13 @@ fn checker(check: &Check) -> Checker {
 
 /// A checker that has passed once.
 fn proven(check: &Check) -> Checker {
-    let mut one = checker(check);
-    assert!(one.handle_answer(Answer::PASSED, seconds(0)));
-    one
+    let mut checker = checker(check);
+    assert!(checker.handle_answer(Answer::PASSED, seconds(0)));
+    checker
 }
 
-fn next(one: &Checker) -> BootNanos {
-    one.poll_timeout().expect("it asks")
+fn next(checker: &Checker) -> BootNanos {
+    checker.poll_timeout().expect("it asks")
 }
 
 const UP: Option<Verdict> = Some(Verdict::Up);
@@ -41,11 +41,11 @@ fn the_first_question_comes_at_once_or_within_the_warmup() {
 fn checks_that_begin_together_do_not_stay_together() {
     let second = |spread, warmup_ms| {
         let check = Check { warmup_ms, ..check(1) };
-        let mut one = Checker::new(&check, false, spread, seconds(0));
-        one.handle_answer(Answer::PASSED, seconds(0));
-        let second = next(&one);
-        one.handle_answer(Answer::PASSED, second);
-        assert_eq!(next(&one), second.after(Duration::from_secs(6)), "delay_loop from then on");
+        let mut checker = Checker::new(&check, false, spread, seconds(0));
+        checker.handle_answer(Answer::PASSED, seconds(0));
+        let second = next(&checker);
+        checker.handle_answer(Answer::PASSED, second);
+        assert_eq!(next(&checker), second.after(Duration::from_secs(6)), "delay_loop from then on");
         second
     };
     assert_eq!(second(7_000_000_000, None), seconds(5), "6 s less 7 s of 6 s");
@@ -56,69 +56,69 @@ fn checks_that_begin_together_do_not_stay_together() {
 #[test]
 fn one_that_never_passed_is_asked_again_soon() {
     for answer in [Answer::Failed, Answer::Unknown] {
-        let mut one = checker(&check(1));
+        let mut checker = checker(&check(1));
         let mut at = seconds(0);
         let waits = [1, 2, 4, 6, 6].map(|_| {
-            one.handle_answer(answer, at);
-            let wait = next(&one).since(at).as_secs();
-            at = next(&one);
+            checker.handle_answer(answer, at);
+            let wait = next(&checker).since(at).as_secs();
+            at = next(&checker);
             wait
         });
         assert_eq!(waits, [1, 2, 4, 6, 6], "{answer:?}");
-        assert!(one.handle_answer(Answer::PASSED, at));
-        while one.verdict() == UP {
-            one.handle_answer(Answer::Failed, at);
+        assert!(checker.handle_answer(Answer::PASSED, at));
+        while checker.verdict() == UP {
+            checker.handle_answer(Answer::Failed, at);
         }
-        assert_eq!(next(&one).since(at), Duration::from_secs(6), "it has passed once");
+        assert_eq!(next(&checker).since(at), Duration::from_secs(6), "it has passed once");
     }
 }
 
 #[test]
 fn one_that_passed_is_down_after_its_retries() {
-    let mut one = proven(&check(2));
-    assert_eq!((one.verdict(), next(&one)), (UP, seconds(6)));
-    assert!(!one.handle_answer(Answer::Failed, seconds(6)));
-    assert_eq!((one.verdict(), next(&one)), (UP, seconds(9)));
-    assert!(!one.handle_answer(Answer::Failed, seconds(9)));
-    assert!(one.handle_answer(Answer::Failed, seconds(12)));
-    assert_eq!((one.verdict(), next(&one)), (DOWN, seconds(18)));
-    assert!(one.handle_answer(Answer::PASSED, seconds(18)));
-    assert_eq!((one.verdict(), next(&one)), (UP, seconds(24)));
-    assert!(!one.handle_answer(Answer::Failed, seconds(24)), "its failures are forgotten");
+    let mut checker = proven(&check(2));
+    assert_eq!((checker.verdict(), next(&checker)), (UP, seconds(6)));
+    assert!(!checker.handle_answer(Answer::Failed, seconds(6)));
+    assert_eq!((checker.verdict(), next(&checker)), (UP, seconds(9)));
+    assert!(!checker.handle_answer(Answer::Failed, seconds(9)));
+    assert!(checker.handle_answer(Answer::Failed, seconds(12)));
+    assert_eq!((checker.verdict(), next(&checker)), (DOWN, seconds(18)));
+    assert!(checker.handle_answer(Answer::PASSED, seconds(18)));
+    assert_eq!((checker.verdict(), next(&checker)), (UP, seconds(24)));
+    assert!(!checker.handle_answer(Answer::Failed, seconds(24)), "its failures are forgotten");
 }
 
 #[test]
 fn a_success_between_failures_forgets_them() {
-    let mut one = proven(&check(1));
+    let mut checker = proven(&check(1));
     for round in 0..5 {
-        assert!(!one.handle_answer(Answer::Failed, seconds(round)));
-        assert!(!one.handle_answer(Answer::PASSED, seconds(round)));
+        assert!(!checker.handle_answer(Answer::Failed, seconds(round)));
+        assert!(!checker.handle_answer(Answer::PASSED, seconds(round)));
     }
-    assert_eq!(one.verdict(), UP);
+    assert_eq!(checker.verdict(), UP);
 }
 
 #[test]
 fn before_the_first_success_one_failure_is_enough() {
     for alpha in [false, true] {
-        let mut one = Checker::new(&check(9), alpha, 0, seconds(0));
-        assert_eq!(one.verdict(), None);
-        assert!(one.handle_answer(Answer::Failed, seconds(1)));
-        assert_eq!(one.verdict(), DOWN);
+        let mut checker = Checker::new(&check(9), alpha, 0, seconds(0));
+        assert_eq!(checker.verdict(), None);
+        assert!(checker.handle_answer(Answer::Failed, seconds(1)));
+        assert_eq!(checker.verdict(), DOWN);
     }
 }
 
 #[test]
 fn one_that_is_down_needs_its_successes_in_a_row() {
     let check = Check { rise: 3, ..check(0) };
-    let mut one = proven(&check);
-    let mut answer = |answer| one.handle_answer(answer, seconds(1));
+    let mut checker = proven(&check);
+    let mut answer = |answer| checker.handle_answer(answer, seconds(1));
     assert!(answer(Answer::Failed));
     assert!(!answer(Answer::PASSED) && !answer(Answer::PASSED));
     assert!(!answer(Answer::Failed), "all over again");
     assert!(!answer(Answer::PASSED) && !answer(Answer::PASSED));
     assert!(!answer(Answer::Unknown), "counts for nothing");
     assert!(answer(Answer::PASSED));
-    assert_eq!((one.verdict(), next(&one)), (UP, seconds(7)));
+    assert_eq!((checker.verdict(), next(&checker)), (UP, seconds(7)));
 }
 
 #[test]
@@ -147,13 +147,13 @@ fn one_that_continues_another_keeps_its_verdict() {
 
 #[test]
 fn what_could_not_be_asked_counts_for_nothing() {
-    let mut one = proven(&check(1));
-    assert!(!one.handle_answer(Answer::Failed, seconds(6)));
+    let mut checker = proven(&check(1));
+    assert!(!checker.handle_answer(Answer::Failed, seconds(6)));
     for at in [9, 15, 21] {
-        assert!(!one.handle_answer(Answer::Unknown, seconds(at)));
-        assert_eq!((one.verdict(), next(&one)), (UP, seconds(at + 6)));
+        assert!(!checker.handle_answer(Answer::Unknown, seconds(at)));
+        assert_eq!((checker.verdict(), next(&checker)), (UP, seconds(at + 6)));
     }
-    assert!(one.handle_answer(Answer::Failed, seconds(27)), "the second failure in a row");
+    assert!(checker.handle_answer(Answer::Failed, seconds(27)), "the second failure in a row");
 }
 
 #[test]
@@ -161,9 +161,9 @@ fn http_that_is_down_is_asked_no_sooner_than_a_retry() {
     let kind = CheckKind::Http(HttpCheck::default());
     let slow = |kind| Check { kind, delay_before_retry_ms: 9000, ..check(0) };
     let wait = |check: &Check| {
-        let mut one = proven(check);
-        assert!(one.handle_answer(Answer::Failed, seconds(0)));
-        next(&one)
+        let mut checker = proven(check);
+        assert!(checker.handle_answer(Answer::Failed, seconds(0)));
+        next(&checker)
     };
     assert_eq!(wait(&slow(kind)), seconds(9));
     assert_eq!(wait(&slow(CheckKind::Tcp)), seconds(6));
@@ -171,27 +171,27 @@ fn http_that_is_down_is_asked_no_sooner_than_a_retry() {
 
 #[test]
 fn a_weight_counts_while_it_is_up_and_goes_when_it_falls() {
-    let mut one = proven(&check(1));
-    assert!(one.handle_answer(Answer::Passed(Effect::Set(8)), seconds(1)), "another weight");
-    assert!(!one.handle_answer(Answer::Passed(Effect::Set(8)), seconds(2)));
-    assert!(!one.handle_answer(Answer::Failed, seconds(3)));
-    assert_eq!(one.effect(), Effect::Set(8), "while it is tried again");
-    assert!(one.handle_answer(Answer::Failed, seconds(4)));
-    assert_eq!(one.effect(), Effect::None);
-    let said = Said { verdict: DOWN, effect: Effect::None, alpha: false, asked: true };
-    assert_eq!(Said::from(&one), said);
+    let mut checker = proven(&check(1));
+    assert!(checker.handle_answer(Answer::Passed(Effect::Set(8)), seconds(1)), "another weight");
+    assert!(!checker.handle_answer(Answer::Passed(Effect::Set(8)), seconds(2)));
+    assert!(!checker.handle_answer(Answer::Failed, seconds(3)));
+    assert_eq!(checker.effect(), Effect::Set(8), "while it is tried again");
+    assert!(checker.handle_answer(Answer::Failed, seconds(4)));
+    assert_eq!(checker.effect(), Effect::None);
+    let state = Said { verdict: DOWN, effect: Effect::None, alpha: false, asked: true };
+    assert_eq!(Said::from(&checker), state);
 }
 
 #[test]
 fn one_that_is_suspended_asks_nothing_and_knows_what_it_knew() {
-    let mut one = proven(&check(1));
-    one.handle_resume(seconds(3));
-    assert_eq!(next(&one), seconds(6), "it was never suspended");
-    one.handle_suspend();
-    assert_eq!((one.poll_timeout(), one.verdict()), (None, UP));
-    assert!(!one.handle_answer(Answer::Failed, seconds(7)), "was under way");
-    assert_eq!(one.poll_timeout(), None);
-    one.handle_resume(seconds(100));
-    assert_eq!((next(&one), one.verdict()), (seconds(100), UP));
-    assert!(one.handle_answer(Answer::Failed, seconds(100)), "the second in a row");
+    let mut checker = proven(&check(1));
+    checker.handle_resume(seconds(3));
+    assert_eq!(next(&checker), seconds(6), "it was never suspended");
+    checker.handle_suspend();
+    assert_eq!((checker.poll_timeout(), checker.verdict()), (None, UP));
+    assert!(!checker.handle_answer(Answer::Failed, seconds(7)), "was under way");
+    assert_eq!(checker.poll_timeout(), None);
+    checker.handle_resume(seconds(100));
+    assert_eq!((next(&checker), checker.verdict()), (seconds(100), UP));
+    assert!(checker.handle_answer(Answer::Failed, seconds(100)), "the second in a row");
 }

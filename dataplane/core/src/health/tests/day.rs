@@ -91,15 +91,15 @@ fn day_config() -> Config {
         let real: Vec<String> =
             (0..EACH).map(|index| format!("10.1.{number}.{index}:80")).collect();
         let real: Vec<&str> = real.iter().map(String::as_str).collect();
-        let mut one = server(&format!("10.0.0.1:{}", 1000 + number), &real);
-        (one.quorum, one.hysteresis) = (5, 2);
-        one.damping =
+        let mut server = server(&format!("10.0.0.1:{}", 1000 + number), &real);
+        (server.quorum, server.hysteresis) = (5, 2);
+        server.damping =
             (number % 2 == 0).then_some(Damping { flaps: 3, window_ms: 600_000, hold_ms: 120_000 });
         let (retry, rise) = [(0, 1), (1, 1), (2, 3), (1, 2)][number % 4];
         let times = Check { delay_loop_ms: 1000, delay_before_retry_ms: 500, ..tcp() };
         let check = Check { retry, rise, ..times };
-        one.real_servers.iter_mut().for_each(|real| real.checks.push(check.clone()));
-        one
+        server.real_servers.iter_mut().for_each(|real| real.checks.push(check.clone()));
+        server
     });
     config(servers.collect())
 }
@@ -120,7 +120,7 @@ impl Day {
         let mut health = Health::default();
         let overrides = Overrides::new();
         health.handle_config(&config, &Findings::new(), &overrides, seconds(0));
-        let reals = config.virtual_servers.iter().flat_map(|one| &one.real_servers);
+        let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
         let targets = reals.map(|real| Target {
             // Every check starts as if it had passed once.
             checker: Checker::continuing(
@@ -164,14 +164,14 @@ impl Day {
             }
             None => reporter.handle_server(&facts, server),
         }
-        let (seen, told) = &mut quorums[number];
+        let (seen, reported) = &mut quorums[number];
         while let Some(event) = reporter.poll_event() {
             assert_eq!(event.server, server.key());
             match event.subject {
-                Subject::VirtualServer => told.push(event.up),
+                Subject::VirtualServer => reported.push(event.up),
                 Subject::RealServer(address) => {
                     let reals = &server.real_servers;
-                    let index = reals.iter().position(|one| one.address == address);
+                    let index = reals.iter().position(|real| real.address == address);
                     let index = number * EACH + index.expect("configured");
                     targets[index].told.push((now, event.up));
                 }
@@ -206,7 +206,8 @@ impl Day {
     fn let_go(&mut self, now: u64) {
         let Self { config, health, overrides, .. } = self;
         let names = health.handle_timeout(config, overrides, BootNanos(now));
-        let of = |one: &Name| config.virtual_servers.iter().position(|server| server.key() == *one);
+        let of =
+            |name: &Name| config.virtual_servers.iter().position(|server| server.key() == *name);
         let numbers: Vec<usize> = names.iter().filter_map(of).collect();
         assert_eq!(numbers.len(), names.len());
         for number in numbers {
@@ -224,9 +225,9 @@ impl Day {
         for (view, server) in self.health.servers.iter().zip(&self.config.virtual_servers) {
             assert_eq!(view.real.len(), EACH);
             let dampers: Vec<_> =
-                view.real.values().filter_map(|one| one.damper.as_ref()).collect();
+                view.real.values().filter_map(|real| real.damper.as_ref()).collect();
             assert_eq!(dampers.is_empty(), server.damping.is_none());
-            assert!(dampers.iter().all(|one| one.falls.len() <= 4));
+            assert!(dampers.iter().all(|damper| damper.falls.len() <= 4));
         }
     }
 }
@@ -237,7 +238,9 @@ fn a_day_of_flapping_is_told_in_full_and_leaves_nothing_behind() {
     let mut day = Day::new(&mut random);
     let mut due: BinaryHeap<Reverse<(BootNanos, usize)>> = BinaryHeap::new();
     let next = |target: &Target| target.checker.poll_timeout().expect("none is suspended");
-    due.extend(day.targets.iter().enumerate().map(|(index, one)| Reverse((next(one), index))));
+    due.extend(
+        day.targets.iter().enumerate().map(|(index, target)| Reverse((next(target), index))),
+    );
     let (mut asked, mut hours) = (0_u64, 0);
     loop {
         let mut first = due.peek_mut().expect("all are asked for ever");
@@ -277,8 +280,8 @@ fn a_day_of_flapping_is_told_in_full_and_leaves_nothing_behind() {
     assert!(turns > 20_000, "it was a quiet day: {turns}");
     assert!(held > SERVERS * EACH / 4, "few were held: {held}");
     let gained_and_lost: usize = day.quorums.iter().map(|(seen, _)| seen.len()).sum();
-    for (seen, told) in &day.quorums {
-        assert_eq!(told, seen);
+    for (seen, reported) in &day.quorums {
+        assert_eq!(reported, seen);
     }
     assert!(gained_and_lost > 10 * SERVERS, "quorums hardly turned: {gained_and_lost}");
     println!("{asked} answers, {turns} turns of real servers, {gained_and_lost} of quorums");

@@ -47,54 +47,54 @@ fn rs(number: u8, word: &str) -> String {
 
 #[test]
 fn the_beginning_tells_of_a_quorum_and_of_nobody_who_counts_as_up() {
-    let mut told = Told::new(four());
-    assert_eq!(told.look(), [vs("UP")]);
-    told.world.up(0);
-    assert_eq!(told.look(), [""; 0], "it counted as up");
-    told.world.down(1);
-    assert_eq!(told.look(), [rs(2, "DOWN")]);
-    assert_eq!(told.look(), [""; 0], "each change once");
+    let mut harness = Told::new(four());
+    assert_eq!(harness.look(), [vs("UP")]);
+    harness.world.up(0);
+    assert_eq!(harness.look(), [""; 0], "it counted as up");
+    harness.world.down(1);
+    assert_eq!(harness.look(), [rs(2, "DOWN")]);
+    assert_eq!(harness.look(), [""; 0], "each change once");
 }
 
 #[test]
 fn one_that_has_to_prove_itself_is_told_of_by_its_first_answer() {
     let mut config = four();
     config.virtual_servers[0].alpha = true;
-    config.virtual_servers[0].real_servers.iter_mut().for_each(|one| one.checks.push(tcp()));
-    let mut told = Told::new(config);
-    assert_eq!(told.look(), [""; 0], "no quorum yet, and no sorry server");
-    told.world.down(0);
-    assert_eq!(told.look(), [rs(1, "DOWN")]);
-    told.world.up(1);
-    assert_eq!(told.look(), [rs(2, "UP"), vs("UP")]);
-    told.world.up(0);
-    assert_eq!(told.look(), [rs(1, "UP")]);
+    config.virtual_servers[0].real_servers.iter_mut().for_each(|real| real.checks.push(tcp()));
+    let mut harness = Told::new(config);
+    assert_eq!(harness.look(), [""; 0], "no quorum yet, and no sorry server");
+    harness.world.down(0);
+    assert_eq!(harness.look(), [rs(1, "DOWN")]);
+    harness.world.up(1);
+    assert_eq!(harness.look(), [rs(2, "UP"), vs("UP")]);
+    harness.world.up(0);
+    assert_eq!(harness.look(), [rs(1, "UP")]);
 }
 
 #[test]
 fn a_quorum_that_is_not_there_is_told_of_where_a_sorry_server_serves() {
     let mut config = four();
-    let one = &mut config.virtual_servers[0];
-    (one.alpha, one.sorry_server) = (true, sorry(false));
-    one.real_servers.iter_mut().for_each(|real| real.checks.push(tcp()));
-    let mut told = Told::new(config);
-    let [event] = &told.events()[..] else { panic!("one event") };
+    let server = &mut config.virtual_servers[0];
+    (server.alpha, server.sorry_server) = (true, sorry(false));
+    server.real_servers.iter_mut().for_each(|real| real.checks.push(tcp()));
+    let mut harness = Told::new(config);
+    let [event] = &harness.events()[..] else { panic!("one event") };
     assert_eq!((event.to_string(), event.cause), (vs("DOWN"), Cause::Began));
-    told.world.up(0);
-    assert_eq!(told.look(), [rs(1, "UP"), vs("UP")]);
+    harness.world.up(0);
+    assert_eq!(harness.look(), [rs(1, "UP"), vs("UP")]);
 }
 
 #[test]
 fn real_servers_come_before_their_quorum() {
-    let mut told = Told::new(four());
-    told.look();
+    let mut harness = Told::new(four());
+    harness.look();
     for index in [3, 1, 0, 2] {
-        told.world.down(index);
+        harness.world.down(index);
     }
     let down = |number| rs(number, "DOWN");
-    assert_eq!(told.look(), [down(1), down(2), down(3), down(4), vs("DOWN")]);
-    told.world.up(3);
-    assert_eq!(told.look(), [rs(4, "UP"), vs("UP")]);
+    assert_eq!(harness.look(), [down(1), down(2), down(3), down(4), vs("DOWN")]);
+    harness.world.up(3);
+    assert_eq!(harness.look(), [rs(4, "UP"), vs("UP")]);
 }
 
 #[test]
@@ -102,38 +102,39 @@ fn each_event_has_its_script_its_mail_and_its_cause() {
     let script =
         |command: &str| Some(Script { command: command.to_owned(), user: None, group: None });
     let mut config = four();
-    let one = &mut config.virtual_servers[0];
-    (one.quorum, one.smtp_alert) = (4, Some(true));
-    (one.quorum_up, one.quorum_down) = (script("/quorum-up"), script("/quorum-down"));
-    let real = &mut one.real_servers[0];
+    let server = &mut config.virtual_servers[0];
+    (server.quorum, server.smtp_alert) = (4, Some(true));
+    (server.quorum_up, server.quorum_down) = (script("/quorum-up"), script("/quorum-down"));
+    let real = &mut server.real_servers[0];
     (real.notify_up, real.notify_down) = (script("/up"), script("/down"));
     real.smtp_alert = Some(false);
-    let mut told = Told::new(config);
+    let mut harness = Told::new(config);
     let mut look = |change: &dyn Fn(&mut World) -> bool| {
-        change(&mut told.world);
-        let say = |one: Event| (one.script.expect("one").command, one.smtp_alert, one.cause);
-        told.events().into_iter().map(say).collect::<Vec<_>>()
+        change(&mut harness.world);
+        let summary =
+            |event: Event| (event.script.expect("one").command, event.smtp_alert, event.cause);
+        harness.events().into_iter().map(summary).collect::<Vec<_>>()
     };
-    let said = |command: &str, mail, cause| (command.to_owned(), Some(mail), cause);
-    let standing = Cause::Standing;
-    assert_eq!(look(&|_| false), [said("/quorum-up", true, Cause::Began)]);
+    let expected = |command: &str, mail, cause| (command.to_owned(), Some(mail), cause);
+    let state = Cause::Standing;
+    assert_eq!(look(&|_| false), [expected("/quorum-up", true, Cause::Began)]);
     assert_eq!(
         look(&|world| world.down(0)),
         [
-            said("/down", false, standing(Standing::Failed)),
-            said("/quorum-down", true, Cause::Quorum)
+            expected("/down", false, state(Standing::Failed)),
+            expected("/quorum-down", true, Cause::Quorum)
         ]
     );
     assert_eq!(
         look(&|world| world.up(0)),
-        [said("/up", false, standing(Standing::Up)), said("/quorum-up", true, Cause::Quorum)]
+        [expected("/up", false, state(Standing::Up)), expected("/quorum-up", true, Cause::Quorum)]
     );
     assert_eq!(
         look(&|world| {
-            world.say(0, Some(Override::Disable));
+            world.summary(0, Some(Override::Disable));
             true
         })[0],
-        said("/down", false, standing(Standing::Disabled))
+        expected("/down", false, state(Standing::Disabled))
     );
 }
 
@@ -141,33 +142,33 @@ fn each_event_has_its_script_its_mail_and_its_cause() {
 fn to_drain_is_no_failure_and_costs_the_quorum() {
     let mut config = four();
     config.virtual_servers[0].quorum = 4;
-    let mut told = Told::new(config);
-    told.look();
-    told.world.say(0, Some(Override::Drain));
-    assert_eq!(told.look(), [vs("DOWN")]);
-    told.world.say(0, None);
-    assert_eq!(told.look(), [vs("UP")]);
+    let mut harness = Told::new(config);
+    harness.look();
+    harness.world.summary(0, Some(Override::Drain));
+    assert_eq!(harness.look(), [vs("DOWN")]);
+    harness.world.summary(0, None);
+    assert_eq!(harness.look(), [vs("UP")]);
 }
 
 #[test]
 fn one_that_is_held_is_told_of_as_down_once() {
     let mut config = four();
     config.virtual_servers[0].damping = damping(1);
-    let mut told = Told::new(config);
-    told.look();
+    let mut harness = Told::new(config);
+    harness.look();
     for (at, up) in [(1, rs(1, "UP")), (2, String::new())] {
-        told.world.now = seconds(at);
-        told.world.down(0);
-        assert_eq!(told.look(), [rs(1, "DOWN")]);
-        told.world.up(0);
+        harness.world.now = seconds(at);
+        harness.world.down(0);
+        assert_eq!(harness.look(), [rs(1, "DOWN")]);
+        harness.world.up(0);
         assert_eq!(
-            told.look(),
+            harness.look(),
             Some(up).into_iter().filter(|up| !up.is_empty()).collect::<Vec<_>>()
         );
     }
-    let World { config, health, overrides, .. } = &mut told.world;
+    let World { config, health, overrides, .. } = &mut harness.world;
     health.handle_timeout(config, overrides, seconds(32));
-    assert_eq!(told.look(), [rs(1, "UP")]);
+    assert_eq!(harness.look(), [rs(1, "UP")]);
 }
 
 #[test]
@@ -175,20 +176,20 @@ fn what_leaves_the_configuration_goes_down_with_the_script_that_it_had() {
     let script = Script { command: "/down".to_owned(), user: None, group: None };
     let mut config = four();
     config.virtual_servers[0].real_servers[0].notify_down = Some(script.clone());
-    let mut told = Told::new(config);
-    told.look();
-    told.world.down(1);
-    told.look();
-    told.configure(|config| drop(config.virtual_servers[0].real_servers.drain(..2)));
-    let [event] = &told.events()[..] else { panic!("the second was down before") };
+    let mut harness = Told::new(config);
+    harness.look();
+    harness.world.down(1);
+    harness.look();
+    harness.configure(|config| drop(config.virtual_servers[0].real_servers.drain(..2)));
+    let [event] = &harness.events()[..] else { panic!("the second was down before") };
     assert_eq!(event.to_string(), rs(1, "DOWN"));
     assert_eq!((&event.script, event.cause), (&Some(script), Cause::Removed));
-    told.reporter.handle_removed(&[told.world.server().key()].into());
-    told.configure(|config| config.virtual_servers = Vec::new().into());
-    assert_eq!(told.look(), [rs(3, "DOWN"), rs(4, "DOWN"), vs("DOWN")]);
-    assert!(told.reporter.told.is_empty());
-    told.configure(|config| *config = four());
-    assert_eq!(told.look(), [vs("UP")], "it begins again");
+    harness.reporter.handle_removed(&[harness.world.server().key()].into());
+    harness.configure(|config| config.virtual_servers = Vec::new().into());
+    assert_eq!(harness.look(), [rs(3, "DOWN"), rs(4, "DOWN"), vs("DOWN")]);
+    assert!(harness.reporter.told.is_empty());
+    harness.configure(|config| *config = four());
+    assert_eq!(harness.look(), [vs("UP")], "it begins again");
 }
 
 #[test]
@@ -196,54 +197,54 @@ fn omega_goes_down_where_it_is_given_up_and_comes_again() {
     let mut config = four();
     config.virtual_servers[0].omega = true;
     config.virtual_servers[0].real_servers.truncate(2);
-    let mut told = Told::new(config);
-    let served = std::mem::take(&mut told.served);
-    assert_eq!(told.look(), [""; 0], "not served here yet");
-    told.served.clone_from(&served);
-    assert_eq!(told.look(), [vs("UP")]);
-    told.world.down(0);
-    assert_eq!(told.look(), [rs(1, "DOWN")]);
-    told.served.clear();
-    let events = told.events();
-    assert!(events.iter().all(|one| one.cause == Cause::GivenUp));
+    let mut harness = Told::new(config);
+    let served = std::mem::take(&mut harness.served);
+    assert_eq!(harness.look(), [""; 0], "not served here yet");
+    harness.served.clone_from(&served);
+    assert_eq!(harness.look(), [vs("UP")]);
+    harness.world.down(0);
+    assert_eq!(harness.look(), [rs(1, "DOWN")]);
+    harness.served.clear();
+    let events = harness.events();
+    assert!(events.iter().all(|event| event.cause == Cause::GivenUp));
     let lines: Vec<_> = events.iter().map(ToString::to_string).collect();
     assert_eq!(lines, [rs(2, "DOWN"), vs("DOWN")]);
-    told.world.up(0);
-    assert_eq!(told.look(), [""; 0], "nor is it told of while it is not served");
-    let World { config, health, overrides, .. } = &told.world;
-    let facts = Facts { config, health, overrides, served: &told.served };
+    harness.world.up(0);
+    assert_eq!(harness.look(), [""; 0], "nor is it told of while it is not served");
+    let World { config, health, overrides, .. } = &harness.world;
+    let facts = Facts { config, health, overrides, served: &harness.served };
     let server = &config.virtual_servers[0];
-    told.reporter.handle_real_server(&facts, server, &server.real_servers[0]);
-    assert_eq!(told.reporter.poll_event(), None);
-    told.served = served;
-    assert_eq!(told.look(), [rs(1, "UP"), rs(2, "UP"), vs("UP")]);
+    harness.reporter.handle_real_server(&facts, server, &server.real_servers[0]);
+    assert_eq!(harness.reporter.poll_event(), None);
+    harness.served = served;
+    assert_eq!(harness.look(), [rs(1, "UP"), rs(2, "UP"), vs("UP")]);
 }
 
 #[test]
 fn without_omega_every_director_tells_what_it_sees() {
-    let mut told = Told::new(four());
-    told.served.clear();
-    assert_eq!(told.look(), [vs("UP")]);
-    told.world.down(0);
-    assert_eq!(told.look(), [rs(1, "DOWN")]);
+    let mut harness = Told::new(four());
+    harness.served.clear();
+    assert_eq!(harness.look(), [vs("UP")]);
+    harness.world.down(0);
+    assert_eq!(harness.look(), [rs(1, "DOWN")]);
 }
 
 #[test]
 fn one_real_server_can_be_looked_at_alone() {
     let mut config = four();
     config.virtual_servers[0].quorum = 4;
-    let mut told = Told::new(config);
-    told.look();
-    told.world.down(0);
-    told.world.down(1);
-    let World { config, health, overrides, .. } = &told.world;
-    let facts = Facts { config, health, overrides, served: &told.served };
+    let mut harness = Told::new(config);
+    harness.look();
+    harness.world.down(0);
+    harness.world.down(1);
+    let World { config, health, overrides, .. } = &harness.world;
+    let facts = Facts { config, health, overrides, served: &harness.served };
     let server = &config.virtual_servers[0];
-    told.reporter.handle_real_server(&facts, server, &server.real_servers[1]);
-    let lines: Vec<_> = std::iter::from_fn(|| told.reporter.poll_event()).collect();
+    harness.reporter.handle_real_server(&facts, server, &server.real_servers[1]);
+    let lines: Vec<_> = std::iter::from_fn(|| harness.reporter.poll_event()).collect();
     let lines: Vec<_> = lines.iter().map(ToString::to_string).collect();
     assert_eq!(lines, [rs(2, "DOWN"), vs("DOWN")]);
-    assert_eq!(told.look(), [rs(1, "DOWN")]);
+    assert_eq!(harness.look(), [rs(1, "DOWN")]);
 }
 
 #[test]

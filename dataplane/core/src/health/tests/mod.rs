@@ -78,11 +78,11 @@ impl World {
         self.find(index, Finding { adjustment, ..Verdict::Up.into() })
     }
 
-    fn say(&mut self, index: usize, said: Option<Override>) {
+    fn say(&mut self, index: usize, overridden: Option<Override>) {
         let server = &self.config.virtual_servers[0];
         let name = RealName::new(server, server.real_servers[index].address);
-        match said {
-            Some(said) => drop(self.overrides.insert(name, said)),
+        match overridden {
+            Some(overridden) => drop(self.overrides.insert(name, overridden)),
             None => drop(self.overrides.remove(&name)),
         }
         self.health.handle_overrides(&self.config, &self.overrides);
@@ -103,11 +103,11 @@ impl World {
 
     /// The kernel's entries, each as the last number of its address and its weight.
     fn table(&self) -> Vec<(u16, u32)> {
-        let number = |one: &Server| match one.address {
+        let number = |server: &Server| match server.address {
             SocketAddr::V4(at) => u16::from(at.ip().octets()[3]),
             SocketAddr::V6(at) => at.ip().segments()[7],
         };
-        self.servers().iter().map(|one| (number(one), one.weight)).collect()
+        self.servers().iter().map(|server| (number(server), server.weight)).collect()
     }
 
     fn servers(&self) -> Vec<Server> {

@@ -44,7 +44,7 @@ fn a_weight_takes_the_place_of_every_other() {
 
 #[test]
 fn a_quorum_counts_what_operators_leave() {
-    for (said, quorum) in [
+    for (overridden, quorum) in [
         (Override::Drain, false),
         (Override::Disable, false),
         (Override::Weight(0), false),
@@ -53,8 +53,8 @@ fn a_quorum_counts_what_operators_leave() {
         let mut config = four();
         config.virtual_servers[0].quorum = 4;
         let mut world = World::new(config);
-        world.say(0, Some(said));
-        assert_eq!(world.quorum(), quorum, "{said}");
+        world.say(0, Some(overridden));
+        assert_eq!(world.quorum(), quorum, "{overridden}");
         world.say(0, None);
         assert!(world.quorum());
     }
@@ -125,8 +125,8 @@ fn a_quorum_that_turns_alone_is_something_new() {
 
 #[test]
 fn every_standing_is_up_or_not_and_has_a_word() {
-    let up: Vec<_> = Standing::ALL.into_iter().filter(|one| one.is_up()).collect();
+    let up: Vec<_> = Standing::ALL.into_iter().filter(|state| state.is_up()).collect();
     assert_eq!(up, [Standing::Up, Standing::Drained]);
-    let words: BTreeSet<_> = Standing::ALL.into_iter().map(Standing::word).collect();
-    assert_eq!(words.len(), Standing::ALL.len());
+    let names: BTreeSet<_> = Standing::ALL.into_iter().map(Standing::word).collect();
+    assert_eq!(names.len(), Standing::ALL.len());
 }

@@ -31,7 +31,7 @@ fn finding() -> impl Strategy<Value = Finding> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let said = prop_oneof![
+    let overridden = prop_oneof![
         Just(None),
         Just(Some(Override::Drain)),
         Just(Some(Override::Disable)),
@@ -39,7 +39,7 @@ fn step() -> impl Strategy<Value = Step> {
     ];
     prop_oneof![
         8 => (0..REAL.len(), finding()).prop_map(|(index, finding)| Step::Find(index, finding)),
-        2 => (0..REAL.len(), said).prop_map(|(index, said)| Step::Say(index, said)),
+        2 => (0..REAL.len(), overridden).prop_map(|(index, overridden)| Step::Say(index, overridden)),
         2 => (1..40_u64).prop_map(Step::Wait),
         1 => Just(Step::Begin),
     ]
@@ -53,16 +53,16 @@ fn configs() -> impl Strategy<Value = Config> {
     let quorum = (0..10_u32, 0..6_u32);
     (reals, sorry_server, flaps, quorum, any::<bool>()).prop_map(
         |(reals, with, flaps, quorum, all)| {
-            let mut one = server("10.0.0.1:80", &REAL);
-            for (real, (weight, inhibit, alpha)) in one.real_servers.iter_mut().zip(reals) {
+            let mut server = server("10.0.0.1:80", &REAL);
+            for (real, (weight, inhibit, alpha)) in server.real_servers.iter_mut().zip(reals) {
                 (real.weight, real.inhibit_on_failure, real.alpha) = (weight, inhibit, alpha);
                 real.checks.push(tcp());
             }
-            one.inhibit_on_failure = all;
-            one.sorry_server = with.and_then(sorry);
-            one.damping = flaps.and_then(damping);
-            (one.quorum, one.hysteresis) = quorum;
-            config(vec![one])
+            server.inhibit_on_failure = all;
+            server.sorry_server = with.and_then(sorry);
+            server.damping = flaps.and_then(damping);
+            (server.quorum, server.hysteresis) = quorum;
+            config(vec![server])
         },
     )
 }
@@ -75,7 +75,7 @@ impl World {
                 self.find(*index, *finding);
                 return Some(*index);
             }
-            Step::Say(index, said) => self.say(*index, *said),
+            Step::Say(index, overridden) => self.say(*index, *overridden),
             Step::Wait(count) => {
                 self.now = self.now.after(Duration::from_secs(*count));
                 let Self { config, health, overrides, now } = self;
@@ -101,7 +101,7 @@ impl World {
 /// The weights below which quorum is lost and at which it is gained, from keepalived's description
 /// rather than the code under test.
 fn band(server: &VirtualServer) -> (u64, u64) {
-    let total: u64 = server.real_servers.iter().map(|one| u64::from(one.weight)).sum();
+    let total: u64 = server.real_servers.iter().map(|real| u64::from(real.weight)).sum();
     let quorum = u64::from(server.quorum).min(total).max(1);
     let hysteresis = u64::from(server.hysteresis).min(quorum - 1);
     (quorum - hysteresis, (quorum + hysteresis).min(total.max(1)))
@@ -124,34 +124,34 @@ proptest! {
         for step in &steps {
             world.step(step);
             let real = world.health.servers.iter().flat_map(|view| view.real.values());
-            let dampers = real.filter_map(|one| one.damper.as_ref()?.poll_timeout());
+            let dampers = real.filter_map(|known| known.damper.as_ref()?.poll_timeout());
             let mut due: Vec<_> = dampers.collect();
             due.sort_unstable();
             let noted: Vec<_> = world.health.holds.iter().map(|(until, ..)| *until).collect();
             prop_assert_eq!(noted, due, "whoever is held is let go, once");
             let table = world.servers();
             let server = world.server();
-            let mut addresses: Vec<_> = table.iter().map(|one| one.address).collect();
+            let mut addresses: Vec<_> = table.iter().map(|entry| entry.address).collect();
             addresses.sort_unstable();
             addresses.dedup();
             prop_assert_eq!(addresses.len(), table.len());
             let sorry_serves = server.sorry_server.is_some() && !world.quorum();
             for (index, real) in server.real_servers.iter().enumerate() {
-                let entry = table.iter().find(|one| one.address == real.address);
-                let Effective { standing, weight } = world.effective(index);
+                let entry = table.iter().find(|entry| entry.address == real.address);
+                let Effective { standing: state, weight } = world.effective(index);
                 let inhibited = server.inhibit_on_failure || real.inhibit_on_failure;
-                let entry = entry.map(|one| one.weight);
-                let wanted = if standing.is_up() && !sorry_serves {
+                let entry = entry.map(|entry| entry.weight);
+                let wanted = if state.is_up() && !sorry_serves {
                     Some(u32::from(weight))
                 } else {
-                    (inhibited || standing == Standing::Drained).then_some(0)
+                    (inhibited || state == Standing::Drained).then_some(0)
                 };
-                prop_assert_eq!(entry, wanted, "{:?} {:?}", standing, step);
+                prop_assert_eq!(entry, wanted, "{:?} {:?}", state, step);
             }
-            let sorry = table.iter().find(|one| one.address == at("10.1.0.9:80"));
-            let keeps = server.sorry_server.as_ref().is_some_and(|one| one.inhibit);
+            let sorry = table.iter().find(|entry| entry.address == at("10.1.0.9:80"));
+            let keeps = server.sorry_server.as_ref().is_some_and(|sorry| sorry.inhibit);
             let wanted = if sorry_serves { Some(1) } else { keeps.then_some(0) };
-            prop_assert_eq!(sorry.map(|one| one.weight), wanted);
+            prop_assert_eq!(sorry.map(|entry| entry.weight), wanted);
         }
     }
 
@@ -208,8 +208,8 @@ proptest! {
             if quorum != world.quorum() {
                 wanted.push((Subject::VirtualServer, world.quorum()));
             }
-            let told: Vec<_> = events.iter().map(|one| (one.subject, one.up)).collect();
-            prop_assert_eq!(told, wanted, "{:?}", step);
+            let reported: Vec<_> = events.iter().map(|event| (event.subject, event.up)).collect();
+            prop_assert_eq!(reported, wanted, "{:?}", step);
 
             // Reporting only the real server that changed must yield the same events.
             if let Some(index) = alone {
@@ -235,9 +235,9 @@ proptest! {
         let mut world = World::new(config);
         let mut reporter = Reporter::default();
         let mut last: BTreeMap<Subject, bool> = BTreeMap::new();
-        for (step, looks) in &steps {
+        for (step, reports) in &steps {
             world.step(step);
-            if !looks {
+            if !reports {
                 continue;
             }
             for event in looked(&mut reporter, &world) {
@@ -246,8 +246,8 @@ proptest! {
             let quorum = last.get(&Subject::VirtualServer).copied().unwrap_or(false);
             prop_assert_eq!(quorum, world.quorum());
             for (real, up) in world.server().real_servers.iter().zip(world.ups()) {
-                if let Some(told) = last.get(&Subject::RealServer(real.address)) {
-                    prop_assert_eq!(*told, up);
+                if let Some(reported) = last.get(&Subject::RealServer(real.address)) {
+                    prop_assert_eq!(*reported, up);
                 }
             }
         }

@@ -5,8 +5,8 @@ use leasehold_model::{Family, Fwmark, GroupEntry, VirtualServerGroup};
 use super::*;
 
 fn suspending(service: Service) -> VirtualServer {
-    let one = server("10.0.0.1:80", &["10.1.0.1:80"]);
-    VirtualServer { service, ha_suspend: true, ..one }
+    let base = server("10.0.0.1:80", &["10.1.0.1:80"]);
+    VirtualServer { service, ha_suspend: true, ..base }
 }
 
 fn address(text: &str) -> Service {

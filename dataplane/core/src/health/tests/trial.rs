@@ -6,7 +6,7 @@ use super::*;
 fn one() -> Config {
     let mut config = four();
     let real = &mut config.virtual_servers[0].real_servers;
-    real.iter_mut().for_each(|one| one.checks.push(tcp()));
+    real.iter_mut().for_each(|server| server.checks.push(tcp()));
     real.truncate(1);
     config
 }
@@ -51,7 +51,7 @@ fn who_serves_goes_on_alone_until_a_new_one_has_passed() {
     world.up(0);
     world.add(3);
     assert_eq!(
-        [0, 1, 2].map(|one| world.stands(one)),
+        [0, 1, 2].map(|index| world.stands(index)),
         [Standing::Up, Standing::Unproven, Standing::Unproven]
     );
     assert_eq!(world.table(), [(1, 1)]);

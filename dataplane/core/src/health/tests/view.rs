@@ -55,7 +55,7 @@ fn a_hysteresis_is_less_than_the_quorum_and_can_be_overcome() {
 #[test]
 fn weights_of_nothing_are_no_quorum() {
     let mut config = four();
-    config.virtual_servers[0].real_servers.iter_mut().for_each(|one| one.weight = 0);
+    config.virtual_servers[0].real_servers.iter_mut().for_each(|real| real.weight = 0);
     assert!(!World::new(config).quorum());
 }
 
@@ -63,9 +63,9 @@ fn weights_of_nothing_are_no_quorum() {
 #[test]
 fn within_its_band_a_quorum_stays_what_it_was() {
     let mut config = four();
-    let one = &mut config.virtual_servers[0];
-    (one.quorum, one.hysteresis) = (2, 1);
-    for real in &mut one.real_servers[..2] {
+    let server = &mut config.virtual_servers[0];
+    (server.quorum, server.hysteresis) = (2, 1);
+    for real in &mut server.real_servers[..2] {
         real.alpha = true;
         real.checks.push(tcp());
     }
@@ -117,7 +117,7 @@ fn one_that_was_up_has_proven_itself() {
     let mut world = World::new(config.clone());
     world.down(1);
     config.virtual_servers[0].alpha = true;
-    config.virtual_servers[0].real_servers[..2].iter_mut().for_each(|one| one.checks.push(tcp()));
+    config.virtual_servers[0].real_servers[..2].iter_mut().for_each(|real| real.checks.push(tcp()));
     world.config = config.clone();
     world.health.handle_config(&config, &Findings::new(), &world.overrides, seconds(1));
     assert_eq!((world.stands(0), world.stands(1)), (Standing::Up, Standing::Unproven));
@@ -151,7 +151,7 @@ fn what_the_configuration_does_not_have_is_not_kept() {
     let findings: Findings = server
         .real_servers
         .iter()
-        .map(|one| ((server.key(), one.address), Verdict::Down.into()))
+        .map(|real| ((server.key(), real.address), Verdict::Down.into()))
         .collect();
     world.health.handle_config(&other, &findings, &world.overrides, seconds(1));
     assert_eq!(world.health.servers[0].real.len(), 1);
@@ -200,9 +200,9 @@ fn one_that_fails_leaves_or_stays_with_nothing() {
 #[test]
 fn the_sorry_server_takes_the_place_of_those_that_are_up() {
     let mut config = four();
-    let one = &mut config.virtual_servers[0];
-    (one.quorum, one.sorry_server) = (3, sorry(false));
-    one.real_servers[2].inhibit_on_failure = true;
+    let server = &mut config.virtual_servers[0];
+    (server.quorum, server.sorry_server) = (3, sorry(false));
+    server.real_servers[2].inhibit_on_failure = true;
     let mut world = World::new(config);
     world.down(0);
     assert_eq!(world.table(), [(2, 1), (3, 1), (4, 1)]);
@@ -227,9 +227,9 @@ fn without_a_sorry_server_those_that_are_up_serve_without_a_quorum() {
 #[test]
 fn a_sorry_server_that_is_inhibited_waits_with_nothing() {
     let mut config = four();
-    let one = &mut config.virtual_servers[0];
-    one.real_servers.truncate(1);
-    one.sorry_server = sorry(true);
+    let server = &mut config.virtual_servers[0];
+    server.real_servers.truncate(1);
+    server.sorry_server = sorry(true);
     let mut world = World::new(config.clone());
     assert_eq!(world.table(), [(1, 1), (9, 0)]);
     world.down(0);

@@ -112,8 +112,10 @@ impl Query {
         };
         let (words, _) = header.as_chunks::<2>();
         let words: Vec<u16> = words.iter().map(|word| u16::from_be_bytes(*word)).collect();
-        let &[its, flags, questions, ..] = words.as_slice() else { return Heard::Unrelated };
-        if its != id || flags & RESPONSE == 0 || flags & OPCODE != 0 {
+        let &[response_id, flags, questions, ..] = words.as_slice() else {
+            return Heard::Unrelated;
+        };
+        if response_id != id || flags & RESPONSE == 0 || flags & OPCODE != 0 {
             return Heard::Unrelated;
         }
         let code = Code(u8::try_from(flags & RCODE).unwrap_or(u8::MAX));

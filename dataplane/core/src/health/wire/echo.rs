@@ -73,11 +73,11 @@ impl Echo {
     }
 
     fn is_headed(&self, kind: u8, message: &[u8]) -> bool {
-        let Some(&[its, 0, _, _, id0, id1, seq0, seq1]) = message.get(..HEADER) else {
+        let Some(&[message_type, 0, _, _, id0, id1, seq0, seq1]) = message.get(..HEADER) else {
             return false;
         };
         let own = |identifier| identifier == u16::from_be_bytes([id0, id1]);
-        its == kind
+        message_type == kind
             && self.identifier.is_none_or(own)
             && self.sequence == u16::from_be_bytes([seq0, seq1])
     }

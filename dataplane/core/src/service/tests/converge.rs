@@ -7,20 +7,21 @@ use super::*;
 /// A few services on few addresses, so that two random sets overlap.
 fn services() -> impl Strategy<Value = Vec<VirtualServer>> {
     let real = prop::collection::btree_map(1..5u8, 0..3u16, 0..4);
-    let one = (real, prop::sample::select(&[Scheduler::Rr, Scheduler::Wlc, Scheduler::Sh][..]));
-    prop::collection::btree_map((1..3u8, 80..83u16), one, 0..5).prop_map(|all| {
+    let settings =
+        (real, prop::sample::select(&[Scheduler::Rr, Scheduler::Wlc, Scheduler::Sh][..]));
+    prop::collection::btree_map((1..3u8, 80..83u16), settings, 0..5).prop_map(|all| {
         let server = |((vip, port), (real, lb_algo)): ((u8, u16), (_, _))| {
-            let mut one = server(&format!("10.0.0.{vip}:{port}"), &[]);
-            one.lb_algo = lb_algo;
+            let mut server = server(&format!("10.0.0.{vip}:{port}"), &[]);
+            server.lb_algo = lb_algo;
             let real: BTreeMap<u8, u16> = real;
-            one.real_servers = real
+            server.real_servers = real
                 .into_iter()
                 .map(|(host, weight)| RealServer {
                     weight,
                     ..RealServer::new(at(&format!("10.1.0.{host}:{port}")))
                 })
                 .collect();
-            one
+            server
         };
         all.into_iter().map(server).collect()
     })
@@ -49,8 +50,8 @@ proptest! {
             let existing = &kernel.services[key];
             prop_assert_eq!(&existing.settings, &service.settings);
             prop_assert_eq!(existing.servers.len(), service.servers.len());
-            for one in &service.servers {
-                prop_assert!(existing.servers.iter().any(|is| is.is(one)));
+            for server in &service.servers {
+                prop_assert!(existing.servers.iter().any(|is| is.is(server)));
             }
         }
         prop_assert_eq!(kernel.converge(&wanted, &owned), 0);
@@ -83,8 +84,8 @@ proptest! {
         let family = leasehold_model::Family::of(address);
         let mut keys = vec![Key::Fwmark { mark, family }];
         keys.extend(Protocol::ALL.map(|protocol| Key::Address { protocol, address, port }));
-        for one in keys {
-            prop_assert_eq!(one.to_string().parse(), Ok(one));
+        for key in keys {
+            prop_assert_eq!(key.to_string().parse(), Ok(key));
         }
     }
 }
@@ -128,7 +129,7 @@ fn real_servers_are_amended_without_reading_the_kernel() {
     kernel.carry_out(&amend(&config).expect("only real servers differ"));
     let servers = kernel.services[&key("-t 10.0.0.1:80")].servers.iter();
     let weights: BTreeSet<_> =
-        servers.map(|one| format!("{} {}", one.address, one.weight)).collect();
+        servers.map(|server| format!("{} {}", server.address, server.weight)).collect();
     assert!(weights.iter().eq(["10.1.0.1:80 5", "10.1.0.2:80 0", "10.1.0.2:81 1"]), "{weights:?}");
 
     config.virtual_servers[0].ops = true;

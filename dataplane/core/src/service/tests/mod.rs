@@ -50,7 +50,7 @@ impl Kernel {
                 Op::Service(put, key, settings) => {
                     let before = self.services.remove(key);
                     assert_eq!(before.is_some(), *put == Put::Changed, "{op:?}");
-                    let servers = before.map(|one| one.servers).unwrap_or_default();
+                    let servers = before.map(|service| service.servers).unwrap_or_default();
                     let service = Existing { settings: settings.clone(), servers };
                     self.services.insert(*key, service);
                 }
@@ -59,7 +59,7 @@ impl Kernel {
                 }
                 Op::Server(put, key, server) => {
                     let servers = &mut self.services.get_mut(key).expect("its service").servers;
-                    let before = servers.iter().position(|one| one.address == server.address);
+                    let before = servers.iter().position(|real| real.address == server.address);
                     assert_eq!(before.is_some(), *put == Put::Changed, "{op:?}");
                     let load = before.map(|index| servers.remove(index).load);
                     servers.push(ExistingServer {
@@ -74,7 +74,7 @@ impl Kernel {
                 Op::RemoveServer(key, address) => {
                     let servers = &mut self.services.get_mut(key).expect("its service").servers;
                     let before = servers.len();
-                    servers.retain(|one| one.address != *address);
+                    servers.retain(|server| server.address != *address);
                     assert_eq!(servers.len() + 1, before, "{op:?}");
                 }
             }
@@ -90,7 +90,7 @@ impl Kernel {
 
     fn load(&mut self, service: &str, address: &str, active: u32, inactive: u32) {
         let service = self.services.get_mut(&key(service)).expect("a service");
-        let server = service.servers.iter_mut().find(|one| one.address == at(address));
+        let server = service.servers.iter_mut().find(|server| server.address == at(address));
         server.expect("a real server").load = Load { active, inactive, ..Load::default() };
     }
 }

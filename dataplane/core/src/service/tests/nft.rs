@@ -6,13 +6,13 @@ use super::*;
 use crate::service::{Unservable, refused, ruleset, unservable};
 
 fn nat(real: &[(&str, u16)]) -> Table {
-    let mut one = server("10.0.0.1:80", &[]);
-    one.lb_kind = Forward::Nat;
-    one.real_servers = real
+    let mut server = server("10.0.0.1:80", &[]);
+    server.lb_kind = Forward::Nat;
+    server.real_servers = real
         .iter()
         .map(|(address, weight)| RealServer { weight: *weight, ..RealServer::new(at(address)) })
         .collect();
-    table(&config(vec![one]), &[1])
+    table(&config(vec![server]), &[1])
 }
 
 /// The index of the real server that each round-robin number selects, in order.
@@ -26,8 +26,8 @@ fn weights_are_dealt_out_evenly() {
     let text = ruleset("t", &nat(&[("10.1.0.1:80", 30), ("10.1.0.2:80", 10), ("10.1.0.3:80", 10)]));
     assert!(text.contains("numgen inc mod 5"), "{text}");
     assert_eq!(dealt(&text).concat(), "01020");
-    let counts = dealt(&text).iter().fold(BTreeMap::new(), |mut counts, one| {
-        *counts.entry(one.clone()).or_insert(0) += 1;
+    let counts = dealt(&text).iter().fold(BTreeMap::new(), |mut counts, index| {
+        *counts.entry(index.clone()).or_insert(0) += 1;
         counts
     });
     assert_eq!(counts.values().copied().collect::<Vec<_>>(), [3, 1, 1]);
@@ -56,7 +56,7 @@ fn nothing_to_serve_is_no_table() {
 #[test]
 fn what_it_can_not_serve_is_named_and_left_out() {
     let mut table = nat(&[("10.1.0.1:80", 1)]);
-    let of = |table: &Table| table.iter().find_map(|(key, one)| unservable(key, one));
+    let of = |table: &Table| table.iter().find_map(|(key, service)| unservable(key, service));
     assert_eq!(of(&table), None);
     let service = table.get_mut(&key("-t 10.0.0.1:80")).expect("a service");
     service.settings.scheduler = "lc".to_owned();
@@ -69,8 +69,8 @@ fn what_it_can_not_serve_is_named_and_left_out() {
 }
 
 fn many(count: u16) -> Table {
-    let one = nat(&[("10.1.0.1:80", 1)]).into_values().next().expect("a service");
-    (1..=count).map(|port| (key(&format!("-t 10.0.0.1:{port}")), one.clone())).collect()
+    let service = nat(&[("10.1.0.1:80", 1)]).into_values().next().expect("a service");
+    (1..=count).map(|port| (key(&format!("-t 10.0.0.1:{port}")), service.clone())).collect()
 }
 
 /// Searches a thousand services for `bad`. Returns those found refused, and the number of tries.
@@ -101,7 +101,7 @@ fn a_refused_service_is_found_among_a_thousand() {
 
 #[test]
 fn where_too_much_is_refused_the_questions_end() {
-    let every_tenth: Vec<u16> = (1..=100).map(|one| one * 10).collect();
+    let every_tenth: Vec<u16> = (1..=100).map(|nth| nth * 10).collect();
     let (found, asked) = found(&every_tenth, 32);
     assert_eq!(asked, 32);
     assert!(every_tenth.iter().all(|port| found.contains(&key(&format!("-t 10.0.0.1:{port}")))));

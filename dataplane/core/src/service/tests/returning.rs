@@ -8,7 +8,7 @@ fn the_setting_is_changed_for_services_of_ours_alone() {
     let plain = table(&config(vec![server("10.0.0.1:80", &["10.1.0.1:80"])]), &[1]);
     let mut sticky = plain.clone();
     let persistence = Some(Stickiness { timeout_s: 360, prefix: 32, engine: None });
-    sticky.values_mut().for_each(|one| one.settings.persistence.clone_from(&persistence));
+    sticky.values_mut().for_each(|service| service.settings.persistence.clone_from(&persistence));
     let cases = [
         // None of our services is persistent.
         (&plain, false, false, false, Returning::Leave),

@@ -26,9 +26,9 @@ fn only_the_holder_of_the_address_has_the_service() {
 
 #[test]
 fn a_group_is_served_entrance_by_entrance_each_on_its_own_lease() {
-    let mut one = server("10.0.0.1:80", &["10.1.0.1:80"]);
-    one.service = Service::Group("web".to_owned());
-    let mut config = config(vec![one]);
+    let mut server = server("10.0.0.1:80", &["10.1.0.1:80"]);
+    server.service = Service::Group("web".to_owned());
+    let mut config = config(vec![server]);
     let range = |first: &str, last: &str| GroupEntry::Range {
         first: first.parse().expect("an address"),
         last: last.parse().expect("an address"),
@@ -44,11 +44,11 @@ fn a_group_is_served_entrance_by_entrance_each_on_its_own_lease() {
 
 #[test]
 fn an_instance_that_is_named_serves_any_address() {
-    let mut one = server("10.9.9.9:80", &["10.1.0.1:80"]);
-    assert_eq!(table(&config(vec![one.clone()]), &[1, 2]).len(), 0, "nobody's address");
-    one.instance = Some("right".to_owned());
-    assert_eq!(table(&config(vec![one.clone()]), &[1]).len(), 0);
-    assert_eq!(table(&config(vec![one]), &[2]).len(), 1);
+    let mut server = server("10.9.9.9:80", &["10.1.0.1:80"]);
+    assert_eq!(table(&config(vec![server.clone()]), &[1, 2]).len(), 0, "nobody's address");
+    server.instance = Some("right".to_owned());
+    assert_eq!(table(&config(vec![server.clone()]), &[1]).len(), 0);
+    assert_eq!(table(&config(vec![server]), &[2]).len(), 1);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_real_server_that_is_down_leaves_or_stays_silent() {
         say(&mut health, server, Verdict::Down);
         let table = desired(config, &groups(), &open(&[1]), &health, &Overrides::new());
         let service = &table[&key("-t 10.0.0.1:80")];
-        let weights: Vec<_> = service.servers.iter().map(|one| one.weight).collect();
+        let weights: Vec<_> = service.servers.iter().map(|real| real.weight).collect();
         (weights, service.failed.clone())
     };
     assert_eq!(weights(&config), (vec![1], vec![at("10.1.0.1:80")]));
@@ -71,10 +71,10 @@ fn a_real_server_that_is_down_leaves_or_stays_silent() {
 
 #[test]
 fn the_sorry_server_serves_alone_when_nobody_else_can() {
-    let mut one = server("10.0.0.1:80", &["10.1.0.1:80"]);
+    let mut virtual_server = server("10.0.0.1:80", &["10.1.0.1:80"]);
     let sorry = SorryServer { address: at("10.1.0.9:80"), lb_kind: None, inhibit: false };
-    one.sorry_server = Some(sorry);
-    let mut config = config(vec![one]);
+    virtual_server.sorry_server = Some(sorry);
+    let mut config = config(vec![virtual_server]);
     let servers = |config: &Config, verdict| {
         let mut health = Health::default();
         health.handle_config(config, &Findings::new(), &Overrides::new(), seconds(0));
@@ -82,7 +82,7 @@ fn the_sorry_server_serves_alone_when_nobody_else_can() {
         say(&mut health, server, verdict);
         let table = desired(config, &groups(), &open(&[1]), &health, &Overrides::new());
         let servers = &table[&key("-t 10.0.0.1:80")].servers;
-        servers.iter().map(|one| (one.address.to_string(), one.weight)).collect::<Vec<_>>()
+        servers.iter().map(|real| (real.address.to_string(), real.weight)).collect::<Vec<_>>()
     };
     let (real, sorry) = ("10.1.0.1:80".to_owned(), "10.1.0.9:80".to_owned());
     assert_eq!(servers(&config, Verdict::Up), [(real.clone(), 1)]);

@@ -30,10 +30,10 @@ fn bytes_of_keepalived() {
     let group = envelope("192.0.2.1", "224.0.0.18");
     let peer = envelope("192.0.2.1", "192.0.2.2");
     let secret = Auth::padded("secret");
-    let one = &["192.0.2.100"][..];
+    let vips = &["192.0.2.100"][..];
     check(
         "v2",
-        &advert(V2, Auth::None, one),
+        &advert(V2, Auth::None, vips),
         &group,
         "45c0 0028 0001 0000 ff70 1891 c000 0201 e000 0012
          2133 ff01 0001 1d65 c000 0264 0000 0000 0000 0000",
@@ -47,7 +47,7 @@ fn bytes_of_keepalived() {
     );
     check(
         "v2 AH to the group: the TTL is protected",
-        &advert(V2, Auth::Ah { key: secret, sequence: 1 }, one),
+        &advert(V2, Auth::Ah { key: secret, sequence: 1 }, vips),
         &group,
         "45c0 0040 0001 0000 ff33 18b6 c000 0201 e000 0012
          7004 0000 c000 0201 0000 0001 3f76 acab 3c95 ad0a bf17 0401
@@ -55,7 +55,7 @@ fn bytes_of_keepalived() {
     );
     check(
         "v2 AH to a peer: the TTL counts as zero",
-        &advert(V2, Auth::Ah { key: secret, sequence: 1 }, one),
+        &advert(V2, Auth::Ah { key: secret, sequence: 1 }, vips),
         &peer,
         "45c0 0040 0001 0000 ff33 36c6 c000 0201 c000 0202
          7004 0000 c000 0201 0000 0001 5093 bf33 76e4 dbad 889c 0eab
@@ -63,13 +63,13 @@ fn bytes_of_keepalived() {
     );
     check(
         "v3",
-        &advert(V3, Auth::None, one),
+        &advert(V3, Auth::None, vips),
         &group,
         "45c0 0020 0001 0000 ff70 1899 c000 0201 e000 0012 3133 ff01 0064 6a71 c000 0264",
     );
     check(
         "v3 to a peer",
-        &advert(V3, Auth::None, one),
+        &advert(V3, Auth::None, vips),
         &peer,
         "45c0 0020 0001 0000 ff70 36a9 c000 0201 c000 0202 3133 ff01 0064 8881 c000 0264",
     );
@@ -124,8 +124,8 @@ fn no_address_in_version_two() {
 fn what_has_no_form() {
     let v4 = envelope("10.0.0.2", "224.0.0.18");
     let v6 = envelope("fe80::2", "ff02::12");
-    let one = &["10.0.0.1"][..];
-    let of = |version, interval_ms| Advert { interval_ms, ..advert(version, Auth::None, one) };
+    let vips = &["10.0.0.1"][..];
+    let of = |version, interval_ms| Advert { interval_ms, ..advert(version, Auth::None, vips) };
     let refused = |advert: &Advert, envelope: &Envelope| encode(advert, envelope).unwrap_err();
     let mixed = EncodeError::MixedFamilies;
     assert_eq!(refused(&of(V3, 1000), &v6), mixed);
@@ -133,7 +133,7 @@ fn what_has_no_form() {
     let crossed = Envelope { destination: ip("ff02::12"), ..v4 };
     assert_eq!(refused(&of(V3, 1000), &crossed), mixed);
     assert_eq!(refused(&advert(V2, Auth::None, &["fe80::1"]), &v6), EncodeError::Ipv6InV2);
-    let pass = advert(V3, Auth::Pass(*b"12345678"), one);
+    let pass = advert(V3, Auth::Pass(*b"12345678"), vips);
     assert_eq!(refused(&pass, &v4), EncodeError::AuthInV3);
     assert_eq!(refused(&advert(V3, Auth::None, &[]), &v4), EncodeError::NoAddress);
     assert_eq!(refused(&Advert { vrid: 0, ..of(V3, 1000) }, &v4), EncodeError::Vrid);

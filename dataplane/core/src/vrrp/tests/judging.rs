@@ -13,8 +13,8 @@ fn group() -> Envelope {
     envelope("192.0.2.1", "224.0.0.18")
 }
 
-fn reason(heard: &Heard) -> Option<Reason> {
-    match heard {
+fn reason(result: &Heard) -> Option<Reason> {
+    match result {
         Heard::Dropped(reason) => Some(*reason),
         Heard::Advert { note, .. } => *note,
     }
@@ -82,9 +82,9 @@ fn a_foreign_advert_counts_with_any_priority() {
     for priority in [0, 1, 255] {
         let ours = advert(V2, Auth::None, VIP);
         let theirs = Advert { priority, ..ours.clone() };
-        let heard = judge(&expected(&ours, &group()), &sent(&theirs, &group()));
+        let result = judge(&expected(&ours, &group()), &sent(&theirs, &group()));
         let source = ip("192.0.2.1");
-        assert_eq!(heard, Heard::Advert { advert: theirs, source, note: None });
+        assert_eq!(result, Heard::Advert { advert: theirs, source, note: None });
     }
 }
 
@@ -126,23 +126,23 @@ fn an_ip_header_with_options_is_skipped() {
     bytes.splice(20..20, [0x94, 4, 0, 0]);
     bytes[0] = 0x46;
     bytes[3] += 4;
-    let heard = judge(&expected(&ours, &group()), &arrived(bytes, &group()));
-    assert_eq!(reason(&heard), None);
+    let result = judge(&expected(&ours, &group()), &arrived(bytes, &group()));
+    assert_eq!(reason(&result), None);
 }
 
 #[test]
 fn ttl_counts_for_a_group_and_not_for_a_peer() {
     let ours = advert(V3, Auth::None, VIP);
     let routed = Envelope { ttl: 254, ..group() };
-    let heard = judge(&expected(&ours, &routed), &sent(&ours, &routed));
-    assert_eq!(reason(&heard), Some(Reason::Ttl));
+    let result = judge(&expected(&ours, &routed), &sent(&ours, &routed));
+    assert_eq!(reason(&result), Some(Reason::Ttl));
     let peer = Envelope { ttl: 64, ..envelope("192.0.2.1", "192.0.2.2") };
-    let heard = judge(&expected(&ours, &peer), &sent(&ours, &peer));
-    assert_eq!(reason(&heard), None);
+    let result = judge(&expected(&ours, &peer), &sent(&ours, &peer));
+    assert_eq!(reason(&result), None);
     let six = Envelope { ttl: 254, ..envelope("fe80::1", "ff02::12") };
     let ours = advert(V3, Auth::None, &["fe80::100"]);
-    let heard = judge(&expected(&ours, &six), &sent(&ours, &six));
-    assert_eq!(reason(&heard), Some(Reason::Ttl));
+    let result = judge(&expected(&ours, &six), &sent(&ours, &six));
+    assert_eq!(reason(&result), Some(Reason::Ttl));
 }
 
 #[test]
@@ -166,8 +166,8 @@ fn checksum_compatibility() {
     let six = Envelope { checksum_as_v2: true, ..envelope("fe80::1", "ff02::12") };
     let ours = advert(V3, Auth::None, &["fe80::100"]);
     let bytes = mended(encode(&ours, &six).unwrap(), 0);
-    let heard = judge(&expected(&ours, &six), &arrived(bytes, &six));
-    assert_eq!(reason(&heard), Some(Reason::Checksum));
+    let result = judge(&expected(&ours, &six), &arrived(bytes, &six));
+    assert_eq!(reason(&result), Some(Reason::Checksum));
 }
 
 #[test]
@@ -178,8 +178,8 @@ fn an_advert_of_version_three_names_an_address() {
     (bytes[3], bytes[23]) = (28, 0);
     let bytes = mended(bytes, 20);
     let lenient = Expected { checksum_as_v2: true, ..expected(&ours, &group()) };
-    let heard = judge(&lenient, &arrived(bytes, &group()));
-    assert_eq!(reason(&heard), Some(Reason::AddressCount));
+    let result = judge(&lenient, &arrived(bytes, &group()));
+    assert_eq!(reason(&result), Some(Reason::AddressCount));
 }
 
 #[test]
@@ -208,10 +208,10 @@ fn authentication_by_header() {
         assert_eq!(judged(&ours, &with(KEY, sequence)), outcome, "{sequence}");
     }
     // A replayed advert repeats a sequence number that was already received.
-    let mut heard = Sequence::default();
-    heard.hear(10);
+    let mut result = Sequence::default();
+    result.hear(10);
     let after = Expected {
-        auth: Auth::Ah { key: KEY, sequence: heard.highest() },
+        auth: Auth::Ah { key: KEY, sequence: result.highest() },
         ..expected(&ours, &group())
     };
     let again = judge(&after, &sent(&ours, &group()));
@@ -222,8 +222,8 @@ fn authentication_by_header() {
     for (at, value) in [(21, 5), (22, 1)] {
         let mut bytes = encode(&ours, &group()).unwrap();
         bytes[at] = value;
-        let heard = judge(&expected(&ours, &group()), &arrived(bytes, &group()));
-        assert_eq!(reason(&heard), Some(Reason::AhHeader), "byte {at}");
+        let result = judge(&expected(&ours, &group()), &arrived(bytes, &group()));
+        assert_eq!(reason(&result), Some(Reason::AhHeader), "byte {at}");
     }
 }
 
@@ -236,8 +236,8 @@ fn an_index_of_another() {
     let (ip, rest) = bytes.split_at(20);
     let value = super::super::ah::value(KEY, ip, &rest[..24], &rest[24..]);
     bytes[32..44].copy_from_slice(&value);
-    let heard = judge(&expected(&ours, &group()), &arrived(bytes, &group()));
-    assert_eq!(reason(&heard), Some(Reason::Auth));
+    let result = judge(&expected(&ours, &group()), &arrived(bytes, &group()));
+    assert_eq!(reason(&result), Some(Reason::Auth));
 }
 
 #[test]
@@ -246,8 +246,8 @@ fn the_interval_binds_version_two_and_is_taken_in_version_three() {
     let slower = |ours: &Advert| Advert { interval_ms: 3000, ..ours.clone() };
     assert_eq!(judged(&ours, &slower(&ours)), Some(Reason::Interval));
     let ours = advert(V3, Auth::None, VIP);
-    let heard = judge(&expected(&ours, &group()), &sent(&slower(&ours), &group()));
-    assert!(matches!(heard, Heard::Advert { advert, .. } if advert.interval_ms == 3000));
+    let result = judge(&expected(&ours, &group()), &sent(&slower(&ours), &group()));
+    assert!(matches!(result, Heard::Advert { advert, .. } if advert.interval_ms == 3000));
 }
 
 #[test]
@@ -256,10 +256,10 @@ fn other_addresses_are_a_note() {
     let turned = advert(V3, Auth::None, &["192.0.2.101", "192.0.2.100"]);
     assert_eq!(judged(&ours, &turned), None, "their order means nothing");
     let other = advert(V3, Auth::None, VIP);
-    let heard = judge(&expected(&ours, &group()), &sent(&other, &group()));
+    let result = judge(&expected(&ours, &group()), &sent(&other, &group()));
     let source = ip("192.0.2.1");
     let note = Some(Reason::AddressList);
-    assert_eq!(heard, Heard::Advert { advert: other, source, note });
+    assert_eq!(result, Heard::Advert { advert: other, source, note });
 }
 
 #[test]
@@ -272,6 +272,6 @@ fn who_it_is_from_and_to() {
     assert_eq!(reason(&judge(&unicast, &sent(&ours, &group()))), Some(Reason::Destination));
     assert_eq!(reason(&judge(&multicast, &sent(&ours, &to_peer))), Some(Reason::Destination));
     assert_eq!(reason(&judge(&multicast, &sent(&ours, &other_group))), Some(Reason::Destination));
-    let stranger = sent(&ours, &envelope("192.0.2.9", "192.0.2.2"));
-    assert_eq!(reason(&judge(&unicast, &stranger)), Some(Reason::UnicastSource));
+    let unknown = sent(&ours, &envelope("192.0.2.9", "192.0.2.2"));
+    assert_eq!(reason(&judge(&unicast, &unknown)), Some(Reason::UnicastSource));
 }

@@ -28,10 +28,10 @@ fn v4_end() -> impl Strategy<Value = IpAddr> {
 }
 
 fn addresses<T: Into<IpAddr>>(
-    one: impl Strategy<Value = T>,
+    address: impl Strategy<Value = T>,
     least: usize,
 ) -> impl Strategy<Value = Vec<IpAddr>> {
-    prop::collection::vec(one.prop_map(Into::into), least..40)
+    prop::collection::vec(address.prop_map(Into::into), least..40)
 }
 
 fn v4_source() -> impl Strategy<Value = IpAddr> {
@@ -103,8 +103,8 @@ proptest! {
         prop_assert_eq!(received.source(), envelope.source);
         prop_assert_eq!(received.destination(), envelope.destination);
         prop_assert_eq!(decode(&received, reading(&advert, &envelope)), Ok(advert.clone()));
-        let heard = judge(&expected(&advert, &envelope), &received);
-        prop_assert_eq!(heard, Heard::Advert { advert, source: envelope.source, note: None });
+        let result = judge(&expected(&advert, &envelope), &received);
+        prop_assert_eq!(result, Heard::Advert { advert, source: envelope.source, note: None });
     }
 
     #[test]

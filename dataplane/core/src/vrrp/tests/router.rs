@@ -61,7 +61,7 @@ fn beats(router: &mut Router, end: u64) -> Vec<u128> {
     let mut beats = Vec::new();
     while let Some(due) = router.poll_timeout().filter(|due| *due <= at(end)) {
         router.handle_timeout(due);
-        let spoke = commands(router).iter().any(|one| matches!(one, Command::Advertise(_)));
+        let spoke = commands(router).iter().any(|command| matches!(command, Command::Advertise(_)));
         beats.extend(spoke.then(|| due.since(at(0)).as_millis()));
     }
     beats
@@ -69,187 +69,191 @@ fn beats(router: &mut Router, end: u64) -> Vec<u128> {
 
 #[test]
 fn it_speaks_while_its_lease_is_open_and_says_when_it_stops() {
-    let mut one = router(ForeignMaster::Warn);
-    one.handle_standing(Standing::Granted, at(0));
-    assert_eq!(commands(&mut one), [], "a grant alone says nothing");
-    one.handle_standing(Standing::Open, at(5));
-    assert_eq!(commands(&mut one), [Command::Advertise(100)]);
-    assert_eq!(beats(&mut one, 3500), [1005, 2005, 3005]);
-    one.handle_standing(Standing::Nobody, at(3600));
-    assert_eq!(commands(&mut one), [Command::Advertise(0)]);
-    assert_eq!(beats(&mut one, 60_000), [0; 0]);
-    one.handle_standing(Standing::Another, at(3700));
-    assert_eq!(commands(&mut one), [], "once");
+    let mut router = router(ForeignMaster::Warn);
+    router.handle_standing(Standing::Granted, at(0));
+    assert_eq!(commands(&mut router), [], "a grant alone says nothing");
+    router.handle_standing(Standing::Open, at(5));
+    assert_eq!(commands(&mut router), [Command::Advertise(100)]);
+    assert_eq!(beats(&mut router, 3500), [1005, 2005, 3005]);
+    router.handle_standing(Standing::Nobody, at(3600));
+    assert_eq!(commands(&mut router), [Command::Advertise(0)]);
+    assert_eq!(beats(&mut router, 60_000), [0; 0]);
+    router.handle_standing(Standing::Another, at(3700));
+    assert_eq!(commands(&mut router), [], "once");
 }
 
 #[test]
 fn a_lease_that_runs_out_is_a_stop_too() {
-    let mut one = router(ForeignMaster::Warn);
-    one.handle_standing(Standing::Open, at(0));
-    commands(&mut one);
-    one.handle_standing(Standing::Granted, at(10));
-    assert_eq!(commands(&mut one), [Command::Advertise(0)]);
+    let mut router = router(ForeignMaster::Warn);
+    router.handle_standing(Standing::Open, at(0));
+    commands(&mut router);
+    router.handle_standing(Standing::Granted, at(10));
+    assert_eq!(commands(&mut router), [Command::Advertise(0)]);
 }
 
 #[test]
 fn a_late_wake_up_makes_no_burst() {
-    let mut one = router(ForeignMaster::Warn);
-    one.handle_standing(Standing::Open, at(0));
-    commands(&mut one);
-    one.handle_timeout(at(5300));
-    assert_eq!(commands(&mut one), [Command::Advertise(100)]);
-    assert_eq!(beats(&mut one, 7000), [6300]);
+    let mut router = router(ForeignMaster::Warn);
+    router.handle_standing(Standing::Open, at(0));
+    commands(&mut router);
+    router.handle_timeout(at(5300));
+    assert_eq!(commands(&mut router), [Command::Advertise(100)]);
+    assert_eq!(beats(&mut router, 7000), [6300]);
 }
 
 #[test]
 fn a_lower_master_is_answered_and_the_neighbours_told_again() {
-    let mut one = router(ForeignMaster::Yield);
-    one.handle_standing(Standing::Open, at(0));
-    commands(&mut one);
-    one.handle_packet(&advert(OTHER, 99), at(400));
-    assert_eq!(commands(&mut one), [Command::Advertise(100), Command::Announce]);
-    one.handle_packet(&advert(LOW, 100), at(500));
-    assert_eq!(commands(&mut one), [], "a flood is not answered packet by packet");
-    one.handle_packet(&advert(LOW, 100), at(900));
-    assert_eq!(commands(&mut one)[1], Command::Announce, "of equals, the lower address is below");
+    let mut router = router(ForeignMaster::Yield);
+    router.handle_standing(Standing::Open, at(0));
+    commands(&mut router);
+    router.handle_packet(&advert(OTHER, 99), at(400));
+    assert_eq!(commands(&mut router), [Command::Advertise(100), Command::Announce]);
+    router.handle_packet(&advert(LOW, 100), at(500));
+    assert_eq!(commands(&mut router), [], "a flood is not answered packet by packet");
+    router.handle_packet(&advert(LOW, 100), at(900));
+    assert_eq!(
+        commands(&mut router)[1],
+        Command::Announce,
+        "of equals, the lower address is below"
+    );
 }
 
 #[test]
 fn a_master_that_stops_is_answered_at_once_and_not_packet_by_packet() {
-    let mut one = router(ForeignMaster::Warn);
-    one.handle_standing(Standing::Open, at(0));
-    commands(&mut one);
-    one.handle_packet(&advert(OTHER, 99), at(400));
-    commands(&mut one);
-    one.handle_packet(&advert(OTHER, 0), at(450));
-    assert_eq!(commands(&mut one), [Command::Advertise(100)]);
-    assert_eq!(beats(&mut one, 1500), [1450], "the next advert counts from this one");
-    one.handle_packet(&advert(OTHER, 0), at(1900));
-    one.handle_packet(&advert(LOW, 0), at(1910));
-    assert_eq!(commands(&mut one), [Command::Advertise(100)]);
-    one.handle_standing(Standing::Nobody, at(2000));
-    commands(&mut one);
-    one.handle_packet(&advert(OTHER, 0), at(3000));
-    assert_eq!(commands(&mut one), [], "only the master answers");
+    let mut router = router(ForeignMaster::Warn);
+    router.handle_standing(Standing::Open, at(0));
+    commands(&mut router);
+    router.handle_packet(&advert(OTHER, 99), at(400));
+    commands(&mut router);
+    router.handle_packet(&advert(OTHER, 0), at(450));
+    assert_eq!(commands(&mut router), [Command::Advertise(100)]);
+    assert_eq!(beats(&mut router, 1500), [1450], "the next advert counts from this one");
+    router.handle_packet(&advert(OTHER, 0), at(1900));
+    router.handle_packet(&advert(LOW, 0), at(1910));
+    assert_eq!(commands(&mut router), [Command::Advertise(100)]);
+    router.handle_standing(Standing::Nobody, at(2000));
+    commands(&mut router);
+    router.handle_packet(&advert(OTHER, 0), at(3000));
+    assert_eq!(commands(&mut router), [], "only the master answers");
 }
 
 #[test]
 fn it_yields_to_a_higher_master_only_where_it_is_told_to() {
     for (policy, yields) in [(ForeignMaster::Warn, false), (ForeignMaster::Yield, true)] {
-        let mut one = router(policy);
-        one.handle_standing(Standing::Open, at(0));
-        commands(&mut one);
-        one.handle_packet(&advert(OTHER, 100), at(400));
-        assert_eq!(commands(&mut one).contains(&Command::Yield), yields, "{policy:?}");
-        assert_eq!(one.foreign_master(at(400)).map(|it| it.priority), Some(100));
+        let mut router = router(policy);
+        router.handle_standing(Standing::Open, at(0));
+        commands(&mut router);
+        router.handle_packet(&advert(OTHER, 100), at(400));
+        assert_eq!(commands(&mut router).contains(&Command::Yield), yields, "{policy:?}");
+        assert_eq!(router.foreign_master(at(400)).map(|foreign| foreign.priority), Some(100));
     }
 }
 
 #[test]
 fn a_master_counts_until_it_is_down() {
-    let mut one = router(ForeignMaster::Yield);
-    one.handle_standing(Standing::Another, at(0));
-    one.handle_standing(Standing::Nobody, at(10));
-    one.handle_packet(&advert(OTHER, 150), at(1000));
+    let mut router = router(ForeignMaster::Yield);
+    router.handle_standing(Standing::Another, at(0));
+    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_packet(&advert(OTHER, 150), at(1000));
     // The master down interval: three advert intervals, plus a skew of (256 - 100) / 256 s.
-    assert!(one.foreign_master(at(1000 + 3609)).is_some());
-    assert!(one.foreign_master(at(1000 + 3610)).is_none());
-    one.handle_timeout(at(1000 + 3610));
-    assert_eq!(one.poll_timeout(), None);
+    assert!(router.foreign_master(at(1000 + 3609)).is_some());
+    assert!(router.foreign_master(at(1000 + 3610)).is_none());
+    router.handle_timeout(at(1000 + 3610));
+    assert_eq!(router.poll_timeout(), None);
 }
 
 #[test]
 fn a_master_that_stops_is_followed_after_the_skew() {
-    let mut one = router(ForeignMaster::Yield);
-    one.handle_standing(Standing::Another, at(0));
-    one.handle_standing(Standing::Nobody, at(10));
-    one.handle_packet(&advert(OTHER, 150), at(1000));
-    one.handle_packet(&advert(OTHER, 0), at(1500));
-    assert!(one.foreign_master(at(1500 + 609)).is_some());
-    assert!(one.foreign_master(at(1500 + 610)).is_none());
+    let mut router = router(ForeignMaster::Yield);
+    router.handle_standing(Standing::Another, at(0));
+    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_packet(&advert(OTHER, 150), at(1000));
+    router.handle_packet(&advert(OTHER, 0), at(1500));
+    assert!(router.foreign_master(at(1500 + 609)).is_some());
+    assert!(router.foreign_master(at(1500 + 610)).is_none());
 }
 
 #[test]
 fn without_a_leader_nobody_new_is_foreign_and_who_was_remains_so() {
-    let mut one = router(ForeignMaster::Yield);
-    one.handle_standing(Standing::Another, at(0));
-    one.handle_standing(Standing::Nobody, at(10));
-    assert!(!one.listens(at(10)));
-    one.handle_packet(&advert(OTHER, 150), at(1000));
-    one.handle_standing(Standing::Unknown, at(1100));
-    one.handle_packet(&advert(LOW, 200), at(2000));
-    one.handle_packet(&advert(OTHER, 150), at(2000));
-    assert_eq!(one.foreign_master(at(5000)).map(|it| it.priority), Some(150));
-    one.handle_standing(Standing::Nobody, at(5000));
-    assert!(one.listens(at(5000)), "what it missed it has to hear first");
+    let mut router = router(ForeignMaster::Yield);
+    router.handle_standing(Standing::Another, at(0));
+    router.handle_standing(Standing::Nobody, at(10));
+    assert!(!router.listens(at(10)));
+    router.handle_packet(&advert(OTHER, 150), at(1000));
+    router.handle_standing(Standing::Unknown, at(1100));
+    router.handle_packet(&advert(LOW, 200), at(2000));
+    router.handle_packet(&advert(OTHER, 150), at(2000));
+    assert_eq!(router.foreign_master(at(5000)).map(|foreign| foreign.priority), Some(150));
+    router.handle_standing(Standing::Nobody, at(5000));
+    assert!(router.listens(at(5000)), "what it missed it has to hear first");
 }
 
 #[test]
 fn a_crowd_of_sources_is_not_remembered() {
-    let mut one = router(ForeignMaster::Warn);
-    one.handle_standing(Standing::Nobody, at(0));
+    let mut router = router(ForeignMaster::Warn);
+    router.handle_standing(Standing::Nobody, at(0));
     for last in 1..=255 {
-        one.handle_packet(&advert(Ipv4Addr::new(192, 0, 3, last), 50), at(1));
+        router.handle_packet(&advert(Ipv4Addr::new(192, 0, 3, last), 50), at(1));
     }
-    assert_eq!(one.foreign.len(), SOURCES);
+    assert_eq!(router.foreign.len(), SOURCES);
 }
 
 #[test]
 fn where_it_would_yield_it_listens_first() {
-    let one = router(ForeignMaster::Yield);
-    assert!(one.listens(at(3609)));
-    assert!(!one.listens(at(3610)));
+    let listening = router(ForeignMaster::Yield);
+    assert!(listening.listens(at(3609)));
+    assert!(!listening.listens(at(3610)));
     assert!(!router(ForeignMaster::Warn).listens(at(0)));
 }
 
 #[test]
 fn a_program_of_this_machine_that_serves_the_addresses_is_yielded_to() {
-    let mut one = router(ForeignMaster::Yield);
-    one.handle_standing(Standing::Nobody, at(10));
-    one.handle_claimed(true, at(5000));
-    assert!(one.listens(at(5000)), "what it sends is not heard here");
+    let mut router = router(ForeignMaster::Yield);
+    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_claimed(true, at(5000));
+    assert!(router.listens(at(5000)), "what it sends is not heard here");
     // This director and the other program took over at the same time.
-    one.handle_standing(Standing::Open, at(5100));
-    commands(&mut one);
-    one.handle_timeout(at(6100));
-    assert_eq!(commands(&mut one), [Command::Advertise(100), Command::Yield]);
-    one.handle_claimed(false, at(6200));
-    assert!(!one.listens(at(6200)));
+    router.handle_standing(Standing::Open, at(5100));
+    commands(&mut router);
+    router.handle_timeout(at(6100));
+    assert_eq!(commands(&mut router), [Command::Advertise(100), Command::Yield]);
+    router.handle_claimed(false, at(6200));
+    assert!(!router.listens(at(6200)));
 }
 
 #[test]
 fn a_foreign_master_hears_of_a_grant_before_traffic_passes() {
-    let mut one = router(ForeignMaster::Yield);
-    one.handle_standing(Standing::Nobody, at(10));
-    one.handle_packet(&advert(OTHER, 50), at(5000));
-    one.handle_standing(Standing::Granted, at(5100));
-    assert_eq!(commands(&mut one), [Command::Advertise(100)]);
+    let mut router = router(ForeignMaster::Yield);
+    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_packet(&advert(OTHER, 50), at(5000));
+    router.handle_standing(Standing::Granted, at(5100));
+    assert_eq!(commands(&mut router), [Command::Advertise(100)]);
 }
 
 #[test]
 fn what_the_holder_before_sent_last_is_no_foreign_master() {
-    let mut one = router(ForeignMaster::Yield);
-    one.handle_standing(Standing::Another, at(0));
-    one.handle_packet(&advert(OTHER, 150), at(100));
-    assert_eq!(one.foreign_master(at(100)), None, "its holder judges");
-    one.handle_standing(Standing::Open, at(200));
-    commands(&mut one);
-    one.handle_packet(&advert(OTHER, 150), at(201));
-    assert_eq!(commands(&mut one), []);
-    one.handle_packet(&advert(OTHER, 150), at(1201));
-    assert_eq!(commands(&mut one), [Command::Yield], "one that goes on is");
+    let mut router = router(ForeignMaster::Yield);
+    router.handle_standing(Standing::Another, at(0));
+    router.handle_packet(&advert(OTHER, 150), at(100));
+    assert_eq!(router.foreign_master(at(100)), None, "its holder judges");
+    router.handle_standing(Standing::Open, at(200));
+    commands(&mut router);
+    router.handle_packet(&advert(OTHER, 150), at(201));
+    assert_eq!(commands(&mut router), []);
+    router.handle_packet(&advert(OTHER, 150), at(1201));
+    assert_eq!(commands(&mut router), [Command::Yield], "one that goes on is");
 }
 
 #[test]
 fn what_is_dropped_is_counted_by_reason() {
-    let mut one = router(ForeignMaster::Yield);
+    let mut router = router(ForeignMaster::Yield);
     let mut settings = settings(ForeignMaster::Yield);
     settings.expected.auth = Auth::Pass(Auth::padded("secret"));
-    one.handle_settings(settings, at(0));
-    one.handle_standing(Standing::Open, at(0));
-    commands(&mut one);
-    one.handle_packet(&advert(OTHER, 255), at(100));
-    assert_eq!(commands(&mut one), []);
-    assert_eq!(one.counters.dropped, [(Reason::AuthType, 1)].into());
-    assert_eq!(one.foreign_master(at(100)), None);
+    router.handle_settings(settings, at(0));
+    router.handle_standing(Standing::Open, at(0));
+    commands(&mut router);
+    router.handle_packet(&advert(OTHER, 255), at(100));
+    assert_eq!(commands(&mut router), []);
+    assert_eq!(router.counters.dropped, [(Reason::AuthType, 1)].into());
+    assert_eq!(router.foreign_master(at(100)), None);
 }

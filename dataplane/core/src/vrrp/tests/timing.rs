@@ -48,8 +48,8 @@ proptest! {
         for (who, restarts, passed) in steps {
             // A restart takes time, so the clock has passed the last sequence number by then.
             clock += passed;
-            let [one, two] = &mut directors;
-            let (sender, other) = if who { (one, two) } else { (two, one) };
+            let [first, second] = &mut directors;
+            let (sender, other) = if who { (first, second) } else { (second, first) };
             if restarts {
                 clock += 400;
                 *sender = Sequence::default();
