@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_refuses_takes_no_service_away_and_is_tried_again() {
+    fn a_failed_write_keeps_the_services_and_is_retried() {
         let folder = tempfile::tempdir().expect("a directory");
         let directory = folder.path().join("data");
         let path = directory.join("services");
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_makes_no_sense_stops_nothing() {
+    fn a_corrupt_record_is_tolerated() {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("services");
         for nonsense in [&b""[..], b"\xff\xfe\0\n\xff", b"no end of line"] {

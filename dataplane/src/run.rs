@@ -98,7 +98,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn it_is_fed_and_heard_whatever_it_says() {
+    fn input_output_and_exit_status_are_passed_through() {
         let input = "a line\n".repeat(100_000);
         let output = run(&mut Command::new("cat"), &input, LONG).expect("it ends");
         assert!(output.status.success() && output.stdout == input.as_bytes());
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_end_is_killed() {
+    fn a_program_that_does_not_exit_is_killed() {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("pid");
         let script = format!("echo $$ > {}; exec tail -f /dev/null", path.display());
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_leaves_a_silent_child_behind_holds_nobody_up() {
+    fn a_leftover_child_with_open_pipes_causes_a_timeout() {
         // The script's background child exits with this test's process.
         let script = "tail -f /dev/null --pid=$PPID & exit 0";
         let mut command = Command::new("sh");

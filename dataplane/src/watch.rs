@@ -139,14 +139,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_datagram_asks_for_a_resync() {
+    fn a_truncated_datagram_causes_a_resync() {
         let mut events = VecDeque::new();
         parse(&[40, 0, 0, 0, 16, 0, 0, 0], &mut events);
         assert_eq!(events, [Event::Resync]);
     }
 
     #[test]
-    fn a_filter_is_told_whatever_is_in_it() {
+    fn a_filter_change_is_reported_without_parsing_it() {
         let mut message = 20u32.to_ne_bytes().to_vec();
         message.extend(45u16.to_ne_bytes());
         message.extend([0xff; 14]);

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_comes_before_the_address() {
+    fn arp_is_suppressed_before_the_address_is_added() {
         assert_eq!(
             commands("192.168.188.120", Mode::Dr),
             [
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tunnel_is_there_and_up_and_takes_packets_from_anywhere() {
+    fn a_tunnel_is_created_with_loose_rp_filter() {
         let commands = commands("192.168.1.184", Mode::Tun);
         assert_eq!(commands[..2], ["modprobe ipip", "ip link set tunl0 up"]);
         assert!(commands.contains(&"sysctl -w net.ipv4.conf.tunl0.rp_filter=2".to_owned()));
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_gives_the_old_routes_back() {
+    fn undoing_a_gateway_restores_the_old_routes() {
         let before = "default via 10.0.0.1 dev eth0 metric 100\ndefault via 10.0.0.2 dev eth0";
         let done = Done { thing: Thing::Gateway(vip("10.0.0.254")), before: before.to_owned() };
         assert_eq!(
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_that_can_not_be_given_back_is_known() {
+    fn a_route_that_cannot_be_restored_is_detected() {
         for good in [
             "default via 10.0.0.1 dev eth0",
             "default via 10.0.0.1 dev eth0 proto dhcp src 10.0.0.7 metric 100 linkdown",
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_hand_changed_is_noted_anew() {
+    fn an_outside_change_updates_the_record() {
         let mut record = Memory::default();
         let setting = sysctl("all", "arp_ignore", "1");
         assert!(record.note(&setting, "0") && !record.note(&setting, "0"));

@@ -17,7 +17,7 @@ fn every_outcome() -> BTreeSet<Option<Reason>> {
 }
 
 #[test]
-fn nonsense_is_turned_away_and_every_reason_is_met() {
+fn fuzzed_packets_reach_every_drop_reason() {
     let mut random = Random::new(4);
     let seeds = seeds();
     let mut met = BTreeSet::new();

@@ -231,14 +231,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_broke_off_is_no_whole_one() {
+    fn a_failed_dump_is_an_error() {
         let ended = |code: i32| read(&answer(NLMSG_DONE, &code.to_ne_bytes())).1;
         assert!(ended(0).unwrap());
         assert_eq!(ended(-libc::EBUSY).unwrap_err().raw_os_error(), Some(libc::EBUSY));
     }
 
     #[test]
-    fn no_cut_of_an_answer_is_misread() {
+    fn a_truncated_reply_yields_no_filter() {
         let mut body = tcmsg(9, 1 << 16);
         body.extend(attr(TCA_KIND, b"bpf\0"));
         body.extend(attr(TCA_OPTIONS, &attr(TCA_BPF_ID, &42u32.to_ne_bytes())));

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_the_vip_and_back() {
+    fn a_vip_round_trips_through_its_key() {
         for (text, zone) in [("10.1.2.3", 0), ("fd00::1", 0), ("::1", 0), ("fe80::1", 7)] {
             let original = (text.parse().unwrap(), zone);
             assert_eq!(vip(key(original)), original);

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_program_that_is_no_fence_puts_the_fence_behind() {
+    fn only_a_program_other_than_a_fence_displaces_the_fence() {
         let program = |id, name: &str, tag, is_own| Program { id, name: name.into(), tag, is_own };
         let own = program(1, "fence_in_ether", 7, true);
         let own_of_an_earlier_release = program(2, "fence_in_ether", 6, true);

@@ -340,7 +340,7 @@ mod tests {
     /// Error replies queue up in the socket until the whole batch has been executed. The test uses
     /// generic netlink's control family, which lacks this command and refuses every request.
     #[test]
-    fn thousands_that_are_refused_are_each_heard_of() {
+    fn each_of_thousands_of_refusals_is_reported() {
         let channel = Channel::open().expect("a netlink socket");
         // The default `net.core.rmem_max` of most systems.
         channel.socket.set_recv_buffer_size(212_992).expect("a smaller buffer");

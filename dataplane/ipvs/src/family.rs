@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_does_not_end_is_killed() {
+    fn a_program_that_does_not_exit_is_killed() {
         let mut command = Command::new("tail");
         command.args(["-f", "/dev/null"]).stdout(Stdio::piped());
         let begun = Instant::now();

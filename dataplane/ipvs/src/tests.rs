@@ -90,7 +90,7 @@ proptest! {
 
     /// A newer kernel may add attributes. Truncated input must not panic either.
     #[test]
-    fn what_is_unknown_is_skipped(
+    fn unknown_attributes_are_skipped(
         service in any_service(),
         kind in 100..0x3fffu16,
         value in prop::collection::vec(any::<u8>(), 0..40),
@@ -111,7 +111,7 @@ proptest! {
 /// little-endian machine.
 #[test]
 #[cfg(target_endian = "little")]
-fn a_service_is_the_bytes_of_the_header() {
+fn a_service_is_encoded_as_the_kernel_header_specifies() {
     let id: ServiceId = "-t 10.0.0.1:80".parse().expect("a service");
     let persistence = Some(Persistence { timeout: 50, prefix: 24, engine: None });
     let flags = Flags { sched_2: true, ..Flags::default() };
@@ -137,7 +137,7 @@ fn a_service_is_the_bytes_of_the_header() {
 
 #[test]
 #[cfg(target_endian = "little")]
-fn a_message_is_the_bytes_of_the_header() {
+fn a_message_is_encoded_as_the_kernel_header_specifies() {
     let mut bytes = Vec::new();
     let (command, attributes) = Request::Flush.write();
     message::write(&mut bytes, 0x1c, command, 0, 7, &attributes);
@@ -147,7 +147,7 @@ fn a_message_is_the_bytes_of_the_header() {
 }
 
 #[test]
-fn outcomes_are_told_apart() {
+fn reply_types_are_distinguished() {
     let mut bytes = Vec::new();
     let mut message = |kind: u16, body: &[u8]| {
         let length = u32::try_from(16 + body.len()).expect("short");
@@ -181,7 +181,7 @@ fn a_refusal_says_what_was_asked_and_what_to_do() {
 
 /// Another program's service may use a family or protocol newer than this crate.
 #[test]
-fn a_kind_that_is_unknown_spoils_no_list() {
+fn an_unknown_family_or_protocol_does_not_fail_a_listing() {
     let service = |family: u16, protocol: u16| {
         let mut to = Writer::default();
         to.u16(1, family);

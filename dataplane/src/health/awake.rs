@@ -35,14 +35,14 @@ mod tests {
     const LIMIT: Duration = Duration::from_millis(800);
 
     #[tokio::test]
-    async fn silence_is_waited_for_to_the_limit() {
+    async fn a_step_that_never_ends_times_out_at_the_limit() {
         let begun = Instant::now();
         assert_eq!(within(LIMIT, std::future::pending::<()>()).await, None);
         assert!(begun.elapsed() >= LIMIT);
     }
 
     #[tokio::test]
-    async fn an_answer_that_comes_soon_after_a_long_stop_is_heard() {
+    async fn a_result_that_arrives_soon_after_a_long_pause_counts() {
         let (sender, receiver) = oneshot::channel();
         let stop = async {
             // The timer is set by now. Block the runtime for three times the limit.

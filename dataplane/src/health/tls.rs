@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_that_trust_alike_share_what_takes_room() {
+    fn checks_with_the_same_trust_share_a_client_config() {
         let pem = tempfile::NamedTempFile::new().expect("a file");
         let authority = rcgen::generate_simple_self_signed(["ca".to_owned()]).expect("signed");
         std::fs::write(pem.path(), authority.cert.pem()).expect("a file");
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_is_of_the_handshake_else_of_the_host_else_the_address() {
+    fn the_server_name_is_the_sni_else_the_virtual_host_else_the_address() {
         let address: SocketAddr = ([192, 0, 2, 1], 443).into();
         let name = |trust, sni, host| {
             let name = tls(trust, sni, HttpVersion::Http11).name(address, host);

@@ -141,7 +141,7 @@ mod tests {
     /// An IPv4 socket holds twenty memberships, so those of deleted interfaces must be dropped. A
     /// renamed interface keeps the groups joined under its new name.
     #[test]
-    fn interfaces_that_went_leave_no_trace() {
+    fn deleted_interfaces_leave_no_memberships() {
         let host = Host::new("memberships").expect("a namespace");
         let inside = || {
             let mut memberships = Memberships::default();

@@ -74,7 +74,7 @@ async fn a_page_has_the_status_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn nonsense_and_silence_are_no_answer() {
+async fn a_malformed_or_missing_response_fails() {
     let (address, _) = serve("not http\r\n\r\n");
     let nonsense = ask(&http("/", &[]), address, None).await;
     let Err(CheckError::Http(HttpError { fault, .. })) = nonsense else { panic!("{nonsense:?}") };
@@ -89,7 +89,7 @@ async fn nonsense_and_silence_are_no_answer() {
 
 /// The timeout applies per page: three pages together may exceed it.
 #[tokio::test]
-async fn the_time_is_for_each_page_and_not_for_all() {
+async fn the_timeout_applies_to_each_page() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     let limit = Duration::from_millis(2000);
@@ -111,7 +111,7 @@ async fn the_time_is_for_each_page_and_not_for_all() {
 
 /// The test runs in a network namespace that has no free local port.
 #[test]
-fn what_this_machine_lacks_is_no_verdict() {
+fn a_lack_of_local_ports_is_no_verdict() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
     let ip = |arguments: &str| {
         let status = Command::new("ip").args(arguments.split(' ')).status().expect("ip");

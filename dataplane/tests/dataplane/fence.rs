@@ -31,7 +31,7 @@ fn silent_after(client: &bed::Client, vip: IpAddr, deadline: BootNanos) {
 }
 
 #[test]
-fn a_bound_vip_is_silent_until_it_is_opened_and_after_its_deadline() {
+fn a_bound_vip_replies_only_between_opening_and_its_deadline() {
     let bed = Bed::new();
     let fence = bed.fence();
     let client = bed.client();
@@ -141,7 +141,7 @@ fn ipv4(client: &bed::Client, to: std::net::Ipv4Addr, fragment: u16) -> Vec<u8> 
 }
 
 #[test]
-fn what_goes_to_a_closed_vip_is_dropped_in_every_form() {
+fn every_kind_of_packet_to_a_closed_vip_is_dropped() {
     let bed = Bed::new();
     let fence = bed.fence();
     let client = bed.client();
@@ -189,7 +189,7 @@ fn what_goes_to_a_closed_vip_is_dropped_in_every_form() {
 }
 
 #[test]
-fn what_is_not_a_closed_vips_passes() {
+fn traffic_that_is_not_for_a_closed_vip_passes() {
     let bed = Bed::new();
     let fence = bed.fence();
     let client = bed.client();
@@ -219,7 +219,7 @@ fn a_director_that_does_not_hold_the_vip_is_a_client_of_it() {
 }
 
 #[test]
-fn nothing_leaves_in_a_closed_vips_name() {
+fn no_packet_leaves_from_a_closed_vip() {
     let bed = Bed::new();
     let fence = bed.fence();
     let client = bed.client();
@@ -254,7 +254,7 @@ fn nothing_leaves_in_a_closed_vips_name() {
 }
 
 #[test]
-fn each_link_has_its_own_router_address() {
+fn a_link_local_vip_is_separate_on_each_link() {
     let bed = Bed::new();
     bed.wire("eth1");
     let (router, other) = (Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1), GroupId(8));

@@ -43,7 +43,7 @@ fn ask(bed: &Bed, kind: CheckKind, source: Source, real: SocketAddr) -> Result<(
 }
 
 #[test]
-fn a_question_comes_from_the_address_and_port_that_it_says() {
+fn a_probe_uses_the_configured_source_address_and_port() {
     let bed = Bed::new();
     let director = &bed.director;
     ip(&format!("-n {director} addr add 10.77.0.9/24 dev eth0"));
@@ -92,7 +92,7 @@ fn an_address_or_interface_that_is_not_here_is_no_verdict() {
 /// Two routes lead to the real server, and the first is preferred. An interface or a firewall mark
 /// selects the second route, which the server detects by the source address.
 #[test]
-fn an_interface_or_a_mark_leads_another_way() {
+fn an_interface_or_a_mark_selects_another_route() {
     let bed = Bed::new();
     bed.wire("eth1");
     let (director, client) = (&bed.director, &bed.client);
@@ -149,7 +149,7 @@ const TIME_WAIT: &str = "06";
 const LAST: &[u8] = b"last";
 
 #[test]
-fn ten_thousand_checks_leave_nothing_with_the_real_server() {
+fn ten_thousand_checks_leave_no_sockets_on_the_real_server() {
     let bed = Bed::new();
     let real = SocketAddr::new(CLIENT_IP.into(), 80);
     let listener = in_ns(&bed.client, move || TcpListener::bind(real).expect("a free port"));

@@ -113,7 +113,7 @@ fn listed() -> Result<BTreeSet<Key>> {
 }
 
 #[test]
-fn timeouts_that_are_refused_hold_no_service_up() -> Result<()> {
+fn refused_timeouts_do_not_block_services() -> Result<()> {
     with_ipvs(|| {
         let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
         let mut pass = Pass::new(&["-t 10.0.0.1:80"]);
@@ -197,7 +197,7 @@ fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
 /// A concurrent change can hide a service from a listing. So an unlisted service is deleted too,
 /// but only once.
 #[test]
-fn what_leaves_the_journal_was_removed_whether_it_was_listed_or_not() -> Result<()> {
+fn a_stale_service_is_deleted_even_if_it_was_not_listed() -> Result<()> {
     with_ipvs(|| {
         let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
         let names = ["-t 10.0.0.1:80", "-u 10.0.0.1:53", "-f 7", "-t [fd00::1]:80"];
@@ -226,7 +226,7 @@ fn messages(balancer: &mut Balancer) -> u64 {
 }
 
 #[test]
-fn what_a_dead_daemon_noted_is_cleared_with_its_sync_daemon() -> Result<()> {
+fn a_dead_daemons_recorded_services_and_sync_daemon_are_cleared() -> Result<()> {
     with_ipvs(|| {
         let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
         let mut pass = Pass::new(&["-t 10.0.0.1:80", "-f 9"]);
@@ -331,7 +331,7 @@ fn listen(host: &Host) -> Result<leasehold_ipvs::SyncDaemon> {
 }
 
 #[test]
-fn a_backup_daemon_takes_in_what_is_handed_over() -> Result<()> {
+fn a_backup_daemon_accepts_handed_over_connections() -> Result<()> {
     with_module("ip_vs", || {
         let lan = Lan::new("sync", "10.1.0.0/24", None)?;
         let (sender, receiver) = (Host::new("sender")?, Host::new("receiver")?);

@@ -160,7 +160,7 @@ fn a_lifetime_that_is_not_renewed_unbinds() {
 }
 
 #[test]
-fn changes_are_told_and_an_overrun_asks_for_a_resync() {
+fn changes_are_reported_and_an_overrun_causes_a_resync() {
     let bed = Bed::new();
     let (director, client) = (bed.director.clone(), bed.client.clone());
     bed::block_in_ns(&bed.director, || async move {

@@ -31,7 +31,7 @@ fn links(director: &str) -> String {
 }
 
 #[test]
-fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
+fn a_vip_replies_from_the_virtual_mac_only_while_the_fence_is_open() {
     let bed = Bed::new();
     let (client, pin_dir) = (bed.client(), bed.pin_dir.clone());
     bed::block_in_ns(&bed.director, || async move {
@@ -75,7 +75,7 @@ fn a_vip_on_it_answers_with_its_address_and_only_while_the_fence_is_open() {
 }
 
 #[test]
-fn what_is_there_stays_and_what_is_not_wanted_goes_but_nobody_elses() {
+fn only_our_unwanted_macvlans_are_deleted() {
     let bed = Bed::new();
     let director = bed.director.clone();
     bed::block_in_ns(&bed.director, || async move {

@@ -69,7 +69,7 @@ fn table(virtual_servers: Vec<VirtualServer>) -> Table {
 }
 
 #[test]
-fn the_kernel_takes_every_form() {
+fn the_kernel_accepts_every_form_of_the_ruleset() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
     let table = table(all());
     assert_eq!(table.len(), all().len());
@@ -113,7 +113,7 @@ fn nft(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn what_another_hand_changed_right_after_is_mended() {
+fn an_outside_change_to_the_table_is_repaired() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
     let mut balancer = Balancer::open(Dataplane::Nftables).expect("nft");
     let table = table(all());

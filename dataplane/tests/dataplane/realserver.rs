@@ -64,7 +64,7 @@ fn old_routes_come_back_before_ours_goes() {
 }
 
 #[test]
-fn what_can_not_be_given_back_is_refused_before_anything_is_changed() {
+fn a_route_that_cannot_be_restored_is_refused_before_any_change() {
     let state = machine();
     ip("route add default nexthop via 10.88.0.1 dev eth0 nexthop via 10.89.0.1 dev eth1");
     let before = routes();
@@ -76,7 +76,7 @@ fn what_can_not_be_given_back_is_refused_before_anything_is_changed() {
 }
 
 #[test]
-fn a_route_over_a_dead_wire_comes_back() {
+fn a_route_over_a_link_without_carrier_is_restored() {
     let state = machine();
     ip("route add default via 10.88.0.1 dev eth0");
     ip("route add default via 10.89.0.1 dev eth1 metric 100");
@@ -91,7 +91,7 @@ fn a_route_over_a_dead_wire_comes_back() {
 }
 
 #[test]
-fn what_can_not_be_given_back_yet_is_remembered() {
+fn a_route_that_cannot_be_restored_yet_stays_in_the_record() {
     let state = machine();
     ip("route add default via 10.89.0.1 dev eth1");
     let mut servers = open(state.path());
@@ -126,7 +126,7 @@ fn read(name: &str) -> String {
 }
 
 #[test]
-fn stricter_settings_stay_and_what_changed_since_comes_back() {
+fn stricter_settings_stay_and_the_latest_outside_value_is_restored() {
     let state = machine();
     std::fs::write(setting("all/arp_ignore"), "8").expect("root");
     std::fs::write(setting("lo/arp_announce"), "1").expect("root");

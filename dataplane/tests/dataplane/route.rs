@@ -91,7 +91,7 @@ fn every_kind_is_read_back_as_it_was_asked_for_and_removed() {
 }
 
 #[test]
-fn what_others_made_stays_and_keeps_its_place() {
+fn other_programs_routes_and_rules_are_not_replaced() {
     let bed = Bed::new();
     let director = bed.director.clone();
     bed::block_in_ns(&bed.director, || async move {

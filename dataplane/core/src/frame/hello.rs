@@ -76,7 +76,7 @@ mod tests {
     const GREETING: Hello = Hello { cluster: 0x0102_0304, director: NodeId(70_003), start: 80_000 };
 
     #[test]
-    fn a_greeting_is_read_as_it_was_written_and_fills_the_smallest_frame() {
+    fn a_hello_round_trips_and_fills_the_smallest_frame() {
         let frame = GREETING.frame(Mac([2, 0, 0, 0, 0, 1]));
         assert_eq!(frame.len(), 60);
         assert_eq!(Hello::parse(&frame), Some(GREETING));
@@ -87,7 +87,7 @@ mod tests {
 
     /// RFC 5227, 2.1.1: a probe has no sender address, so it updates no ARP cache.
     #[test]
-    fn to_everybody_else_it_is_a_probe_for_nobody() {
+    fn other_hosts_see_a_hello_as_an_arp_probe_for_no_address() {
         let arp = Arp::parse(&GREETING.frame(Mac([2, 0, 0, 0, 0, 1]))).unwrap();
         assert_eq!(arp.operation, ArpOperation::Request);
         assert_eq!((arp.sender, arp.target), (Ipv4Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED));

@@ -34,7 +34,7 @@ fn an_unsolicited_advertisement_is_these_bytes() {
 }
 
 #[test]
-fn a_router_says_that_it_is_one() {
+fn an_advertisement_carries_the_router_flag() {
     let has_router_flag = |router: bool| {
         let frame = announcement("fd00::1".parse().unwrap(), MAC, router);
         matches!(Nd::parse(&frame), Some(Nd::Advertisement(advertisement)) if advertisement.router)
@@ -108,12 +108,12 @@ fn tagged(frame: &[u8], tags: Vec<Tag>) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn arp_survives_the_wire(arp in arp(), tags in tags()) {
+    fn arp_round_trips(arp in arp(), tags in tags()) {
         prop_assert_eq!(Arp::parse(&tagged(&arp.frame(), tags)), Some(arp));
     }
 
     #[test]
-    fn advertisements_survive_the_wire(na in advertisement(), tags in tags()) {
+    fn advertisements_round_trip(na in advertisement(), tags in tags()) {
         prop_assert_eq!(Nd::parse(&tagged(&na.frame(), tags)), Some(Nd::Advertisement(na)));
     }
 
@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn no_cut_makes_a_decoder_panic(na in advertisement(), arp in arp(), len in 0usize..86) {
+    fn no_truncation_makes_a_decoder_panic(na in advertisement(), arp in arp(), len in 0usize..86) {
         let _ = Nd::parse(&na.frame()[..len]);
         let _ = Arp::parse(&arp.frame()[..len.min(42)]);
     }

@@ -179,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn without_a_word_it_is_repeated_four_times() {
+    fn by_default_an_announcement_is_repeated_four_times() {
         let mut all = Announcements::default();
         all.handle_taken(&[one(A, Garp::default())], at(0));
         assert_eq!(sent(&mut all, 60_000), [(100, 1), (500, 1), (2000, 1), (5000, 1)]);
     }
 
     #[test]
-    fn with_keepalived_s_words_it_is_keepalived_s_bursts() {
+    fn garp_options_produce_keepaliveds_bursts() {
         let mut all = Announcements::default();
         let garp = Garp { master_repeat: Some(3), ..Garp::default() };
         all.handle_taken(&[one(A, garp)], at(0));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refresh_goes_on_until_it_is_not_held() {
+    fn a_refresh_repeats_while_the_vip_is_held() {
         let mut all = Announcements::default();
         let refresh = Some(10);
         let garp = Garp { master_refresh_s: refresh, master_refresh_repeat: Some(2), ..silent() };
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_one_interface_keep_apart() {
+    fn announcements_on_one_interface_are_spaced_out() {
         let mut all = Announcements::default();
         let garp = Garp { master_delay_s: Some(0), master_repeat: Some(2), ..Garp::default() };
         let apart = Duration::from_millis(10);
@@ -222,14 +222,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_due_while_nobody_ran_is_not_sent() {
+    fn overdue_announcements_are_dropped() {
         let mut all = Announcements::default();
         all.handle_taken(&[one(A, Garp::default())], at(0));
         assert_eq!(all.take_due(&[A].into(), at(5500)), [A], "the last one alone");
     }
 
     #[test]
-    fn a_rival_s_advert_is_answered_at_once() {
+    fn another_routers_advert_triggers_announcements_at_once() {
         let mut all = Announcements::default();
         let garp = Garp { lower_prio_repeat: Some(2), lower_prio_delay_s: Some(0), ..silent() };
         all.handle_doubt(&[one(A, garp)], at(0));

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn elsewhere_the_vip_brings_its_route_or_needs_none() {
+    fn a_vip_outside_the_machines_networks_needs_no_restored_route() {
         let none = |vip: Binding, own: Bound| assert_eq!(homes(&[vip], &[own]), []);
         none(vip("192.0.2.100", 24), bound("198.51.100.1", 24, "eth0"));
         none(vip("192.0.2.100", 24), bound("192.0.2.1", 24, "eth1"));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_route_is_lost_where_there_is_none_but_ours_or_the_default_one() {
+    fn the_route_is_missing_if_only_ours_or_the_default_route_exists() {
         let actual = [bound("192.0.2.1", 24, "eth0")];
         let network = homes(&[vip("192.0.2.100", 24)], &actual).remove(0);
         let lost =

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_called_and_addressed_by_family_and_number() {
+    fn name_and_mac_address_follow_from_family_and_vrid() {
         let v4 = Macvlan::of(&instance("10.0.0.1", None), "d1").unwrap();
         assert_eq!(
             (v4.name.as_str(), v4.mac.to_string().as_str()),
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_on_the_interface_below_moves_up() {
+    fn only_addresses_of_the_parent_move_to_the_macvlan() {
         let macvlan = Macvlan::of(&instance("10.0.0.1", None), "d1");
         assert_eq!(Macvlan::or(macvlan.as_ref(), "eth0"), "vrrp.51");
         assert_eq!(Macvlan::or(macvlan.as_ref(), "eth1"), "eth1");

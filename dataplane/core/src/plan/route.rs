@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_what_the_kernel_makes_of_it() {
+    fn omitted_attributes_get_the_kernels_defaults() {
         let v4 = wish(over("10.0.0.1"));
         assert_eq!((v4.family, v4.table, v4.metric, v4.scope), (Family::Inet, MAIN, 0, 0));
         let on_link = wish(Route { dev: Some("eth9".into()), ..Route::default() });
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_stays_and_only_the_difference_is_asked_for() {
+    fn only_the_difference_is_requested() {
         let route = wish(over("10.0.0.1"));
         let there = KernelRoute { dev: Some("eth0".into()), ..route.clone() };
         let rule = KernelRule::of(&Rule { table: 7, ..Rule::default() }, &String::clone);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_given_to_the_first_that_asks() {
+    fn the_first_route_with_a_key_wins() {
         let (first, second) = (wish(over("10.0.0.1")), wish(over("10.0.0.2")));
         let third = wish(Route { metric: Some(5), ..over("10.0.0.2") });
         let routes = vec![first.clone(), second, third.clone()];

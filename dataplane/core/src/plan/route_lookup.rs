@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_with_the_vip_is_missed_elsewhere_and_no_fault_where_it_is() {
+    fn routes_installed_for_a_lease_count_only_on_the_holder() {
         let brought = DEFAULT.map(|route| RouteLookup { ours: true, ..route });
         let routes = ways(way(24, ETH1), brought);
         assert_eq!(routes.shortfall(), Some(Shortfall::Detour));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_in_the_network_or_a_route_to_it_is_all_that_is_needed_there() {
+    fn an_address_in_the_network_or_a_route_to_it_suffices() {
         assert_eq!(ways(way(24, ETH0), DEFAULT).shortfall(), None);
         assert_eq!(ClientRoutes { at_home: true, ..ways(None, DEFAULT) }.shortfall(), None);
         assert_eq!(ways(DEFAULT, DEFAULT).shortfall(), None, "a VIP of another network");
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn without_one_a_vip_brings_its_own_or_nothing() {
+    fn a_missing_route_to_the_vips_network_is_classified() {
         assert_eq!(ways(None, None).shortfall(), Some(Shortfall::Nothing));
         assert_eq!(ways(way(0, ETH1), way(0, ETH1)).shortfall(), Some(Shortfall::Detour));
         let with_network = ClientRoutes { alone: false, ..ways(None, None) };
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_beside_is_nobodys_here() {
+    fn the_neighbour_address_is_not_a_local_address() {
         let taken = ["192.0.2.8", "192.0.2.9"].map(|text| text.parse().unwrap()).into();
         let found = |vip: &str, prefix| {
             let vip: IpAddr = vip.parse().unwrap();

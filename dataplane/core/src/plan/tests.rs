@@ -62,7 +62,7 @@ fn apply(ops: &[AddressOp], actual: &mut Vec<Bound>) {
 }
 
 #[test]
-fn nothing_to_do_is_nothing_done() {
+fn a_bound_vip_needs_no_request() {
     let vip = binding("10.0.0.1", "eth0");
     assert_eq!(diff(std::slice::from_ref(&vip), &[bound(&vip)], &BTreeSet::new()), []);
 }
@@ -76,7 +76,7 @@ fn a_missing_vip_is_bound_and_a_stale_one_unbound_first() {
 }
 
 #[test]
-fn a_strangers_address_is_not_touched() {
+fn another_programs_address_is_not_touched() {
     let foreign = bound(&binding("10.0.0.9", "eth0"));
     let owned = [binding("10.0.0.1", "eth0").vip()].into();
     assert_eq!(diff(&[], &[foreign], &owned), []);
@@ -101,7 +101,7 @@ fn the_machines_own_address_is_never_unbound_and_serves_where_it_is_a_vip() {
 }
 
 #[test]
-fn vips_that_came_before_the_hosts_address_step_behind_it() {
+fn vips_listed_before_the_hosts_address_are_rebound() {
     let vips = [binding("10.0.0.100", "eth0"), binding("10.0.0.101", "eth0")];
     let inner = binding("10.9.0.100", "eth0");
     let host = own("10.0.0.11");
@@ -188,7 +188,7 @@ fn a_vip_on_two_interfaces_stays_on_one() {
 }
 
 #[test]
-fn each_link_has_its_own_router_address() {
+fn a_link_local_vip_is_separate_on_each_link() {
     let [here, there] = ["eth0", "eth1"].map(|interface| binding("fe80::1", interface));
     let (wanted, actual) = ([here.clone(), there.clone()], [bound(&here)]);
     assert_eq!(diff(&wanted, &actual, &BTreeSet::new()), [AddressOp::Bind(there.clone())]);

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_matches_over_the_seams_and_from_where_it_may() {
+    fn a_pattern_matches_across_pieces_and_within_its_offsets() {
         let body: &[&[u8]] = &[b"one O", b"K two OK"];
         for (regex, min, max, found) in [
             ("OK", 0, 0, true),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_is_wanted_anything_will_do() {
+    fn without_requirements_any_body_passes() {
         let most = vec![b'x'; BODY_LIMIT];
         judged(&Url::default(), &[&most, b"y"]).expect("it has an end");
         assert!(Wanted::new(&pattern("(", false, 0, 0)).is_err());

@@ -120,7 +120,7 @@ mod tests {
     const CODED: &[u8] = b"5\r\nhello\r\n1;x=\"y\"\r\n,\r\n0000\r\n0B \n wide world\r\n";
 
     #[test]
-    fn a_body_is_the_same_wherever_it_is_cut() {
+    fn a_body_is_the_same_wherever_it_is_split() {
         let coded = b"5\r\nhello\r\n1;x=\"y\"\r\n,\r\nB \n wide world\n00\r\nTrailer: 1\r\n\r\n";
         for cut in 0..=coded.len() {
             let (head, tail) = coded.split_at(cut);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_length_is_refused() {
+    fn an_invalid_chunk_length_is_rejected() {
         let hostile: [&[u8]; 5] =
             [b"x\r\n", b"\r\n", b"5\r\nhello5\r\n", b"-1\r\n", b"00000000000000001\r\n"];
         for coded in hostile {

@@ -271,7 +271,7 @@ mod tests {
     ];
 
     #[test]
-    fn an_answer_is_the_same_wherever_it_is_cut() {
+    fn a_response_is_the_same_wherever_it_is_split() {
         for answer in ANSWERS {
             for cut in 1..answer.len() {
                 let (head, two) = answer.split_at(cut);
@@ -284,7 +284,7 @@ mod tests {
 
     /// TLS servers often close without `close_notify`.
     #[test]
-    fn a_body_until_the_end_may_end_without_a_word_and_no_other() {
+    fn only_a_body_without_a_length_may_end_without_close_notify() {
         let eof = Some(io::ErrorKind::UnexpectedEof);
         ask([ANSWERS[2]], eof).expect("it is all there");
         let cut = ask([&ANSWERS[0][..45]], eof).expect_err("it is not");

@@ -59,7 +59,7 @@ fn reply(question: &[u8], flags: u16) -> Vec<u8> {
 }
 
 #[test]
-fn nsd_answers_for_its_zone_and_nobody_once_it_is_gone() {
+fn nsd_passes_for_its_zone_and_fails_once_it_is_stopped() {
     let host = Host::new("dns").expect("a host");
     let nsd = Nsd::start(&host).expect("nsd");
     for server in ["127.0.0.1:53", "[::1]:53"] {
@@ -97,7 +97,7 @@ fn nsd_answers_for_its_zone_and_nobody_once_it_is_gone() {
 }
 
 #[tokio::test]
-async fn what_is_not_the_answer_is_passed_over() {
+async fn unrelated_messages_are_ignored() {
     let (address, _server) = serve(|question| {
         let good = reply(question, 0x8180);
         let mut other_id = reply(question, 0x8183);
@@ -120,7 +120,7 @@ async fn what_is_not_the_answer_is_passed_over() {
 }
 
 #[tokio::test]
-async fn an_answer_of_another_address_is_none() {
+async fn a_response_from_another_address_is_ignored() {
     let other_host = UdpSocket::bind("127.0.0.8:0").await.expect("a port");
     let asked = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = asked.local_addr().expect("bound");
@@ -138,7 +138,7 @@ async fn an_answer_of_another_address_is_none() {
 }
 
 #[tokio::test]
-async fn errors_silence_and_names_that_are_none() {
+async fn error_codes_timeouts_and_invalid_names_fail() {
     for (flags, name) in [(0x8182, "SERVFAIL"), (0x8184, "NOTIMP"), (0x8189, "code 9")] {
         let (address, _server) = serve(move |question| vec![reply(question, flags)]).await;
         assert_eq!(code(&ask(&dns(RecordType::A, "www.example.com"), address).await), name);
@@ -158,7 +158,7 @@ async fn errors_silence_and_names_that_are_none() {
 
 /// The server replies to the previous query: each query must have its own ID and port.
 #[tokio::test]
-async fn a_late_answer_answers_nothing_later() {
+async fn a_late_response_does_not_match_the_next_query() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = socket.local_addr().expect("bound");
     let server = tokio::spawn(async move {

@@ -40,7 +40,7 @@ fn asked(bed: &Bed, real: &str, check: Check) -> Result<(), CheckError> {
 }
 
 #[test]
-fn an_echo_comes_back_or_is_dropped_or_can_not_get_there() {
+fn an_echo_is_answered_dropped_or_unreachable() {
     let bed = Bed::new();
     let director = &bed.director;
     ip(&format!("-n {director} route add 10.88.0.0/16 via 10.77.0.2"));
@@ -118,7 +118,7 @@ fn a_thousand_at_once_do_not_take_each_other_s_replies() {
 
 /// Unsolicited echo replies, with every possible identifier.
 #[test]
-fn what_is_no_reply_to_the_question_is_passed_over() {
+fn unsolicited_echo_replies_are_ignored() {
     let bed = Bed::new();
     in_client(&bed, "sysctl -qw net.ipv4.icmp_echo_ignore_all=1");
     let liar = Liar::start(&bed, |identifier| {
@@ -136,7 +136,7 @@ fn what_is_no_reply_to_the_question_is_passed_over() {
 
 /// ICMP errors that quote another program's requests to the same address, as a traceroute causes.
 #[test]
-fn errors_of_others_requests_are_passed_over() {
+fn errors_about_other_requests_are_ignored() {
     let bed = Bed::new();
     ip(&format!("-n {} route add 10.88.0.0/16 via 10.77.0.2", bed.director));
     let liar = Liar::start(&bed, |identifier| {
@@ -202,7 +202,7 @@ fn checksum(bytes: &[u8]) -> u16 {
 }
 
 #[test]
-fn it_asks_from_where_the_check_says() {
+fn a_ping_uses_the_configured_source_address() {
     let bed = Bed::new();
     ip(&format!("-n {} addr add 10.77.0.9/24 dev eth0", bed.director));
     in_client(&bed, "nft add table inet t");

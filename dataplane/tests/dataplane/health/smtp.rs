@@ -69,7 +69,7 @@ fn text(asked: &Result<(), CheckError>) -> String {
 }
 
 #[test]
-fn exim_greets_in_two_lines_and_is_well_until_it_ends() {
+fn exim_passes_with_a_two_line_greeting_until_it_is_stopped() {
     let host = Host::new("mail").expect("a host");
     let exim = Exim::start(&host).expect("exim");
     let ask_at = |address: &'static str, helo: &'static str| {
@@ -96,7 +96,7 @@ fn exim_greets_in_two_lines_and_is_well_until_it_ends() {
 }
 
 #[tokio::test]
-async fn the_conversation_is_keepalived_s() {
+async fn the_session_matches_keepaliveds() {
     let replies: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
     let (address, server) = serve(replies, Duration::ZERO).await;
     ask(&smtp("lb.example.com", &[]), address).await.expect("the check passes");
@@ -119,7 +119,7 @@ async fn the_conversation_is_keepalived_s() {
 }
 
 #[tokio::test]
-async fn a_wrong_answer_is_told_with_its_step() {
+async fn a_wrong_reply_is_reported_with_its_step() {
     let long = [b"220 ".as_slice(), &[b'x'; 600]].concat();
     let long: &'static [u8] = Box::leak(long.into_boxed_slice());
     for (replies, why) in [
@@ -152,7 +152,7 @@ async fn a_wrong_answer_is_told_with_its_step() {
 }
 
 #[tokio::test]
-async fn an_end_is_told_with_its_step_and_so_is_a_reset() {
+async fn a_close_or_reset_is_reported_with_its_step() {
     let ended: [(Says, &str); 3] = [
         (vec![], "the server closed the connection before the greeting was complete"),
         (
@@ -182,7 +182,7 @@ async fn an_end_is_told_with_its_step_and_so_is_a_reset() {
 }
 
 #[tokio::test]
-async fn silence_is_told_with_its_step_and_what_there_was() {
+async fn a_timeout_is_reported_with_its_step_and_the_partial_line() {
     let silences: [(Says, &str); 4] = [
         (vec![b""], "no complete greeting within 100ms"),
         (vec![b"220 mx1\r\n", b""], "no complete reply to HELO within 100ms"),
@@ -200,7 +200,7 @@ async fn silence_is_told_with_its_step_and_what_there_was() {
 }
 
 #[tokio::test]
-async fn the_time_is_for_each_whole_reply() {
+async fn the_timeout_applies_to_each_whole_reply() {
     // Each reply takes almost half the timeout, so the three together exceed it.
     let replies: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
     let (address, _server) = serve(replies, LIMIT.mul_f64(0.45)).await;
@@ -214,7 +214,7 @@ async fn the_time_is_for_each_whole_reply() {
 }
 
 #[tokio::test]
-async fn every_host_must_answer_each_asked_from_where_it_says() {
+async fn every_host_must_pass_and_uses_its_own_source_address() {
     let good = || -> Says { vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"] };
     let (first, first_server) = serve(good(), Duration::ZERO).await;
     let (second, second_server) = serve(good(), Duration::ZERO).await;

@@ -28,7 +28,7 @@ fn ask(address: SocketAddr) {
 }
 
 #[test]
-fn a_check_ends_its_connection_in_good_order() {
+fn a_check_closes_its_connection_without_a_reset() {
     assert_eq!(seen(b"").expect("no reset"), 0);
     assert_eq!(seen(b"220 mail.example.org ESMTP\r\n").expect("no reset"), 0);
 }

@@ -38,7 +38,7 @@ async fn serve(answers: &'static [&'static [u8]]) -> (SocketAddr, JoinHandle<Vec
 }
 
 #[tokio::test]
-async fn a_reply_is_what_is_wanted_or_it_is_told() {
+async fn a_reply_that_does_not_match_is_reported() {
     let begins = [Some(0xa), None, Some(0x0), Some(0x1)];
     let wanted = || udp(b"hello", reply(&begins, 2, 4), 2000);
     let (address, server) = serve(&[b"\xa7\x01xx"]).await;
@@ -98,7 +98,7 @@ async fn without_a_reply_to_wait_for_only_a_refusal_is_a_failure() {
 }
 
 #[test]
-fn hosts_and_networks_that_nobody_leads_to_are_told_of() {
+fn unreachable_hosts_and_networks_fail() {
     let bed = Bed::new();
     let (director, client) = (&bed.director, &bed.client);
     ip(&format!("-n {director} route add 10.88.0.0/16 via 10.77.0.2"));

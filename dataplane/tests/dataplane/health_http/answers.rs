@@ -34,7 +34,7 @@ fn a_request_is_of_the_version_that_is_wanted() {
 }
 
 #[test]
-fn a_page_is_asked_of_its_own_virtual_host_and_each_over_its_own_connection() {
+fn each_page_uses_its_own_virtual_host_and_connection() {
     let (address, requests) = listens();
     let own = Url { virtualhost: Some("own.example.com:8080".to_owned()), ..url("/1") };
     ask(pages(vec![own, url("/2?x=%20")]), address).expect("the check passes");
@@ -45,7 +45,7 @@ fn a_page_is_asked_of_its_own_virtual_host_and_each_over_its_own_connection() {
 }
 
 #[test]
-fn the_first_page_that_is_not_well_ends_the_question() {
+fn the_first_failed_page_ends_the_probe() {
     let (address, requests) = listens();
     let strict = Url { status_code: vec![(404, 404)], ..url("/1") };
     let asked = ask(pages(vec![strict, url("/2")]), address);
@@ -89,7 +89,7 @@ fn a_status_is_in_one_of_the_ranges() {
 }
 
 #[test]
-fn an_interim_answer_is_not_the_answer() {
+fn an_interim_response_is_skipped() {
     let interim = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n";
     ask(version(HttpVersion::Http11), says(format!("{interim}HTTP/1.1 204 No\r\n\r\n")))
         .expect("204");
@@ -152,7 +152,7 @@ fn a_digest_is_of_the_body_alone() {
 
 /// Configuration rejects these checks; if one runs anyway, it gives no verdict on the server.
 #[test]
-fn what_cannot_be_asked_is_no_verdict() {
+fn an_invalid_request_is_no_verdict() {
     let (address, requests) = listens();
     let spaced = Url { virtualhost: Some("two words".to_owned()), ..url("/") };
     for (check, expected) in [

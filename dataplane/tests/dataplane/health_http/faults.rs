@@ -38,7 +38,7 @@ fn trickle(stream: &mut TcpStream, bytes: &[u8]) {
 }
 
 #[test]
-fn a_refusal_is_one_at_once() {
+fn a_refused_connection_fails_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     drop(listener);
@@ -54,7 +54,7 @@ fn a_refusal_is_one_at_once() {
 
 /// With a full accept queue the kernel drops SYNs, so the server looks dead.
 #[test]
-fn a_black_hole_is_silent_for_the_time_of_a_connection() {
+fn connecting_to_a_black_hole_times_out() {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
     let any: SocketAddr = ([127, 0, 0, 1], 0).into();
     socket.bind(&any.into()).expect("a port");
@@ -74,7 +74,7 @@ fn a_black_hole_is_silent_for_the_time_of_a_connection() {
 
 /// The kernel completes the handshake while the server is too busy to call `accept`.
 #[test]
-fn a_program_that_does_not_accept_is_silent_and_its_port_is_open() {
+fn a_server_that_does_not_accept_fails_http_but_passes_tcp() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     asks_in_vain(plain(), address);
@@ -85,7 +85,7 @@ fn a_program_that_does_not_accept_is_silent_and_its_port_is_open() {
 }
 
 #[test]
-fn a_slow_accept_that_is_in_time_is_well() {
+fn a_slow_accept_within_the_timeout_passes() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     thread::spawn(move || {
@@ -120,7 +120,7 @@ fn a_slow_body_runs_out_of_time() {
 }
 
 #[test]
-fn a_status_of_failure_is_said_at_once_and_its_body_is_not_awaited() {
+fn an_error_status_fails_without_waiting_for_the_body() {
     let address = serve(|mut stream| {
         request(&mut stream);
         stream.write_all(b"HTTP/1.1 500 No\r\nContent-Length: 9\r\n\r\n").expect("a reader");
@@ -143,7 +143,7 @@ fn a_reset_within_the_body_is_a_broken_connection() {
 }
 
 #[test]
-fn an_end_within_the_answer_is_one() {
+fn a_close_within_the_response_is_a_truncation() {
     for (check, answer) in [
         (plain(), ""),
         (plain(), "HTTP/1.1 200 OK\r\nServer: x\r\n"),
@@ -155,7 +155,7 @@ fn an_end_within_the_answer_is_one() {
 }
 
 #[test]
-fn what_is_not_http_is_said_at_once() {
+fn a_response_that_is_not_http_fails_at_once() {
     for answer in ["SSH-2.0-OpenSSH_9.2\r\n", "\x16\x03\x01\x02", "HTTP/1.1 abc\r\n", "<html>"] {
         let address = serve(move |mut stream| {
             stream.write_all(answer.as_bytes()).expect("a reader");
@@ -167,7 +167,7 @@ fn what_is_not_http_is_said_at_once() {
 }
 
 #[test]
-fn a_huge_body_ends_the_question_where_it_is_to_be_held() {
+fn a_huge_body_is_too_long_only_if_it_must_be_buffered() {
     let chunk = vec![b'x'; 64 << 10];
     let address = serve(move |mut stream| {
         request(&mut stream);
@@ -181,7 +181,7 @@ fn a_huge_body_ends_the_question_where_it_is_to_be_held() {
 }
 
 #[test]
-fn a_flood_of_headers_ends_the_question() {
+fn a_flood_of_headers_fails_the_probe() {
     for line in ["X: y\r\n".to_owned(), format!("X: {}\r\n", "y".repeat(4000))] {
         let address = serve(move |mut stream| {
             request(&mut stream);

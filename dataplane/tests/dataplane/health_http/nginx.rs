@@ -18,7 +18,7 @@ pub(crate) fn saying(body: &str) -> Vec<Url> {
 }
 
 #[test]
-fn nginx_hears_what_is_asked() {
+fn nginx_receives_the_configured_request() {
     own_network();
     let servers = r#"server { listen 8080; return 200 "$server_protocol|$http_host|$http_connection"; }
         server { listen 8081 http2; return 200 "$server_protocol|$host|$scheme"; }"#;
@@ -77,7 +77,7 @@ fn a_digest_is_as_genhash_prints_it() {
 }
 
 #[test]
-fn an_nginx_that_is_stopped_refuses_and_one_that_is_back_is_well() {
+fn a_stopped_nginx_fails_and_a_restarted_nginx_passes() {
     own_network();
     let servers = "server { listen 8080; location = /gone { return 410; } return 200 well; }";
     let mut nginx = Nginx::start(servers, |_| ());

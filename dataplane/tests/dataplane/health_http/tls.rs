@@ -40,7 +40,7 @@ const FRESH: &str = r"\.";
 const BOTH: &str = "TLSv1.2 TLSv1.3";
 
 #[test]
-fn a_certificate_is_what_the_trust_says() {
+fn a_certificate_is_verified_as_the_trust_setting_requires() {
     own_network();
     let kinds = ["good", "address", "expired", "future", "other", "selfsigned"];
     let servers: String = kinds
@@ -96,7 +96,7 @@ impl Distrust for TlsFault {
 }
 
 #[test]
-fn the_name_is_sent_where_it_is_to_be_and_both_versions_are_spoken() {
+fn sni_is_sent_as_configured_in_both_tls_versions() {
     own_network();
     let servers = [
         server("8440 ssl", "good", "TLSv1.2"),
@@ -167,7 +167,7 @@ fn sessions_are_resumed_only_where_any_certificate_will_do() {
 
 /// An unreadable trust file gives no verdict on the real server, and may be readable later.
 #[test]
-fn a_file_that_is_missing_is_no_verdict_and_may_come() {
+fn a_missing_ca_file_is_no_verdict_and_is_read_later() {
     own_network();
     let mut nginx = Nginx::start(&server("8440 ssl", "good", BOTH), certificates);
     let address = nginx.at(8440);

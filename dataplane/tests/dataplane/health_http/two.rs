@@ -31,7 +31,7 @@ fn a_status_is_judged_as_in_the_other_versions() {
 }
 
 #[test]
-fn a_server_of_an_older_version_is_found_out() {
+fn an_http1_server_fails_an_http2_check() {
     let address = serve(|mut stream| {
         hears(&mut stream);
         // The client may disconnect after the first bytes.
@@ -42,7 +42,7 @@ fn a_server_of_an_older_version_is_found_out() {
 }
 
 #[test]
-fn an_end_and_a_silence_behind_the_greeting_are_faults() {
+fn a_close_or_a_timeout_after_the_preface_fails() {
     let ends = serve(|mut stream| {
         stream.write_all(SETTINGS).expect("a reader");
         hears(&mut stream);

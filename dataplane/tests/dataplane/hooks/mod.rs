@@ -89,7 +89,7 @@ fn all_of_this_holds_on_linux_6_1() {
 }
 
 #[test]
-fn an_ingress_qdisc_leaves_no_place_for_the_fence_and_is_refused() {
+fn an_ingress_qdisc_is_refused() {
     let bed = Bed::new();
     bed::run("tc", &format!("-n {} qdisc add dev eth0 ingress", bed.director));
     let pin_dir = bed.pin_dir.clone();
@@ -117,7 +117,7 @@ fn a_filter_that_someone_deleted_is_noticed_and_put_back() {
 }
 
 #[test]
-fn strangers_filters_stay() {
+fn other_programs_filters_stay() {
     let (bed, other_bed) = (Bed::new(), Bed::new());
     // The other program is a fence on the same interface, with its own maps.
     let ours = fence(&bed, Hook::Clsact);
@@ -129,7 +129,7 @@ fn strangers_filters_stay() {
 }
 
 #[test]
-fn a_link_whose_pin_is_gone_is_hung_again() {
+fn a_link_whose_pin_is_gone_is_attached_again() {
     let bed = Bed::new();
     bed.bind(VIP.into());
     let fence = fence(&bed, Hook::Tcx);
@@ -144,7 +144,7 @@ fn a_link_whose_pin_is_gone_is_hung_again() {
 }
 
 #[test]
-fn a_new_interface_is_unguarded_until_it_is_seen_to() {
+fn a_new_interface_is_unguarded_until_the_next_attach() {
     for hook in hooks() {
         let bed = Bed::new();
         let fence = fence(&bed, hook);

@@ -35,7 +35,7 @@ fn attach_accepting(bed: &Bed, hook: Hook) -> aya::Ebpf {
 }
 
 #[test]
-fn a_program_that_got_ahead_of_the_fence_is_overtaken_each_time() {
+fn the_fence_moves_back_ahead_of_another_program_each_time() {
     for hook in hooks() {
         let bed = Bed::new();
         bed.bind(VIP.into());

@@ -131,7 +131,7 @@ fn what_the_director_translates_to_or_from_a_closed_vip_is_dropped() {
 }
 
 #[test]
-fn a_stopped_fence_silences_old_sockets_and_frees_a_vip_that_is_bound_again() {
+fn a_stopped_fence_blocks_old_sockets_and_frees_a_vip_that_is_bound_again() {
     for hook in hooks() {
         let bed = Bed::new();
         let mut fence = fence(&bed, hook);

@@ -82,7 +82,7 @@ fn assert_same(arrival: &Arrival, kind: &Kind) {
 }
 
 #[test]
-fn every_kind_is_heard_as_it_was_sent() {
+fn every_kind_of_advert_is_received_as_it_was_sent() {
     let wire = Wire::new();
     for kind in Kind::all() {
         let kinds = [kind.clone()];
@@ -92,7 +92,7 @@ fn every_kind_is_heard_as_it_was_sent() {
 }
 
 #[test]
-fn what_is_sent_here_is_not_heard_here() {
+fn own_adverts_are_not_received() {
     let wire = Wire::new();
     let ours = Kind::all();
     let group = ours.iter().filter(|kind| kind.to.is_multicast()).cloned().collect::<Vec<_>>();
@@ -130,7 +130,7 @@ fn more_groups_than_a_socket_may_hold() {
 }
 
 #[test]
-fn a_group_that_was_left_is_silent() {
+fn a_group_that_was_left_is_not_received() {
     let wire = Wire::new();
     let kind = |to: IpAddr| Kind::new("group", VrrpVersion::V3, Auth::None, to);
     for (left, kept) in [("239.1.2.3", "239.1.2.4"), ("ff02::1:3", "ff02::1:4")] {
@@ -249,7 +249,7 @@ fn the_source_is_no_vip() {
 
 /// Valid adverts are still received among 10,000 random packets.
 #[test]
-fn nonsense_pushes_nothing_out() {
+fn junk_packets_do_not_displace_adverts() {
     let wire = Wire::new();
     let good = Kind::new("v3", VrrpVersion::V3, Auth::None, GROUP4.into());
     let Kind { source, to, .. } = good;
@@ -372,7 +372,7 @@ fn a_macvlan_sends_with_its_own_mac() {
 
 /// A machine may use IPsec for other traffic, and the receiver must ignore those packets.
 #[test]
-fn the_authentication_header_of_others_is_not_heard() {
+fn unrelated_ipsec_traffic_is_ignored() {
     let wire = Wire::new();
     let auth = Auth::Ah { key: Auth::padded("secret"), sequence: 1 };
     let kind = Kind::new("v2 AH", VrrpVersion::V2, auth, GROUP4.into());

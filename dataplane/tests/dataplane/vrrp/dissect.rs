@@ -111,7 +111,7 @@ fn fields(kind: &Kind) -> String {
 }
 
 #[test]
-fn tshark_reads_every_kind_and_has_nothing_to_remark() {
+fn tshark_dissects_every_kind_without_warnings() {
     let kinds = Kind::all();
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("adverts.pcap");
@@ -129,7 +129,7 @@ fn tshark_reads_every_kind_and_has_nothing_to_remark() {
 /// Adverts may be fragmented, so consecutive adverts need different IP identifications. The kernel
 /// cannot assign them to authenticated adverts.
 #[test]
-fn every_datagram_has_a_number_of_its_own() {
+fn every_datagram_has_its_own_identification() {
     let kinds: Vec<_> = Kind::all().into_iter().filter(|kind| kind.to.is_ipv4()).collect();
     let numbers: BTreeSet<_> = frames(&kinds).iter().map(|item| [item[18], item[19]]).collect();
     assert_eq!(numbers.len(), kinds.len());
@@ -138,7 +138,7 @@ fn every_datagram_has_a_number_of_its_own() {
 
 /// Control: if tshark ignored bad checksums, the first test would prove nothing.
 #[test]
-fn tshark_does_remark_on_a_wrong_checksum() {
+fn tshark_warns_about_a_wrong_checksum() {
     let kind = Kind::new("v3", VrrpVersion::V3, Auth::None, GROUP4.into());
     let mut frames = frames(&[kind]);
     frames[0][14 + 20 + 7] ^= 1;

@@ -17,7 +17,7 @@ fn weights_of_several_checks_add_up_as_differences() {
 }
 
 #[test]
-fn checks_of_one_real_server_speak_together() {
+fn verdicts_of_one_real_servers_checks_are_combined() {
     let state = |verdict, alpha| Said { verdict, alpha, ..Said::default() };
     let (up, down) = (Some(Verdict::Up), Some(Verdict::Down));
     let of = |all: &[Said]| Finding::of(all.iter().copied()).verdict;

@@ -27,7 +27,7 @@ const UP: Option<Verdict> = Some(Verdict::Up);
 const DOWN: Option<Verdict> = Some(Verdict::Down);
 
 #[test]
-fn the_first_question_comes_at_once_or_within_the_warmup() {
+fn the_first_probe_is_sent_at_once_or_within_the_warmup() {
     let first = |warmup_ms, spread| {
         let check = Check { warmup_ms, ..check(1) };
         next(&Checker::new(&check, false, spread, seconds(100)))
@@ -38,7 +38,7 @@ fn the_first_question_comes_at_once_or_within_the_warmup() {
 }
 
 #[test]
-fn checks_that_begin_together_do_not_stay_together() {
+fn checks_that_start_together_are_staggered() {
     let second = |spread, warmup_ms| {
         let check = Check { warmup_ms, ..check(1) };
         let mut checker = Checker::new(&check, false, spread, seconds(0));
@@ -54,7 +54,7 @@ fn checks_that_begin_together_do_not_stay_together() {
 
 /// This happens while a real server boots, or while the director's own network is not up yet.
 #[test]
-fn one_that_never_passed_is_asked_again_soon() {
+fn a_server_that_never_passed_is_probed_again_soon() {
     for answer in [Answer::Failed, Answer::Unknown] {
         let mut checker = checker(&check(1));
         let mut at = seconds(0);
@@ -74,7 +74,7 @@ fn one_that_never_passed_is_asked_again_soon() {
 }
 
 #[test]
-fn one_that_passed_is_down_after_its_retries() {
+fn a_server_that_passed_is_down_after_its_retries() {
     let mut checker = proven(&check(2));
     assert_eq!((checker.verdict(), next(&checker)), (UP, seconds(6)));
     assert!(!checker.handle_answer(Answer::Failed, seconds(6)));
@@ -88,7 +88,7 @@ fn one_that_passed_is_down_after_its_retries() {
 }
 
 #[test]
-fn a_success_between_failures_forgets_them() {
+fn a_success_resets_the_failure_count() {
     let mut checker = proven(&check(1));
     for round in 0..5 {
         assert!(!checker.handle_answer(Answer::Failed, seconds(round)));
@@ -108,7 +108,7 @@ fn before_the_first_success_one_failure_is_enough() {
 }
 
 #[test]
-fn one_that_is_down_needs_its_successes_in_a_row() {
+fn a_down_server_needs_consecutive_successes() {
     let check = Check { rise: 3, ..check(0) };
     let mut checker = proven(&check);
     let mut answer = |answer| checker.handle_answer(answer, seconds(1));
@@ -122,7 +122,7 @@ fn one_that_is_down_needs_its_successes_in_a_row() {
 }
 
 #[test]
-fn what_counts_as_up_needs_one_success_and_alpha_needs_its_rise() {
+fn a_new_check_needs_one_success_and_an_alpha_check_needs_its_rise() {
     let check = Check { rise: 2, ..check(0) };
     assert!(checker(&check).handle_answer(Answer::PASSED, seconds(1)));
     let mut alpha = Checker::new(&check, true, 0, seconds(0));
@@ -133,7 +133,7 @@ fn what_counts_as_up_needs_one_success_and_alpha_needs_its_rise() {
 }
 
 #[test]
-fn one_that_continues_another_keeps_its_verdict() {
+fn a_replacement_checker_inherits_the_verdict() {
     let continuing = |verdict| Checker::continuing(&check(1), true, verdict, 0, seconds(0));
     let mut up = continuing(Verdict::Up);
     assert_eq!(up.verdict(), UP);
@@ -146,7 +146,7 @@ fn one_that_continues_another_keeps_its_verdict() {
 }
 
 #[test]
-fn what_could_not_be_asked_counts_for_nothing() {
+fn an_unknown_result_is_ignored() {
     let mut checker = proven(&check(1));
     assert!(!checker.handle_answer(Answer::Failed, seconds(6)));
     for at in [9, 15, 21] {
@@ -157,7 +157,7 @@ fn what_could_not_be_asked_counts_for_nothing() {
 }
 
 #[test]
-fn http_that_is_down_is_asked_no_sooner_than_a_retry() {
+fn a_down_http_server_is_probed_no_sooner_than_the_retry_delay() {
     let kind = CheckKind::Http(HttpCheck::default());
     let slow = |kind| Check { kind, delay_before_retry_ms: 9000, ..check(0) };
     let wait = |check: &Check| {
@@ -170,7 +170,7 @@ fn http_that_is_down_is_asked_no_sooner_than_a_retry() {
 }
 
 #[test]
-fn a_weight_counts_while_it_is_up_and_goes_when_it_falls() {
+fn a_requested_weight_applies_only_while_the_check_is_up() {
     let mut checker = proven(&check(1));
     assert!(checker.handle_answer(Answer::Passed(Effect::Set(8)), seconds(1)), "another weight");
     assert!(!checker.handle_answer(Answer::Passed(Effect::Set(8)), seconds(2)));
@@ -183,7 +183,7 @@ fn a_weight_counts_while_it_is_up_and_goes_when_it_falls() {
 }
 
 #[test]
-fn one_that_is_suspended_asks_nothing_and_knows_what_it_knew() {
+fn a_suspended_checker_sends_no_probes_and_keeps_its_verdict() {
     let mut checker = proven(&check(1));
     checker.handle_resume(seconds(3));
     assert_eq!(next(&checker), seconds(6), "it was never suspended");

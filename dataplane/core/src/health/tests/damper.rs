@@ -13,7 +13,7 @@ fn flap(damper: &mut Damper, at: u64) {
 }
 
 #[test]
-fn more_falls_than_are_borne_hold_it_and_time_lets_go() {
+fn too_many_falls_start_a_hold_that_expires() {
     let mut damper = damper(2);
     flap(&mut damper, 10);
     flap(&mut damper, 20);
@@ -40,7 +40,7 @@ fn falls_out_of_the_window_are_forgotten() {
 }
 
 #[test]
-fn one_that_falls_while_it_is_held_is_held_anew() {
+fn a_fall_during_a_hold_restarts_the_hold() {
     let mut damper = damper(1);
     flap(&mut damper, 1);
     flap(&mut damper, 2);
@@ -56,7 +56,7 @@ fn one_that_falls_while_it_is_held_is_held_anew() {
 }
 
 #[test]
-fn one_that_stays_down_has_fallen_once() {
+fn staying_down_counts_as_one_fall() {
     let mut damper = damper(1);
     for at in 1..50 {
         damper.handle_state(false, seconds(at));
@@ -70,7 +70,7 @@ fn one_that_stays_down_has_fallen_once() {
 }
 
 #[test]
-fn it_remembers_no_more_falls_than_it_needs() {
+fn the_number_of_stored_falls_is_bounded() {
     let mut damper = damper(3);
     for at in 0..10_000 {
         flap(&mut damper, at);
@@ -85,7 +85,7 @@ fn it_remembers_no_more_falls_than_it_needs() {
 }
 
 #[test]
-fn another_setting_keeps_what_was_counted() {
+fn changed_settings_keep_the_counted_falls() {
     let mut damper = damper(3);
     for at in 1..=3 {
         flap(&mut damper, at);

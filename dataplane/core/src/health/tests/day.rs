@@ -233,7 +233,7 @@ impl Day {
 }
 
 #[test]
-fn a_day_of_flapping_is_told_in_full_and_leaves_nothing_behind() {
+fn a_day_of_flapping_is_fully_reported_in_bounded_memory() {
     let mut random = Random::new(0x1ea5_e401);
     let mut day = Day::new(&mut random);
     let mut due: BinaryHeap<Reverse<(BootNanos, usize)>> = BinaryHeap::new();

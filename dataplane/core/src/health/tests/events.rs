@@ -46,7 +46,7 @@ fn rs(number: u8, word: &str) -> String {
 }
 
 #[test]
-fn the_beginning_tells_of_a_quorum_and_of_nobody_who_counts_as_up() {
+fn startup_reports_the_quorum_but_not_servers_that_start_up() {
     let mut harness = Told::new(four());
     assert_eq!(harness.look(), [vs("UP")]);
     harness.world.up(0);
@@ -57,7 +57,7 @@ fn the_beginning_tells_of_a_quorum_and_of_nobody_who_counts_as_up() {
 }
 
 #[test]
-fn one_that_has_to_prove_itself_is_told_of_by_its_first_answer() {
+fn an_alpha_server_is_reported_at_its_first_result() {
     let mut config = four();
     config.virtual_servers[0].alpha = true;
     config.virtual_servers[0].real_servers.iter_mut().for_each(|real| real.checks.push(tcp()));
@@ -72,7 +72,7 @@ fn one_that_has_to_prove_itself_is_told_of_by_its_first_answer() {
 }
 
 #[test]
-fn a_quorum_that_is_not_there_is_told_of_where_a_sorry_server_serves() {
+fn a_missing_quorum_is_reported_if_there_is_a_sorry_server() {
     let mut config = four();
     let server = &mut config.virtual_servers[0];
     (server.alpha, server.sorry_server) = (true, sorry(false));
@@ -139,7 +139,7 @@ fn each_event_has_its_script_its_mail_and_its_cause() {
 }
 
 #[test]
-fn to_drain_is_no_failure_and_costs_the_quorum() {
+fn draining_is_not_a_failure_but_can_lose_the_quorum() {
     let mut config = four();
     config.virtual_servers[0].quorum = 4;
     let mut harness = Told::new(config);
@@ -151,7 +151,7 @@ fn to_drain_is_no_failure_and_costs_the_quorum() {
 }
 
 #[test]
-fn one_that_is_held_is_told_of_as_down_once() {
+fn a_held_server_is_reported_down_once() {
     let mut config = four();
     config.virtual_servers[0].damping = damping(1);
     let mut harness = Told::new(config);
@@ -172,7 +172,7 @@ fn one_that_is_held_is_told_of_as_down_once() {
 }
 
 #[test]
-fn what_leaves_the_configuration_goes_down_with_the_script_that_it_had() {
+fn a_removed_server_is_reported_down_with_its_last_script() {
     let script = Script { command: "/down".to_owned(), user: None, group: None };
     let mut config = four();
     config.virtual_servers[0].real_servers[0].notify_down = Some(script.clone());
@@ -193,7 +193,7 @@ fn what_leaves_the_configuration_goes_down_with_the_script_that_it_had() {
 }
 
 #[test]
-fn omega_goes_down_where_it_is_given_up_and_comes_again() {
+fn omega_reports_down_when_serving_stops_and_up_when_it_resumes() {
     let mut config = four();
     config.virtual_servers[0].omega = true;
     config.virtual_servers[0].real_servers.truncate(2);
@@ -221,7 +221,7 @@ fn omega_goes_down_where_it_is_given_up_and_comes_again() {
 }
 
 #[test]
-fn without_omega_every_director_tells_what_it_sees() {
+fn without_omega_every_director_reports_changes() {
     let mut harness = Told::new(four());
     harness.served.clear();
     assert_eq!(harness.look(), [vs("UP")]);
@@ -230,7 +230,7 @@ fn without_omega_every_director_tells_what_it_sees() {
 }
 
 #[test]
-fn one_real_server_can_be_looked_at_alone() {
+fn one_real_server_can_be_reported_alone() {
     let mut config = four();
     config.virtual_servers[0].quorum = 4;
     let mut harness = Told::new(config);
@@ -248,7 +248,7 @@ fn one_real_server_can_be_looked_at_alone() {
 }
 
 #[test]
-fn servers_are_called_what_keepalived_calls_them() {
+fn servers_are_formatted_as_in_keepalived() {
     let event = |service, subject| Event {
         server: (service, Protocol::Udp),
         subject,

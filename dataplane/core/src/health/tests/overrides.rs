@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn one_that_is_drained_keeps_its_entry_and_gets_nothing() {
+fn a_drained_server_keeps_its_entry_at_weight_0() {
     let mut world = World::new(four());
     world.say(0, Some(Override::Drain));
     assert_eq!(world.stands(0), Standing::Drained);
@@ -18,7 +18,7 @@ fn one_that_is_drained_keeps_its_entry_and_gets_nothing() {
 }
 
 #[test]
-fn one_that_is_disabled_goes_as_one_that_failed() {
+fn a_disabled_server_is_removed_like_a_failed_server() {
     let mut config = four();
     config.virtual_servers[0].real_servers[1].inhibit_on_failure = true;
     let mut world = World::new(config);
@@ -33,7 +33,7 @@ fn one_that_is_disabled_goes_as_one_that_failed() {
 }
 
 #[test]
-fn a_weight_takes_the_place_of_every_other() {
+fn a_weight_override_replaces_all_other_weights() {
     let mut world = World::new(four());
     world.weigh(0, &[Effect::Set(50), Effect::Add(3)]);
     world.say(0, Some(Override::Weight(7)));
@@ -43,7 +43,7 @@ fn a_weight_takes_the_place_of_every_other() {
 }
 
 #[test]
-fn a_quorum_counts_what_operators_leave() {
+fn a_quorum_counts_weights_after_overrides() {
     for (overridden, quorum) in [
         (Override::Drain, false),
         (Override::Disable, false),
@@ -69,7 +69,7 @@ fn a_quorum_counts_what_operators_leave() {
 
 /// Draining the only real server must not cut its connections.
 #[test]
-fn one_that_is_drained_stays_beside_the_sorry_server() {
+fn a_drained_server_stays_beside_the_sorry_server() {
     let mut config = four();
     config.virtual_servers[0].real_servers.truncate(1);
     config.virtual_servers[0].sorry_server = sorry(false);
@@ -82,7 +82,7 @@ fn one_that_is_drained_stays_beside_the_sorry_server() {
 
 /// The same address behind another virtual server is another real server.
 #[test]
-fn a_word_is_for_one_virtual_server() {
+fn an_override_applies_to_one_virtual_server() {
     let mut config = four();
     config.virtual_servers.insert(server("10.0.0.1:443", &["10.1.0.1:80"]));
     let mut world = World::new(config);
@@ -95,7 +95,7 @@ fn a_word_is_for_one_virtual_server() {
 
 /// The kernel's table follows an override even before the quorum is recounted.
 #[test]
-fn a_word_counts_in_the_table_before_the_quorum_is_counted() {
+fn an_override_affects_the_table_before_the_quorum_is_recounted() {
     let mut world = World::new(four());
     world.overrides.insert(name("10.1.0.2:80"), Override::Disable);
     assert_eq!(world.table(), [(1, 1), (3, 1), (4, 1)]);
@@ -112,7 +112,7 @@ fn a_word_counts_in_the_table_before_the_quorum_is_counted() {
 }
 
 #[test]
-fn a_quorum_that_turns_alone_is_something_new() {
+fn a_change_of_only_the_quorum_counts_as_a_change() {
     let mut config = four();
     config.virtual_servers[0].quorum = 4;
     let mut world = World::new(config);
@@ -124,7 +124,7 @@ fn a_quorum_that_turns_alone_is_something_new() {
 }
 
 #[test]
-fn every_standing_is_up_or_not_and_has_a_word() {
+fn every_state_is_up_or_down_and_has_a_unique_name() {
     let up: Vec<_> = Standing::ALL.into_iter().filter(|state| state.is_up()).collect();
     assert_eq!(up, [Standing::Up, Standing::Drained]);
     let names: BTreeSet<_> = Standing::ALL.into_iter().map(Standing::word).collect();

@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn a_quorum_turns_at_the_ends_of_its_band_and_never_within(
+    fn a_quorum_changes_only_outside_its_hysteresis_band(
         config in configs(),
         steps in prop::collection::vec(step(), 0..80),
     ) {
@@ -179,7 +179,7 @@ proptest! {
     }
 
     #[test]
-    fn each_change_is_told_once(
+    fn each_change_is_reported_once(
         config in configs(),
         steps in prop::collection::vec(step(), 0..80),
     ) {
@@ -228,7 +228,7 @@ proptest! {
 
     /// However rarely the reporter runs, its last event matches the state, and none is repeated.
     #[test]
-    fn whoever_looks_seldom_hears_how_it_is(
+    fn an_infrequent_reporter_still_reports_the_current_state(
         config in configs(),
         steps in prop::collection::vec((step(), prop::bool::weighted(0.2)), 0..80),
     ) {

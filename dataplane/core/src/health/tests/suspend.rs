@@ -33,20 +33,20 @@ fn checks_pause_where_the_address_is_not_held() {
 }
 
 #[test]
-fn an_address_that_nobody_has_is_held_nowhere() {
+fn checks_of_an_address_without_an_instance_are_always_suspended() {
     let config = config(vec![suspending(address("10.9.9.9:80"))]);
     assert_eq!(paused(&config, &[1, 2]), [address("10.9.9.9:80")]);
 }
 
 #[test]
-fn without_ha_suspend_and_behind_a_mark_they_never_pause() {
+fn checks_never_pause_without_ha_suspend_or_for_a_mark() {
     let asked = VirtualServer { ha_suspend: false, ..suspending(address("10.0.0.1:80")) };
     let config = config(vec![asked, suspending(Service::Fwmark(mark()))]);
     assert_eq!(paused(&config, &[]), []);
 }
 
 #[test]
-fn those_of_a_group_go_on_while_one_of_its_addresses_is_held() {
+fn checks_of_a_group_run_while_one_of_its_addresses_is_held() {
     let mut config = config(vec![suspending(Service::Group("web".to_owned()))]);
     let range = GroupEntry::Range {
         first: "10.0.0.1".parse().expect("an address"),
@@ -64,7 +64,7 @@ fn those_of_a_group_go_on_while_one_of_its_addresses_is_held() {
 }
 
 #[test]
-fn what_is_served_has_an_entrance_that_is_open() {
+fn a_virtual_server_is_served_if_one_of_its_addresses_is_held() {
     let all = vec![suspending(address("10.0.0.1:80")), suspending(address("10.0.0.2:80"))];
     let config = config(all);
     let of = |held: &[u32]| served(&config, &groups(), &open(held));

@@ -46,7 +46,7 @@ impl World {
 }
 
 #[test]
-fn who_serves_goes_on_alone_until_a_new_one_has_passed() {
+fn existing_servers_serve_alone_until_a_new_server_has_passed() {
     let mut world = World::new(one());
     world.up(0);
     world.add(3);
@@ -62,7 +62,7 @@ fn who_serves_goes_on_alone_until_a_new_one_has_passed() {
 }
 
 #[test]
-fn the_sorry_server_goes_on_until_a_new_one_has_passed() {
+fn the_sorry_server_serves_until_a_new_server_has_passed() {
     let mut config = one();
     config.virtual_servers[0].sorry_server = sorry(false);
     let mut world = World::new(config);
@@ -78,7 +78,7 @@ fn the_sorry_server_goes_on_until_a_new_one_has_passed() {
 
 /// As in keepalived. This happens at the first start, and when all serving real servers are gone.
 #[test]
-fn where_nobody_serves_new_ones_count_as_up() {
+fn new_servers_start_up_if_no_server_is_serving() {
     let mut config = one();
     config.virtual_servers[0].sorry_server = sorry(false);
     let mut world = World::new(config);
@@ -93,7 +93,7 @@ fn where_nobody_serves_new_ones_count_as_up() {
 }
 
 #[test]
-fn a_trial_ends_with_the_last_one_that_served() {
+fn pending_servers_start_serving_when_the_last_serving_server_goes() {
     let mut world = World::new(one());
     world.up(0);
     world.add(3);
@@ -111,7 +111,7 @@ fn a_trial_ends_with_the_last_one_that_served() {
 }
 
 #[test]
-fn new_ones_cost_nobody_a_quorum_before_they_count() {
+fn pending_servers_do_not_affect_the_quorum() {
     let mut config = one();
     let server = &mut config.virtual_servers[0];
     (server.quorum, server.sorry_server) = (3, sorry(false));
@@ -127,7 +127,7 @@ fn new_ones_cost_nobody_a_quorum_before_they_count() {
 }
 
 #[test]
-fn each_check_of_a_new_one_has_its_say() {
+fn a_new_server_waits_for_each_of_its_checks() {
     let mut world = World::new(one());
     world.up(0);
     world.add(2);
@@ -143,7 +143,7 @@ fn each_check_of_a_new_one_has_its_say() {
 }
 
 #[test]
-fn without_a_check_there_is_nothing_to_pass() {
+fn a_new_server_without_checks_serves_at_once() {
     let mut world = World::new(one());
     world.up(0);
     world.config.virtual_servers[0].real_servers.push(RealServer::new(at("10.1.0.2:80")));
@@ -153,7 +153,7 @@ fn without_a_check_there_is_nothing_to_pass() {
 
 /// The kernel's table may be built from a configuration that `Health` has not received yet.
 #[test]
-fn what_the_checks_have_not_heard_of_is_on_trial_too() {
+fn a_server_unknown_to_the_view_is_pending_too() {
     let mut world = World::new(one());
     world.up(0);
     let health = world.health.clone();
@@ -166,7 +166,7 @@ fn what_the_checks_have_not_heard_of_is_on_trial_too() {
 
 /// A re-added real server may still have connections, which must not be cut.
 #[test]
-fn a_new_one_is_no_failed_one() {
+fn a_pending_server_does_not_count_as_failed() {
     let mut world = World::new(one());
     world.up(0);
     world.add(2);

@@ -22,7 +22,7 @@ fn a_quorum_is_lost_below_and_gained_above() {
 }
 
 #[test]
-fn a_quorum_above_all_weights_is_all_of_them() {
+fn a_quorum_is_capped_at_the_sum_of_the_weights() {
     let mut config = four();
     config.virtual_servers[0].quorum = 100;
     let mut world = World::new(config);
@@ -32,7 +32,7 @@ fn a_quorum_above_all_weights_is_all_of_them() {
 }
 
 #[test]
-fn a_hysteresis_is_less_than_the_quorum_and_can_be_overcome() {
+fn a_hysteresis_is_capped_so_that_the_quorum_can_change() {
     let mut config = four();
     config.virtual_servers[0].quorum = 3;
     config.virtual_servers[0].hysteresis = 100;
@@ -53,7 +53,7 @@ fn a_hysteresis_is_less_than_the_quorum_and_can_be_overcome() {
 }
 
 #[test]
-fn weights_of_nothing_are_no_quorum() {
+fn zero_weights_never_meet_a_quorum() {
     let mut config = four();
     config.virtual_servers[0].real_servers.iter_mut().for_each(|real| real.weight = 0);
     assert!(!World::new(config).quorum());
@@ -61,7 +61,7 @@ fn weights_of_nothing_are_no_quorum() {
 
 /// Within the hysteresis band the quorum keeps its state, and is initially met.
 #[test]
-fn within_its_band_a_quorum_stays_what_it_was() {
+fn a_quorum_keeps_its_state_within_the_hysteresis_band() {
     let mut config = four();
     let server = &mut config.virtual_servers[0];
     (server.quorum, server.hysteresis) = (2, 1);
@@ -77,7 +77,7 @@ fn within_its_band_a_quorum_stays_what_it_was() {
 }
 
 #[test]
-fn a_virtual_server_that_nobody_told_of_has_its_quorum() {
+fn an_unknown_virtual_server_has_its_quorum() {
     let config = four();
     assert!(Health::default().has_quorum(&config.virtual_servers[0]));
 }
@@ -112,7 +112,7 @@ fn alpha_of_one_check_is_enough() {
 
 /// This happens when a passing check is replaced, or when `alpha` is configured later.
 #[test]
-fn one_that_was_up_has_proven_itself() {
+fn a_server_that_was_up_stays_up_when_its_checks_change() {
     let mut config = four();
     let mut world = World::new(config.clone());
     world.down(1);
@@ -126,7 +126,7 @@ fn one_that_was_up_has_proven_itself() {
 }
 
 #[test]
-fn a_first_answer_of_one_that_counts_as_up_changes_nothing() {
+fn the_first_pass_of_a_server_that_started_up_changes_nothing() {
     let mut world = World::new(four());
     assert!(!world.up(0));
     assert!(world.down(0));
@@ -143,7 +143,7 @@ fn without_its_check_a_real_server_is_up_again() {
 }
 
 #[test]
-fn what_the_configuration_does_not_have_is_not_kept() {
+fn servers_missing_from_the_configuration_are_forgotten() {
     let mut world = World::new(four());
     let mut other = four();
     other.virtual_servers[0].real_servers.truncate(1);
@@ -179,7 +179,7 @@ fn a_quorum_counts_the_weights_that_checks_ask_for() {
 }
 
 #[test]
-fn one_that_fails_leaves_or_stays_with_nothing() {
+fn a_failed_server_is_removed_or_gets_weight_0() {
     let mut config = four();
     config.virtual_servers[0].real_servers.truncate(2);
     let mut world = World::new(config.clone());
@@ -198,7 +198,7 @@ fn one_that_fails_leaves_or_stays_with_nothing() {
 /// As in keepalived, the sorry server replaces all real servers. Those with `inhibit_on_failure`
 /// stay at weight 0.
 #[test]
-fn the_sorry_server_takes_the_place_of_those_that_are_up() {
+fn the_sorry_server_replaces_the_servers_that_are_up() {
     let mut config = four();
     let server = &mut config.virtual_servers[0];
     (server.quorum, server.sorry_server) = (3, sorry(false));
@@ -213,7 +213,7 @@ fn the_sorry_server_takes_the_place_of_those_that_are_up() {
 }
 
 #[test]
-fn without_a_sorry_server_those_that_are_up_serve_without_a_quorum() {
+fn without_a_sorry_server_healthy_servers_serve_without_a_quorum() {
     let mut config = four();
     config.virtual_servers[0].quorum = 3;
     let mut world = World::new(config);
@@ -225,7 +225,7 @@ fn without_a_sorry_server_those_that_are_up_serve_without_a_quorum() {
 }
 
 #[test]
-fn a_sorry_server_that_is_inhibited_waits_with_nothing() {
+fn an_inhibited_sorry_server_waits_at_weight_0() {
     let mut config = four();
     let server = &mut config.virtual_servers[0];
     server.real_servers.truncate(1);
@@ -244,7 +244,7 @@ fn a_sorry_server_that_is_inhibited_waits_with_nothing() {
 }
 
 #[test]
-fn one_that_came_and_went_too_often_is_held_and_let_go() {
+fn a_flapping_server_is_held_down_and_later_released() {
     let mut config = four();
     config.virtual_servers[0].damping = damping(1);
     let mut world = World::new(config);
@@ -266,7 +266,7 @@ fn one_that_came_and_went_too_often_is_held_and_let_go() {
 }
 
 #[test]
-fn one_that_is_held_counts_for_no_quorum() {
+fn a_held_server_does_not_count_for_the_quorum() {
     let mut config = four();
     (config.virtual_servers[0].damping, config.virtual_servers[0].quorum) = (damping(1), 4);
     let mut world = World::new(config);
@@ -282,7 +282,7 @@ fn one_that_is_held_counts_for_no_quorum() {
 }
 
 #[test]
-fn a_hold_outlasts_another_configuration_and_ends_with_its_damping() {
+fn a_hold_survives_a_reload_and_ends_when_damping_is_removed() {
     let mut config = four();
     config.virtual_servers[0].damping = damping(1);
     let mut world = World::new(config.clone());

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_on_the_wire() {
+    fn a_query_has_the_expected_bytes() {
         let message = question().message(ID);
         let expected = b"\xbe\xef\x01\0\0\x01\0\0\0\0\0\0\x03www\x07example\x03com\0\0\x01\0\x01";
         assert_eq!(message, expected);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_nobody_can_ask_for() {
+    fn invalid_names_are_rejected() {
         let error = |name: &str| Query::new(name, RecordType::A).err();
         for empty in ["a..b", ".a", "..", "a.."] {
             assert_eq!(error(empty), Some(NameError::EmptyLabel(empty.to_owned())));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_told_from_what_is_none() {
+    fn the_response_is_distinguished_from_unrelated_messages() {
         let judge = |message: &[u8]| question().judge(ID, message);
         let good = Heard::Answer(Code(0));
         for flags in [0x8180, 0x8580, 0x8000] {
@@ -246,7 +246,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_answer_to_every_name_is_known_again(
+        fn the_response_to_any_query_is_recognised(
             labels in prop::collection::vec("[a-z0-9_-]{1,40}", 0..5),
             id: u16,
             code in 0u8..16,
@@ -263,7 +263,7 @@ mod tests {
         }
 
         #[test]
-        fn noise_is_no_answer(bytes in prop::collection::vec(any::<u8>(), 0..600), id: u16) {
+        fn random_bytes_are_not_a_response(bytes in prop::collection::vec(any::<u8>(), 0..600), id: u16) {
             // An error response without a question is valid, so skip noise of that shape.
             prop_assume!(bytes.get(4..6) != Some(&[0, 0]));
             prop_assert_eq!(question().judge(id, &bytes), Heard::Unrelated);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_on_the_wire() {
+    fn a_request_has_the_expected_bytes() {
         let request = echo(Family::V4).request();
         assert_eq!(request[..2], [8, 0]);
         assert_eq!(request[4..8], [0x12, 0x34, 0, 7]);
@@ -166,7 +166,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn noise_answers_nothing(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn random_bytes_are_not_a_reply(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             prop_assert!(!echo(Family::V4).is_answered_by(&bytes));
             prop_assert!(!echo(Family::V6).is_answered_by(&bytes));
             let _ = without_ip_header(&bytes);

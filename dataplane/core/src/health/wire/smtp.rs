@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_ends_with_the_line_that_says_so() {
+    fn a_reply_ends_with_its_final_line() {
         assert_eq!(read("220 mx1 ESMTP\r\n"), answer(220, "220 mx1 ESMTP"));
         assert_eq!(read("220-mx1\r\n220-hello\r\n220 go on\r\n"), answer(220, "220-mx1"));
         assert_eq!(read("250\r\n"), answer(250, "250"), "a status alone");
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_told_at_its_first_line() {
+    fn a_malformed_reply_fails_at_its_first_bad_line() {
         for (text, seen) in [
             ("HTTP/1.1 400 Bad Request\r\n", "HTTP/1.1 400 Bad Request"),
             ("\r\n", ""),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_grows_without_end() {
+    fn line_length_and_line_count_are_limited() {
         let fits = format!("220 {}\r\n", "x".repeat(LINE_MAX - 6));
         assert!(matches!(read(&fits), Ok(Some(_))), "{} bytes", fits.len());
         let long = format!("220 {}\r\n", "x".repeat(LINE_MAX - 5));
@@ -165,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn packets_do_not_matter(
+        fn packet_boundaries_do_not_affect_parsing(
             status in 100u16..1000,
             texts in prop::collection::vec("[ -~]{0,40}", 1..6),
             cuts in prop::collection::vec(1usize..9, 1..200),

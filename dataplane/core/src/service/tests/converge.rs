@@ -58,7 +58,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_not_ours_stays(
+    fn other_programs_services_stay(
         theirs in services(),
         ours in services(),
     ) {
@@ -79,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn a_service_is_written_and_read_alike(mark in 1..9u32, port in 1..9u16, v6: bool) {
+    fn a_service_key_round_trips(mark in 1..9u32, port in 1..9u16, v6: bool) {
         let address = if v6 { "fd00::1" } else { "10.0.0.1" }.parse().expect("an address");
         let family = leasehold_model::Family::of(address);
         let mut keys = vec![Key::Fwmark { mark, family }];

@@ -34,14 +34,14 @@ fn removes(ops: &[Op]) -> bool {
 }
 
 #[test]
-fn an_unused_one_goes_at_once() {
+fn an_unused_server_is_removed_at_once() {
     let (mut kernel, mut drains) = (loaded(), Drains::default());
     assert!(removes(&pass(&mut kernel, &mut drains, 1)));
     assert!(drains.is_empty());
 }
 
 #[test]
-fn one_in_use_takes_nothing_new_and_goes_when_it_is_done() {
+fn a_server_in_use_gets_weight_0_until_its_connections_end() {
     let (mut kernel, mut drains) = (loaded(), Drains::default());
     kernel.load(SERVICE, "10.1.0.1:80", 2, 0);
     assert_eq!(weight(&pass(&mut kernel, &mut drains, 10)), Some(0));
@@ -62,7 +62,7 @@ fn a_connection_that_is_being_opened_is_waited_for() {
 }
 
 #[test]
-fn it_has_so_long_and_no_longer() {
+fn draining_ends_at_its_time_limit() {
     let (mut kernel, mut drains) = (loaded(), Drains::default());
     kernel.load(SERVICE, "10.1.0.1:80", 1, 0);
     pass(&mut kernel, &mut drains, 10);
@@ -71,7 +71,7 @@ fn it_has_so_long_and_no_longer() {
 }
 
 #[test]
-fn one_that_comes_back_meanwhile_has_its_weight_again() {
+fn a_server_that_is_added_again_gets_its_weight_back() {
     let (mut kernel, mut drains) = (loaded(), Drains::default());
     kernel.load(SERVICE, "10.1.0.1:80", 1, 0);
     pass(&mut kernel, &mut drains, 10);
@@ -83,7 +83,7 @@ fn one_that_comes_back_meanwhile_has_its_weight_again() {
 }
 
 #[test]
-fn one_that_failed_is_not_waited_for() {
+fn a_failed_server_is_not_drained() {
     let (mut kernel, mut drains) = (loaded(), Drains::default());
     kernel.load(SERVICE, "10.1.0.1:80", 9, 9);
     let mut wanted = wanted(&["10.1.0.2:80"]);

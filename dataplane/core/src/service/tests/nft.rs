@@ -22,7 +22,7 @@ fn dealt(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn weights_are_dealt_out_evenly() {
+fn weighted_servers_are_interleaved_evenly() {
     let text = ruleset("t", &nat(&[("10.1.0.1:80", 30), ("10.1.0.2:80", 10), ("10.1.0.3:80", 10)]));
     assert!(text.contains("numgen inc mod 5"), "{text}");
     assert_eq!(dealt(&text).concat(), "01020");
@@ -34,14 +34,14 @@ fn weights_are_dealt_out_evenly() {
 }
 
 #[test]
-fn great_weights_are_drawn_by_lot() {
+fn large_weights_use_random_selection() {
     let text = ruleset("t", &nat(&[("10.1.0.1:80", 1999), ("10.1.0.2:80", 1)]));
     let choice = "numgen random mod 2000 vmap { 0-1998 : goto s0-0, 1999 : goto s0-1 }";
     assert!(text.contains(choice), "{text}");
 }
 
 #[test]
-fn a_server_that_takes_nothing_has_no_part() {
+fn a_server_of_weight_0_is_left_out() {
     let text = ruleset("t", &nat(&[("10.1.0.1:80", 0), ("10.1.0.2:80", 7)]));
     assert!(text.contains("dnat ip to 10.1.0.2:80") && !text.contains("10.1.0.1"), "{text}");
     let none = ruleset("t", &nat(&[("10.1.0.1:80", 0)]));
@@ -49,12 +49,12 @@ fn a_server_that_takes_nothing_has_no_part() {
 }
 
 #[test]
-fn nothing_to_serve_is_no_table() {
+fn without_services_the_table_is_removed() {
     assert_eq!(ruleset("t", &Table::new()), "add table inet t\ndelete table inet t\n");
 }
 
 #[test]
-fn what_it_can_not_serve_is_named_and_left_out() {
+fn an_unsupported_service_is_reported_and_left_out() {
     let mut table = nat(&[("10.1.0.1:80", 1)]);
     let of = |table: &Table| table.iter().find_map(|(key, service)| unservable(key, service));
     assert_eq!(of(&table), None);
@@ -100,7 +100,7 @@ fn a_refused_service_is_found_among_a_thousand() {
 }
 
 #[test]
-fn where_too_much_is_refused_the_questions_end() {
+fn the_search_for_refused_services_stops_at_its_limit() {
     let every_tenth: Vec<u16> = (1..=100).map(|nth| nth * 10).collect();
     let (found, asked) = found(&every_tenth, 32);
     assert_eq!(asked, 32);

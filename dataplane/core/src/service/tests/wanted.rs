@@ -25,7 +25,7 @@ fn only_the_holder_of_the_address_has_the_service() {
 }
 
 #[test]
-fn a_group_is_served_entrance_by_entrance_each_on_its_own_lease() {
+fn each_address_of_a_group_is_served_on_its_own_lease() {
     let mut server = server("10.0.0.1:80", &["10.1.0.1:80"]);
     server.service = Service::Group("web".to_owned());
     let mut config = config(vec![server]);
@@ -52,7 +52,7 @@ fn an_instance_that_is_named_serves_any_address() {
 }
 
 #[test]
-fn a_real_server_that_is_down_leaves_or_stays_silent() {
+fn a_real_server_that_is_down_is_removed_or_gets_weight_0() {
     let mut config = config(vec![server("10.0.0.1:80", &["10.1.0.1:80", "10.1.0.2:80"])]);
     let weights = |config: &Config| {
         let mut health = Health::default();

@@ -121,7 +121,7 @@ fn no_address_in_version_two() {
 }
 
 #[test]
-fn what_has_no_form() {
+fn invalid_adverts_cannot_be_encoded() {
     let v4 = envelope("10.0.0.2", "224.0.0.18");
     let v6 = envelope("fe80::2", "ff02::12");
     let vips = &["10.0.0.1"][..];

@@ -48,7 +48,7 @@ fn spoilt(ours: &Advert, spoil: impl FnOnce(&mut Vec<u8>)) -> Option<Reason> {
 }
 
 #[test]
-fn what_no_instance_expects_is_no_advert_either() {
+fn invalid_field_values_fail_to_decode() {
     let plain = Reading { key: None, checksum_as_v2: true };
     let two = advert(V2, Auth::None, VIP);
     let three = advert(V3, Auth::None, VIP);
@@ -105,7 +105,7 @@ fn length_and_kind() {
 }
 
 #[test]
-fn ip_headers_that_make_no_sense() {
+fn malformed_ip_headers_are_rejected() {
     let packet = encode(&advert(V2, Auth::None, VIP), &group()).unwrap();
     let with = |at: usize, value: u8| {
         let mut bytes = packet.clone();
@@ -229,7 +229,7 @@ fn authentication_by_header() {
 
 /// The HMAC is valid but the SPI is not the sender's address: keepalived rejects that too.
 #[test]
-fn an_index_of_another() {
+fn an_spi_of_another_sender_is_rejected() {
     let ours = advert(V2, Auth::Ah { key: KEY, sequence: 10 }, VIP);
     let mut bytes = encode(&ours, &group()).unwrap();
     bytes[27] ^= 1;
@@ -241,7 +241,7 @@ fn an_index_of_another() {
 }
 
 #[test]
-fn the_interval_binds_version_two_and_is_taken_in_version_three() {
+fn the_interval_must_match_in_version_two_but_not_in_version_three() {
     let ours = advert(V2, Auth::None, VIP);
     let slower = |ours: &Advert| Advert { interval_ms: 3000, ..ours.clone() };
     assert_eq!(judged(&ours, &slower(&ours)), Some(Reason::Interval));
@@ -251,7 +251,7 @@ fn the_interval_binds_version_two_and_is_taken_in_version_three() {
 }
 
 #[test]
-fn other_addresses_are_a_note() {
+fn different_addresses_are_counted_but_accepted() {
     let ours = advert(V3, Auth::None, &["192.0.2.100", "192.0.2.101"]);
     let turned = advert(V3, Auth::None, &["192.0.2.101", "192.0.2.100"]);
     assert_eq!(judged(&ours, &turned), None, "their order means nothing");
@@ -263,7 +263,7 @@ fn other_addresses_are_a_note() {
 }
 
 #[test]
-fn who_it_is_from_and_to() {
+fn source_and_destination_must_match_the_configuration() {
     let ours = advert(V3, Auth::None, VIP);
     let to_peer = envelope("192.0.2.1", "192.0.2.2");
     let other_group = envelope("192.0.2.1", "224.0.0.81");

@@ -97,7 +97,7 @@ fn read(bytes: Vec<u8>, advert: &Advert, envelope: &Envelope) -> Result<Advert, 
 
 proptest! {
     #[test]
-    fn what_is_said_is_read((advert, envelope) in said()) {
+    fn an_advert_round_trips((advert, envelope) in said()) {
         let received = sent(&advert, &envelope);
         prop_assert_eq!(received.vrid(), Some(advert.vrid));
         prop_assert_eq!(received.source(), envelope.source);
@@ -108,7 +108,7 @@ proptest! {
     }
 
     #[test]
-    fn no_part_of_it_is_an_advert((advert, envelope) in said()) {
+    fn a_truncated_or_extended_advert_is_rejected((advert, envelope) in said()) {
         let whole = encode(&advert, &envelope).unwrap();
         for length in 0..whole.len() {
             let read = read(whole[..length].to_vec(), &advert, &envelope);
@@ -129,7 +129,7 @@ proptest! {
     }
 
     #[test]
-    fn one_wrong_bit_is_refused_or_without_meaning((advert, envelope) in said()) {
+    fn one_flipped_bit_is_rejected_or_harmless((advert, envelope) in said()) {
         let whole = encode(&advert, &envelope).unwrap();
         // In the IP header, VRRP reads the version, the lengths, the TTL, the protocol and both
         // addresses. If the checksum omits the pseudo-header, only the receiving instance checks
@@ -171,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_is_no_advert(bytes in prop::collection::vec(any::<u8>(), 0..200), v6: bool) {
+    fn random_bytes_are_not_an_advert(bytes in prop::collection::vec(any::<u8>(), 0..200), v6: bool) {
         let received = if v6 {
             Ok(Received::ipv6(Ipv6Addr::LOCALHOST, GROUP6, 255, bytes))
         } else {

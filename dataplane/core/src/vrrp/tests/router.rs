@@ -68,7 +68,7 @@ fn beats(router: &mut Router, end: u64) -> Vec<u128> {
 }
 
 #[test]
-fn it_speaks_while_its_lease_is_open_and_says_when_it_stops() {
+fn a_router_advertises_while_its_lease_is_open_and_resigns_when_it_ends() {
     let mut router = router(ForeignMaster::Warn);
     router.handle_standing(Standing::Granted, at(0));
     assert_eq!(commands(&mut router), [], "a grant alone says nothing");
@@ -83,7 +83,7 @@ fn it_speaks_while_its_lease_is_open_and_says_when_it_stops() {
 }
 
 #[test]
-fn a_lease_that_runs_out_is_a_stop_too() {
+fn an_expired_lease_sends_priority_0() {
     let mut router = router(ForeignMaster::Warn);
     router.handle_standing(Standing::Open, at(0));
     commands(&mut router);
@@ -102,7 +102,7 @@ fn a_late_wake_up_makes_no_burst() {
 }
 
 #[test]
-fn a_lower_master_is_answered_and_the_neighbours_told_again() {
+fn a_lower_master_triggers_an_advert_and_announcements() {
     let mut router = router(ForeignMaster::Yield);
     router.handle_standing(Standing::Open, at(0));
     commands(&mut router);
@@ -138,7 +138,7 @@ fn a_master_that_stops_is_answered_at_once_and_not_packet_by_packet() {
 }
 
 #[test]
-fn it_yields_to_a_higher_master_only_where_it_is_told_to() {
+fn a_router_yields_to_a_higher_master_only_with_the_yield_policy() {
     for (policy, yields) in [(ForeignMaster::Warn, false), (ForeignMaster::Yield, true)] {
         let mut router = router(policy);
         router.handle_standing(Standing::Open, at(0));
@@ -174,7 +174,7 @@ fn a_master_that_stops_is_followed_after_the_skew() {
 }
 
 #[test]
-fn without_a_leader_nobody_new_is_foreign_and_who_was_remains_so() {
+fn without_a_leader_only_known_foreign_masters_are_tracked() {
     let mut router = router(ForeignMaster::Yield);
     router.handle_standing(Standing::Another, at(0));
     router.handle_standing(Standing::Nobody, at(10));
@@ -189,7 +189,7 @@ fn without_a_leader_nobody_new_is_foreign_and_who_was_remains_so() {
 }
 
 #[test]
-fn a_crowd_of_sources_is_not_remembered() {
+fn the_number_of_tracked_sources_is_bounded() {
     let mut router = router(ForeignMaster::Warn);
     router.handle_standing(Standing::Nobody, at(0));
     for last in 1..=255 {
@@ -199,7 +199,7 @@ fn a_crowd_of_sources_is_not_remembered() {
 }
 
 #[test]
-fn where_it_would_yield_it_listens_first() {
+fn with_the_yield_policy_a_router_listens_first() {
     let listening = router(ForeignMaster::Yield);
     assert!(listening.listens(at(3609)));
     assert!(!listening.listens(at(3610)));
@@ -222,7 +222,7 @@ fn a_program_of_this_machine_that_serves_the_addresses_is_yielded_to() {
 }
 
 #[test]
-fn a_foreign_master_hears_of_a_grant_before_traffic_passes() {
+fn a_grant_is_advertised_to_a_foreign_master_before_traffic_passes() {
     let mut router = router(ForeignMaster::Yield);
     router.handle_standing(Standing::Nobody, at(10));
     router.handle_packet(&advert(OTHER, 50), at(5000));
@@ -231,7 +231,7 @@ fn a_foreign_master_hears_of_a_grant_before_traffic_passes() {
 }
 
 #[test]
-fn what_the_holder_before_sent_last_is_no_foreign_master() {
+fn the_previous_holders_last_advert_is_not_a_foreign_master() {
     let mut router = router(ForeignMaster::Yield);
     router.handle_standing(Standing::Another, at(0));
     router.handle_packet(&advert(OTHER, 150), at(100));
@@ -245,7 +245,7 @@ fn what_the_holder_before_sent_last_is_no_foreign_master() {
 }
 
 #[test]
-fn what_is_dropped_is_counted_by_reason() {
+fn dropped_packets_are_counted_by_reason() {
     let mut router = router(ForeignMaster::Yield);
     let mut settings = settings(ForeignMaster::Yield);
     settings.expected.auth = Auth::Pass(Auth::padded("secret"));

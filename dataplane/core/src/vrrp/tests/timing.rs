@@ -24,7 +24,7 @@ fn timers_of_the_rfcs() {
 }
 
 #[test]
-fn a_number_goes_on_above_the_clock_and_above_what_was_heard() {
+fn a_sequence_number_follows_the_clock_and_exceeds_received_numbers() {
     let mut sequence = Sequence::default();
     assert_eq!(sequence.next(1_000), Some(1_000));
     assert_eq!(sequence.next(1_000), Some(1_001), "two in one second");
