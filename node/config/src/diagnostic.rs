@@ -243,7 +243,7 @@ impl Extend<Diagnostic> for Found {
 
 /// The notice that replaces diagnostics over the limit.
 pub(crate) fn too_many(severity: Severity) -> String {
-    format!("there are more than {MAX_DIAGNOSTICS} {severity}s: the others are not shown")
+    format!("there are more than {MAX_DIAGNOSTICS} {severity}s; the rest are not shown")
 }
 
 /// Truncates a long name so that it fits in a message.

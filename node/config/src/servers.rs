@@ -18,13 +18,13 @@ use crate::document::spelling::distance;
 /// The named server is not in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotThere {
-    #[error("no virtual server is configured: there is no real server to speak of")]
+    #[error("no virtual servers are configured")]
     Nothing,
-    #[error("no virtual server is called {asked}; the nearest is {nearest}")]
+    #[error("no virtual server is called {asked}; the closest match is {nearest}")]
     VirtualServer { asked: String, nearest: String },
     #[error("{virtual_server} has no real servers")]
     NoRealServers { virtual_server: String },
-    #[error("{asked} is no real server of {virtual_server}; the nearest is {nearest}")]
+    #[error("{asked} is not a real server of {virtual_server}; the closest match is {nearest}")]
     RealServer { asked: String, virtual_server: String, nearest: SocketAddr },
 }
 

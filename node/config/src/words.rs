@@ -3,11 +3,11 @@
 /// Why a command can't be split.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
-    #[error("`{0}`: a quote is not closed: close it, or put a backslash before it")]
+    #[error("a quote is not closed in `{0}`; close it, or put a backslash before it")]
     OpenQuote(String),
-    #[error("the command is empty: name a program")]
+    #[error("the command is empty; name a program")]
     Empty,
-    #[error("the command holds a zero byte: remove it")]
+    #[error("the command contains a NUL byte; remove it")]
     Nul,
 }
 

@@ -15,7 +15,7 @@ use super::codec::{Key, Shape, Table};
 pub fn manual_tables(paths: &[&str]) -> Vec<String> {
     let find = |path: &&str| {
         let found = super::shape().find(path).and_then(|shape| Some((shape, shape.table()?)));
-        found.unwrap_or_else(|| panic!("{path} is no table of the document"))
+        found.unwrap_or_else(|| panic!("{path} is not a table of the document"))
     };
     let mut shown = paths.iter().map(find).map(|(_, table)| table.names()).collect();
     let head = "| setting | value | default | meaning |\n| --- | --- | --- | --- |\n";
@@ -73,7 +73,7 @@ fn cells(key: &Key) -> String {
 fn values(shape: &Shape) -> String {
     match shape {
         Shape::Boolean => "boolean".to_owned(),
-        Shape::Integer(range) => format!("{} to {}", range.start(), range.end()),
+        Shape::Integer(range) => format!("expected {} to {}", range.start(), range.end()),
         Shape::Text(what) => (*what).to_owned(),
         Shape::Word => "word".to_owned(),
         Shape::Choice(words) => format!("`\"{}\"`", words.join("\"`, `\"")),

@@ -56,7 +56,8 @@ pub(crate) const DEFAULT_GUE_PORT: u16 = 6080;
 pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
     if text.len() > MAX_TEXT {
         let place = Place { file: file.to_owned(), line: 1, column: 1 };
-        let message = format!("the document has {} bytes: {MAX_TEXT} is the limit", text.len());
+        let message =
+            format!("the document is too large: {} bytes, the limit is {MAX_TEXT}", text.len());
         return (None, vec![Diagnostic::error(Some(place), message)]);
     }
     let read::Reading { config, places, mut diagnostics } = read::read(file, text);

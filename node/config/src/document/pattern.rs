@@ -16,27 +16,27 @@ pub(crate) fn check(pattern: &str) -> Result<(), PatternError> {
     let Err(error) = Regex::new(pattern) else { return Ok(()) };
     let (what, hint) = match &error {
         regex::Error::CompiledTooBig(_) => (
-            "it takes more than 10 MiB".to_owned(),
-            "smaller numbers of repetitions, such as {1,100}",
+            "it needs more than 10 MiB when compiled".to_owned(),
+            "use smaller repetition counts, such as {1,100}",
         ),
         regex::Error::Syntax(text) => {
             let line = text.lines().rev().find_map(|line| line.trim().strip_prefix("error: "));
-            let line = line.unwrap_or("it can't be read");
+            let line = line.unwrap_or("syntax error");
             (line.to_owned(), hint(line))
         }
         other => (other.to_string(), ""),
     };
-    Err(PatternError { message: format!("{pattern:?} is no pattern here: {what}"), hint })
+    Err(PatternError { message: format!("invalid regular expression {pattern:?}: {what}"), hint })
 }
 
 fn hint(problem: &str) -> &'static str {
     if problem.starts_with("look-around") {
-        "patterns are matched in linear time: a second url with no_match (regex_no_match) says what must \
-         not be there"
+        "to exclude text without look-around, add a second url with no_match (regex_no_match in \
+         keepalived.conf)"
     } else if problem.starts_with("backreferences") {
-        "patterns are matched in linear time: write out what must be there twice"
+        "instead of a backreference, write out the text that must occur twice"
     } else {
-        "the syntax is that of https://docs.rs/regex, without look-around and backreferences"
+        "use the syntax of https://docs.rs/regex, which has no look-around and no backreferences"
     }
 }
 

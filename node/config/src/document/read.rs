@@ -128,7 +128,7 @@ impl At<'_> {
             Some(list) if self.name.parse::<usize>().is_ok() => format!("an item of {}", list.name),
             Some(_) | None => self.name.to_owned(),
         };
-        self.refuse(format!("{name} is {wanted}, not a TOML {}", self.value().type_str()), "")
+        self.refuse(format!("{name} must be {wanted}, not a TOML {}", self.value().type_str()), "")
     }
 
     pub(super) fn require(&self, key: &str) {
@@ -139,14 +139,14 @@ impl At<'_> {
 
     pub(super) fn refuse_unknown_keys(&self, table: &DeTable<'_>, noun: &str, known: &[&str]) {
         for key in table.keys().filter(|key| !known.contains(&&**key.get_ref())) {
-            let message = format!("{} is no setting of {noun}", key.get_ref());
+            let message = format!("{} is not a setting of {noun}", key.get_ref());
             if self.reader.diagnostics.borrow().is_full_of_errors() {
                 // This error only triggers the "too many errors" notice, so it needs no hint.
                 return self.reader.report(Severity::Error, &key.span(), &message, "");
             }
             let hint = match spelling::nearest(key.get_ref(), known) {
                 Some(near) => format!("did you mean {near}?"),
-                None => format!("settings are {}", known.join(", ")),
+                None => format!("valid settings: {}", known.join(", ")),
             };
             self.reader.report(Severity::Error, &key.span(), &message, &hint);
         }

@@ -156,7 +156,7 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
             }
             "src" => route.src = line.value("an IP address", parsed),
             "dev" | "oif" => route.dev = line.value("an interface", name),
-            "table" => route.table = line.value("a table's number", table),
+            "table" => route.table = line.value("a routing table number", table),
             "metric" | "priority" | "preference" => {
                 route.metric = line.value("a number", parsed);
             }
@@ -188,7 +188,7 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 } else if !line.common(word) {
                     // Stop here: the next word may be the unknown word's value, and would cause a
                     // false error.
-                    line.wrong(format!("{word:?} is no word of a route"), ROUTE_WORDS);
+                    line.wrong(format!("{word:?} is not a valid route option"), ROUTE_WORDS);
                     break;
                 }
             }
@@ -196,7 +196,7 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
     }
     if !named && !line.is_void() {
         line.next = 1;
-        line.wrong("the route has no destination".to_owned(), "a network, or default");
+        line.wrong("the route has no destination".to_owned(), "give a network, or default");
     }
     if v6 && route.to.is_none() && route.via.is_none() {
         route.to = network("::/0");
@@ -205,9 +205,9 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
     ((!line.is_void()).then_some(route), line.problems)
 }
 
-pub(crate) const ROUTE_WORDS: &str =
-    "to, via, dev, src, table, metric, scope, mtu, onlink, blackhole, unreachable and prohibit";
-pub(crate) const RULE_WORDS: &str = "from, to, iif, oif, fwmark, priority and table";
+pub(crate) const ROUTE_WORDS: &str = "valid options: to, via, dev, src, table, metric, scope, \
+                                      mtu, onlink, blackhole, unreachable and prohibit";
+pub(crate) const RULE_WORDS: &str = "valid options: from, to, iif, oif, fwmark, priority and table";
 
 /// Parses a rule such as `from 10.0.0.0/8 table 100 priority 1000`.
 pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
@@ -234,14 +234,14 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
             "priority" | "order" | "preference" | "pref" => {
                 rule.priority = line.value("a number", parsed);
             }
-            "table" | "lookup" => to_table = line.value("a table's number", table),
+            "table" | "lookup" => to_table = line.value("a routing table number", table),
             word if RULE_VOID.contains(&word) => {
                 line.unserved(true);
                 break;
             }
             word => {
                 if !line.common(word) {
-                    line.wrong(format!("{word:?} is no word of a rule"), RULE_WORDS);
+                    line.wrong(format!("{word:?} is not a valid rule option"), RULE_WORDS);
                     break;
                 }
             }
@@ -259,7 +259,10 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
         None if line.is_void() => {}
         None => {
             line.next = 1;
-            line.wrong("the rule has no table".to_owned(), "table 100");
+            line.wrong(
+                "the rule has no table".to_owned(),
+                "add a routing table, for example table 100",
+            );
         }
     }
     ((!line.is_void()).then_some(rule), line.problems)
@@ -278,7 +281,7 @@ pub(crate) fn network(text: &str) -> Option<Network> {
 }
 
 /// Parses a network. Returns `Some(None)` for `default` and `all`.
-#[expect(clippy::option_option, reason = "no destination is a destination too: the default")]
+#[expect(clippy::option_option, reason = "the inner `None` is a valid result: the default route")]
 pub(crate) fn destination(text: &str) -> Option<Option<Network>> {
     match text {
         "default" | "all" => Some(None),

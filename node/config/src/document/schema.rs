@@ -10,7 +10,7 @@ pub fn json_schema() -> String {
     let mut defs = Defs::default();
     let mut root = defs.object(super::shape().table().expect("the document is a table"));
     root["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
-    root["title"] = json!("A configuration of Leasehold");
+    root["title"] = json!("Leasehold configuration");
     root["$defs"] = Value::Object(defs.0);
     root.sort_all_objects();
     format!("{root:#}\n")

@@ -51,8 +51,8 @@ pub(super) fn parse<'a>(
         // The parser reports too deep nesting with several messages that all mention recursion.
         if error.message().contains("recursion") {
             explained.insert(place.line);
-            let error = Diagnostic::error(Some(place), "tables or lists are nested too deep");
-            found.push(error.hint("no setting needs that: look for brackets that are not closed"));
+            let error = Diagnostic::error(Some(place), "tables or lists are nested too deeply");
+            found.push(error.hint("check for brackets that are not closed"));
         } else {
             found.push(Diagnostic::error(Some(place), error.message().trim()));
         }
@@ -69,7 +69,10 @@ pub fn undecoded(file: &str, text: &str) -> Option<Diagnostic> {
         .filter(|(kind, ..)| *kind != TokenKind::Comment)
         .find_map(|(_, start, word)| Some(start + word.find(char::REPLACEMENT_CHARACTER)?))?;
     let place = Lines::new(file, text).place(offset);
-    Some(Diagnostic::error(Some(place), "this is no UTF-8 text").hint("save the file as UTF-8"))
+    Some(
+        Diagnostic::error(Some(place), "the text is not valid UTF-8")
+            .hint("save the file as UTF-8"),
+    )
 }
 
 /// The kind, offset and text of each token.

@@ -151,8 +151,8 @@ fn a_fault_of_a_configuration_without_a_file_names_the_value() {
     let told = messages(|config| config.instances.get_mut("web").unwrap().virtual_router_id = 0);
     assert_eq!(
         told,
-        ["error: instance.web.virtual_router_id: virtual_router_id 0 is out of range\n  \
-          hint: 1 to 255 (RFC 9568, 5.2.3)"]
+        ["error: instance.web.virtual_router_id: virtual_router_id 0 is out of range\n  hint: \
+             expected 1 to 255 (RFC 9568, 5.2.3)"]
     );
 }
 
@@ -178,7 +178,7 @@ fn the_same_number_on_one_wire_is_refused_and_on_two_is_not() {
     assert_eq!(messages(second("eth1", None, other)).len(), 0);
     assert_eq!(messages(second("eth1", Some("eth0"), other)).len(), 1);
     let v6 = messages(second("eth0", None, "fd00::1".parse().unwrap()));
-    assert_eq!(v6, Vec::<String>::new(), "the families have numbers of their own");
+    assert_eq!(v6, Vec::<String>::new(), "VRIDs are unique per address family");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn limits_are_named() {
             config.instances.insert(format!("i{number}"), one);
         }
     });
-    assert_eq!(told, ["error: instance.i0: 4097 instances: 4096 is the limit"]);
+    assert_eq!(told, ["error: instance.i0: too many instances: 4097, the limit is 4096"]);
 }
 
 #[test]
@@ -206,7 +206,9 @@ fn a_name_that_no_line_would_hold_is_refused_and_is_not_repeated_whole() {
     let shown = "long".repeat(16);
     assert_eq!(
         told,
-        [format!("error: instance.{shown}...: a name of 1200000 bytes: 255 is the limit")]
+        [format!(
+            "error: instance.{shown}...: the name is too long: 1200000 bytes, the limit is 255"
+        )]
     );
     let told = messages(|config| {
         let one = config.instances.remove("web").unwrap();
@@ -228,7 +230,7 @@ fn unknown_directors_are_warned_of_once_each() {
         check_directors(&config, &known).iter().map(ToString::to_string).collect();
     assert_eq!(
         told,
-        ["warning: no member is called gone (named by instance web and 1 more)\n  \
-          hint: members are: ds1, ds2"]
+        ["warning: no member is called gone (named by instance web and 1 more)\n  hint: known \
+             members: ds1, ds2"]
     );
 }

@@ -12,12 +12,13 @@ pub(crate) fn settings(line: &str) -> Result<Vec<(&str, &str)>, String> {
             "brd" => "broadcast",
             other => {
                 return Err(format!(
-                    "`{other}` is no word of a virtual address: ADDRESS[/PREFIX][@INTERFACE], and \
-                     behind it dev, label, brd or scope"
+                    "`{other}` is not a valid option of a virtual address; write \
+                     ADDRESS[/PREFIX][@INTERFACE], optionally followed by dev, label, brd or \
+                     scope"
                 ));
             }
         };
-        all.push((key, words.next().ok_or_else(|| format!("`{word}` takes a value"))?));
+        all.push((key, words.next().ok_or_else(|| format!("`{word}` needs a value"))?));
     }
     Ok(all)
 }

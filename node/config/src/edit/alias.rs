@@ -72,21 +72,22 @@ pub(super) fn elsewhere(noun: Noun, word: &str) -> Option<&'static str> {
         (
             Noun::VirtualServer,
             "delay_loop" | "retry" | "delay_before_retry" | "warmup" | "connect_timeout" | "check",
-        ) => Some("each real server's checks have their own: `leasehold rs set VS RS ...`"),
+        ) => Some("this is a setting of a real server's checks; use `leasehold rs set VS RS ...`"),
         (Noun::VirtualServer, "weight" | "uthreshold" | "lthreshold") => {
-            Some("each real server has its own: `leasehold rs set VS RS ...`")
+            Some("this is a setting of a real server; use `leasehold rs set VS RS ...`")
         }
         (Noun::RealServer, "lb_algo" | "scheduler" | "persistence_timeout" | "quorum") => {
-            Some("it is the virtual server's: `leasehold vs set VS ...`")
+            Some("this is a setting of the virtual server; use `leasehold vs set VS ...`")
         }
-        (Noun::Instance, "state") => {
-            Some("it has no meaning here: the director of the highest priority holds it first")
-        }
+        (Noun::Instance, "state") => Some(
+            "Leasehold has no initial state; the director with the highest priority becomes the \
+             first holder",
+        ),
         (Noun::Instance, "mcast_src_ip" | "unicast_src_ip") => {
-            Some("each director has its own: director.NAME.src_ip=ADDRESS")
+            Some("this is set per director; use director.NAME.src_ip=ADDRESS")
         }
         (Noun::Instance, "router_id") => {
-            Some("it is the cluster's: `leasehold global set router_id.DIRECTOR=ID`")
+            Some("this is a global setting; use `leasehold global set router_id.DIRECTOR=ID`")
         }
         (Noun::VirtualServer | Noun::RealServer | Noun::Instance | Noun::Global, _) => None,
     }
@@ -107,12 +108,12 @@ impl Change {
     pub(super) fn of(self, value: &str) -> Result<String, &'static str> {
         match self {
             Self::Same => Ok(value.to_owned()),
-            Self::Milliseconds => fraction(value, 3).ok_or("seconds, such as 3 or 0.5"),
-            Self::Microseconds => fraction(value, 6).ok_or("seconds, such as 0.01"),
+            Self::Milliseconds => fraction(value, 3).ok_or("expected seconds, such as 3 or 0.5"),
+            Self::Microseconds => fraction(value, 6).ok_or("expected seconds, such as 0.01"),
             Self::Not => match value {
                 "true" | "yes" | "on" => Ok("false".to_owned()),
                 "false" | "no" | "off" => Ok("true".to_owned()),
-                _ => Err("true or false"),
+                _ => Err("expected true or false"),
             },
         }
     }

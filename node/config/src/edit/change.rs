@@ -67,7 +67,7 @@ fn change_whole(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
             let global = Config { global: config.global.clone(), ..Config::default() };
             let mut tree = part(&global, "global")?.unwrap_or_else(Node::empty);
             edit.put(&mut tree, &schema::GLOBAL)?;
-            let done = "what is global is changed".to_owned();
+            let done = "the global settings are changed".to_owned();
             edit.read(config, Part::Global, &tree, done)
         }
     }
@@ -135,7 +135,7 @@ fn change_server(
         let new = VirtualServer::new(service, protocol);
         let name = new.name();
         if config.virtual_servers.get(&new.key()).is_some() {
-            let why = format!("{name} is there already: `leasehold vs set` changes it");
+            let why = format!("{name} already exists; use `leasehold vs set` to change it");
             return Err(Refused(vec![why]));
         }
         let mut tree = server_tree(new)?.marked(word);
@@ -169,7 +169,7 @@ fn change_real(
     let (nth, done) = match (edit.verb, there) {
         (Verb::Add, Some(_)) => {
             let why = format!(
-                "{address} is a real server of {name} already: `leasehold rs set` changes it"
+                "{address} is already a real server of {name}; use `leasehold rs set` to change it"
             );
             return Err(Refused(vec![why]));
         }
@@ -191,7 +191,9 @@ fn change_real(
     let mut tree = server_tree(server)?;
     let item =
         tree.get_mut("real_server").and_then(Node::items_mut).and_then(|all| all.get_mut(nth));
-    let item = item.ok_or_else(|| Refused(vec![format!("{address} can't be written down")]))?;
+    let item = item.ok_or_else(|| {
+        Refused(vec![format!("real server {address} can't be converted to TOML")])
+    })?;
     if edit.verb == Verb::Add {
         item.mark(real_word);
     }
@@ -209,14 +211,14 @@ fn change_instance(
     let there = config.instances.get(name);
     let (mut tree, done) = match (edit.verb, there) {
         (Verb::Add, Some(_)) => {
-            let why = format!("{name} is there already: `leasehold instance set` changes it");
+            let why = format!("{name} already exists; use `leasehold instance set` to change it");
             return Err(Refused(vec![why]));
         }
         (Verb::Add, None) => (Node::empty(), "added"),
         (Verb::Set | Verb::Rm, None) => {
             let known: Vec<&str> = config.instances.keys().map(String::as_str).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            let why = format!("no instance is called {name}; configured: {known}");
+            let why = format!("no instance is called {name}; known instances: {known}");
             return Err(Refused(vec![why]));
         }
         (Verb::Rm, Some(_)) => {

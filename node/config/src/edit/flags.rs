@@ -55,12 +55,15 @@ impl Flag {
 }
 
 const SERVICE: [Flag; 5] = [
-    flag("tcp-service", Some('t'), Service("tcp"), "The virtual server's address and port")
+    flag("tcp-service", Some('t'), Service("tcp"), "The address and port of a TCP virtual server")
         .takes("ADDRESS[:PORT]"),
-    flag("udp-service", Some('u'), Service("udp"), "The same, of UDP").takes("ADDRESS[:PORT]"),
-    flag("sctp-service", None, Service("sctp"), "The same, of SCTP").takes("ADDRESS[:PORT]"),
-    flag("fwmark-service", Some('f'), Fwmark, "The mark of its packets").takes("MARK"),
-    flag("ipv6", Some('6'), Inet6, "The mark is of IPv6"),
+    flag("udp-service", Some('u'), Service("udp"), "The address and port of a UDP virtual server")
+        .takes("ADDRESS[:PORT]"),
+    flag("sctp-service", None, Service("sctp"), "The address and port of an SCTP virtual server")
+        .takes("ADDRESS[:PORT]"),
+    flag("fwmark-service", Some('f'), Fwmark, "The firewall mark of a virtual server")
+        .takes("MARK"),
+    flag("ipv6", Some('6'), Inet6, "The firewall mark applies to IPv6 packets"),
 ];
 
 const BALANCING: [Flag; 6] = [
@@ -71,8 +74,8 @@ const BALANCING: [Flag; 6] = [
         .or("300"),
     flag("netmask", Some('M'), Key("persistence_granularity"), "persistence_granularity=NETMASK")
         .takes("NETMASK"),
-    flag("ops", Some('o'), Fixed("ops", "true"), "ops=true: each packet is scheduled alone"),
-    flag("sched-flags", Some('b'), Key("flags"), "flags=FLAGS, with commas").takes("FLAGS"),
+    flag("ops", Some('o'), Fixed("ops", "true"), "ops=true: schedule each packet separately"),
+    flag("sched-flags", Some('b'), Key("flags"), "flags=FLAGS, separated by commas").takes("FLAGS"),
     flag("pe", None, Key("persistence_engine"), "persistence_engine=ENGINE").takes("ENGINE"),
 ];
 
@@ -82,7 +85,8 @@ const FORWARDING: [Flag; 8] = [
     flag("masquerading", Some('m'), Fixed("lb_kind", "NAT"), "lb_kind=NAT"),
     flag("tun-type", None, Key("lb_kind.tunnel"), "lb_kind.tunnel=TYPE: ipip, gue or gre")
         .takes("TYPE"),
-    flag("tun-port", None, Key("lb_kind.port"), "lb_kind.port=PORT, of gue").takes("PORT"),
+    flag("tun-port", None, Key("lb_kind.port"), "lb_kind.port=PORT, for a gue tunnel")
+        .takes("PORT"),
     flag("tun-nocsum", None, Fixed("lb_kind.checksum", "nocsum"), "lb_kind.checksum=nocsum"),
     flag("tun-csum", None, Fixed("lb_kind.checksum", "csum"), "lb_kind.checksum=csum"),
     flag("tun-remcsum", None, Fixed("lb_kind.checksum", "remcsum"), "lb_kind.checksum=remcsum"),
@@ -107,10 +111,10 @@ const INSTANCE: [Flag; 4] = [
         "interface",
         None,
         Key("interface"),
-        "interface=NAME; that of the first --vip, if not given",
+        "interface=NAME; defaults to the interface of the first --vip",
     )
     .takes("NAME"),
-    flag("priority", None, Key("priority"), "priority=N, or of each director")
+    flag("priority", None, Key("priority"), "priority=N, or one priority for each director")
         .takes("N|DIRECTOR=N,..."),
 ];
 

@@ -16,9 +16,8 @@ pub(super) fn service(config: &Config, asked: &str) -> Result<(Service, Protocol
     };
     if bare {
         let why = match asked.parse::<IpAddr>() {
-            Ok(ip) => format!("the port is missing: {}", SocketAddr::new(ip, 80)),
-            Err(_) => "a virtual server is ADDRESS:PORT, with /udp or /sctp behind, fwmark N, or \
-                       group NAME"
+            Ok(ip) => format!("the port is missing; write for example {}", SocketAddr::new(ip, 80)),
+            Err(_) => "expected a virtual server: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME"
                 .to_owned(),
         };
         return Err(why);
@@ -40,6 +39,6 @@ pub(super) fn real(server: &VirtualServer, asked: &str) -> Result<SocketAddr, St
         SocketAddr::V6(one) => one.scope_id() == 0,
     });
     plain.ok_or_else(|| {
-        "a real server is ADDRESS:PORT, for example 10.0.0.8:80 or [fd00::8]:80".to_owned()
+        "expected a real server as ADDRESS:PORT, for example 10.0.0.8:80 or [fd00::8]:80".to_owned()
     })
 }

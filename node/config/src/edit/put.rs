@@ -42,8 +42,9 @@ pub(super) fn put(
     assignment: &Assignment,
 ) -> Result<(), String> {
     let map = table_of(node, table, assignment)?;
-    let (name, rest) = path.split_first().ok_or("it names no setting")?;
-    let key = table.key(name).ok_or_else(|| format!("{name} is no setting of {}", table.noun))?;
+    let (name, rest) = path.split_first().ok_or("the name of a setting is missing")?;
+    let key =
+        table.key(name).ok_or_else(|| format!("{name} is not a setting of {}", table.noun))?;
     enter(map, name, &key.kind, rest, assignment)
 }
 
@@ -67,7 +68,7 @@ fn enter(
         return match assignment.op {
             Op::Unset => Ok(()),
             Op::Set | Op::Add | Op::Remove => {
-                Err(format!("{kind} has no tunnel: {name}.tunnel=... comes before it"))
+                Err(format!("{kind} does not use a tunnel; set {name}.tunnel=... first"))
             }
         };
     }
@@ -86,13 +87,13 @@ fn enter(
             put(item, table, rest, assignment)?;
         }
         Kind::Map(inner) => {
-            let (own, rest) = rest.split_first().ok_or("it names nothing")?;
+            let (own, rest) = rest.split_first().ok_or("the name of an entry is missing")?;
             let Value::Table(map) = &mut child.value else {
-                return Err(format!("{name} is no table"));
+                return Err(format!("{name} is not a table"));
             };
             enter(map, own, inner, rest, assignment)?;
         }
-        Kind::Plain(_) | Kind::List(_) => return Err(format!("{name} has no settings of its own")),
+        Kind::Plain(_) | Kind::List(_) => return Err(format!("{name} has no nested settings")),
     }
     if assignment.op == Op::Unset {
         prune(map, name, kind);
@@ -196,7 +197,7 @@ fn add(map: &mut BTreeMap<String, Node>, name: &str, new: Node) -> Result<(), St
 }
 
 fn no_list(name: &str) -> String {
-    format!("{name} is no list: {name}=VALUE sets it")
+    format!("{name} is not a list; use {name}=VALUE to set it")
 }
 
 fn remove(
@@ -232,7 +233,7 @@ fn remove(
             | Value::List(_)
             | Value::Table(_),
             _,
-        ) => return Err(format!("{name} is no list: {name}= takes it away")),
+        ) => return Err(format!("{name} is not a list; use {name}= to unset it")),
     }
     if !is_empty(&before) {
         map.insert(name.to_owned(), before);
@@ -297,8 +298,8 @@ fn item<'n, 'p>(
     path: &'p [String],
     assignment: &Assignment,
 ) -> Result<(&'n mut Node, &'p [String]), String> {
-    let items = node.items_mut().ok_or_else(|| format!("{name} is no list"))?;
-    let (first, rest) = path.split_first().ok_or("it names no setting")?;
+    let items = node.items_mut().ok_or_else(|| format!("{name} is not a list"))?;
+    let (first, rest) = path.split_first().ok_or("the name of a setting is missing")?;
     let own = match table.short {
         Short::Identity(own) => Some(own),
         Short::Never
@@ -322,10 +323,16 @@ fn item<'n, 'p>(
                 let known = items.iter().filter_map(|item| item.get(own)?.as_text());
                 let known: Vec<String> =
                     known.map(|own| format!("{name}.{own}.{}", path.join("."))).collect();
-                return Err(format!("there are {count} of it: say {}", known.join(" or ")));
+                return Err(format!(
+                    "{name} has {count} entries; choose one with {}",
+                    known.join(" or ")
+                ));
             }
             (_, None) => {
-                return Err(format!("there are {count} of it: say {name}.0.{}", path.join(".")));
+                return Err(format!(
+                    "{name} has {count} entries; choose one by index, as in {name}.0.{}",
+                    path.join(".")
+                ));
             }
         }
     } else {
@@ -339,7 +346,7 @@ fn item<'n, 'p>(
                 let each = all.iter().map(|at| format!("{name}.{at}.{}", rest.join(".")));
                 let each: Vec<String> = each.collect();
                 return Err(format!(
-                    "{first} is there {} times: say {}",
+                    "{first} matches {} entries; choose one with {}",
                     all.len(),
                     each.join(" or ")
                 ));
@@ -348,10 +355,12 @@ fn item<'n, 'p>(
     };
     let missing = match (count, own) {
         (0, Some(own)) => {
-            format!("there is no {name} yet: {name}.{own}=... or {name}=... adds one")
+            format!("there is no {name} yet; add one with {name}.{own}=... or {name}=...")
         }
-        (0, None) => format!("there is no {name} yet: {name}=... adds one"),
-        (_, _) => format!("{name} has no number {at}: the last is {}", count.saturating_sub(1)),
+        (0, None) => format!("there is no {name} yet; add one with {name}=..."),
+        (_, _) => {
+            format!("{name} has no entry {at}; the last index is {}", count.saturating_sub(1))
+        }
     };
     Ok((items.get_mut(at).ok_or(missing)?, rest))
 }
@@ -371,7 +380,7 @@ fn table_of<'n>(
             }
             (Short::Weight, before @ Value::Number(_)) => Node::of("weight", before),
             (Short::Forward, Value::Text(kind)) if kind != "TUN" && word.is_some() => {
-                return Err(format!("{kind} has no tunnel: only TUN has one"));
+                return Err(format!("{kind} does not use a tunnel; tunnel settings require TUN"));
             }
             (Short::Forward, _) => tunnel(),
             (
@@ -394,7 +403,7 @@ fn table_of<'n>(
         | Value::Number(_)
         | Value::Boolean(_)
         | Value::Other(_)
-        | Value::List(_) => Err("it is no table".to_owned()),
+        | Value::List(_) => Err("the setting is not a table".to_owned()),
     }
 }
 

@@ -66,7 +66,7 @@ impl Table {
             aliases: &key.usage.aliases,
             kind: Kind::of(&key.shape),
         });
-        let noun = if table.short == Short::Weight { "what is tracked" } else { table.noun };
+        let noun = if table.short == Short::Weight { "a tracked item" } else { table.noun };
         Self { noun, keys: keys.collect(), short: table.short }
     }
 

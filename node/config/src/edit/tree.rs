@@ -120,7 +120,7 @@ pub(super) fn value(text: &str) -> Result<Node, String> {
     let mut node = document(&format!("value = {text}\n"))?;
     let alone = matches!(&node.value, Value::Table(table) if table.len() == 1);
     let value = node.get_mut("value").filter(|_| alone);
-    value.map(|value| value.clone()).ok_or_else(|| "it is more than one value".to_owned())
+    value.map(|value| value.clone()).ok_or_else(|| "expected a single value".to_owned())
 }
 
 fn table(table: &DeTable<'_>) -> BTreeMap<String, Node> {

@@ -73,7 +73,7 @@ fn list(text: &str, item: impl Fn(&str) -> Result<Node, String>) -> Result<Node,
 }
 
 fn not_toml(why: &str) -> String {
-    format!("that is not TOML: {why}")
+    format!("invalid TOML: {why}")
 }
 
 fn one(table: &Table, text: &str) -> Result<Node, String> {
@@ -84,7 +84,8 @@ fn one(table: &Table, text: &str) -> Result<Node, String> {
         Short::Never => {
             let first = table.keys.first().map_or("", |key| key.name);
             Err(format!(
-                "{} has several settings: give each, as in NAME.{first}=VALUE, or TOML in braces",
+                "{} has several settings; set each separately, as in NAME.{first}=VALUE, or give \
+                 a TOML table in braces",
                 table.noun
             ))
         }
@@ -140,13 +141,15 @@ fn weight(text: &str) -> Result<Node, String> {
     while let Some(word) = words.next() {
         match word {
             "weight" => {
-                let value = words.next().ok_or("`weight` takes a number")?;
+                let value = words.next().ok_or("`weight` needs a number")?;
                 put(&mut node, "weight", number(value).value);
             }
             "reverse" => put(&mut node, "reverse", Value::Boolean(true)),
             "noreverse" => put(&mut node, "reverse", Value::Boolean(false)),
             other => {
-                return Err(format!("`{other}` is no word of a weight: weight -20 reverse"));
+                return Err(format!(
+                    "`{other}` is not a valid weight option; write for example weight -20 reverse"
+                ));
             }
         }
     }
@@ -166,7 +169,7 @@ fn map(inner: &Kind, text: &str) -> Result<Node, String> {
         } else {
             entry.split_once('=')
         };
-        let (name, value) = apart.ok_or("write NAME=VALUE, with commas between several")?;
+        let (name, value) = apart.ok_or("expected NAME=VALUE pairs, separated by commas")?;
         all.insert(name.to_owned(), of(inner, value)?);
     }
     Ok(Node::new(Value::Table(all)))

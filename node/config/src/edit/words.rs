@@ -82,7 +82,7 @@ impl Parser {
                 let mut all = flags(self.noun, self.verb);
                 let flag = all
                     .find(|flag| flag.long == long)
-                    .ok_or_else(|| Usage(format!("--{long} is no option of this command")))?;
+                    .ok_or_else(|| Usage(format!("--{long} is not an option of this command")))?;
                 let name = match flag.short {
                     Some(short) => format!("-{short}"),
                     None => format!("--{long}"),
@@ -121,7 +121,9 @@ impl Parser {
     fn name_server(&mut self, name: String, number: usize) -> Result<(), Usage> {
         if let Some((_, first)) = &self.server {
             let (first, second) = (&self.words[*first], &self.words[number]);
-            return Err(Usage(format!("{first} and {second} name two virtual servers")));
+            return Err(Usage(format!(
+                "{first} and {second} both name a virtual server; give only one"
+            )));
         }
         self.server = Some((name, number));
         Ok(())
@@ -130,7 +132,9 @@ impl Parser {
     fn set(&mut self, number: usize, key: &str, value: &str) -> Result<(), Usage> {
         if value.is_empty() {
             let word = self.words[number].trim_end();
-            return Err(Usage(format!("{word} has an empty value: {key}= takes the setting away")));
+            return Err(Usage(format!(
+                "{word} has an empty value; use {key}= to unset the setting"
+            )));
         }
         self.assign(number, key, Op::Set, value)
     }
@@ -138,7 +142,7 @@ impl Parser {
     fn assign(&mut self, number: usize, key: &str, op: Op, value: &str) -> Result<(), Usage> {
         let wrong = |why: &str| Usage(format!("{}: {why}", self.words[number]));
         if self.verb == Verb::Rm {
-            return Err(wrong("what is removed has no settings"));
+            return Err(wrong("rm does not take settings"));
         }
         let own = table(self.noun);
         let first = key.split('.').next().unwrap_or_default();
@@ -149,13 +153,13 @@ impl Parser {
             Some(_) | None => (key, Change::Same),
         };
         if op != Op::Set && change == Change::Not {
-            return Err(wrong("true or false"));
+            return Err(wrong("expected KEY=true or KEY=false"));
         }
         let value = match op {
             Op::Unset => String::new(),
             Op::Set | Op::Add | Op::Remove => change.of(value).map_err(wrong)?,
         };
-        let path = split(key).ok_or_else(|| wrong("a quote in it is not closed"))?;
+        let path = split(key).ok_or_else(|| wrong("a quote in the key is not closed"))?;
         if self.noun == Noun::Instance && key == "priority" && value.contains('=') {
             return self.priorities(number, op, &value);
         }
@@ -168,7 +172,9 @@ impl Parser {
         for one in value.split(',') {
             let wrong = || {
                 let word = &self.words[number];
-                Usage(format!("{word}: {one:?} is no DIRECTOR=PRIORITY, as in ds1=150,ds2=100"))
+                Usage(format!(
+                    "{word}: {one:?} is not DIRECTOR=PRIORITY; write for example ds1=150,ds2=100"
+                ))
             };
             let (director, value) = one.trim().split_once('=').ok_or_else(wrong)?;
             if op != Op::Set || director.is_empty() || value.is_empty() {
@@ -191,7 +197,9 @@ impl Parser {
             let (first, second) = (&self.words[first.word], &self.words[assignment.word]);
             let again = self.noun == Noun::Instance && first.starts_with("--vip ");
             if !again || !second.starts_with("--vip ") {
-                return Err(Usage(format!("{first} and {second} set the same")));
+                return Err(Usage(format!(
+                    "{first} and {second} change the same setting; give only one"
+                )));
             }
             self.assignments.push(Assignment { op: Op::Add, ..assignment });
             return Ok(());
@@ -206,13 +214,13 @@ impl Parser {
                 Some((name, _)) if name.starts_with("fwmark ") => name.push_str(" inet6"),
                 Some(_) | None => {
                     let word = &self.words[number];
-                    return Err(Usage(format!("{word} is for a mark: -f MARK")));
+                    return Err(Usage(format!("{word} requires a firewall mark; add -f MARK")));
                 }
             }
         }
         let names = self.names()?;
         if self.verb == Verb::Set && self.assignments.is_empty() {
-            return Err(Usage("nothing is said that it should set: KEY=VALUE".to_owned()));
+            return Err(Usage("nothing to set; give at least one KEY=VALUE".to_owned()));
         }
         // Apply assignments that create a table, such as `check=...` and `check.type=...`, before
         // those that modify it, such as `check.retry=...`.
@@ -228,14 +236,17 @@ impl Parser {
         let plain = std::mem::take(&mut self.plain);
         match self.noun {
             Noun::Global => match plain.first() {
-                Some((word, _)) => Err(Usage(format!("{word} is no KEY=VALUE"))),
+                Some((word, _)) => {
+                    Err(Usage(format!("unexpected argument {word}; expected KEY=VALUE")))
+                }
                 None => Ok(Names::Global),
             },
             Noun::Instance => match plain.as_slice() {
                 [(name, word)] => Ok(Names::Instance { name: name.clone(), word: *word }),
-                [] => Err(Usage("name the instance".to_owned())),
+                [] => Err(Usage("the name of the instance is missing".to_owned())),
                 [_, (second, _), ..] => Err(Usage(format!(
-                    "{second} is one name too many: an instance has one, and a setting is KEY=VALUE"
+                    "unexpected argument {second}; give one instance name, and settings as \
+                     KEY=VALUE"
                 ))),
             },
             Noun::VirtualServer => {
@@ -256,7 +267,9 @@ impl Parser {
             (Some(named), None) => Ok(named),
             (Some((_, first)), Some((second, _))) => {
                 let first = &self.words[first];
-                Err(Usage(format!("{first} and {second} name two virtual servers")))
+                Err(Usage(format!(
+                    "{first} and {second} both name a virtual server; give only one"
+                )))
             }
             (None, Some((_, word))) => {
                 let word = *word;
@@ -264,7 +277,7 @@ impl Parser {
                 Ok((all.join(" "), word))
             }
             (None, None) => Err(Usage(format!(
-                "name the virtual server{}: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME",
+                "give the virtual server{}: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME",
                 if self.noun == Noun::RealServer { " before the real server" } else { "" }
             ))),
         }
@@ -276,7 +289,7 @@ impl Parser {
             None => plain.pop(),
         };
         let real = real.ok_or_else(|| {
-            Usage("name the virtual server, and then the real server: ADDRESS:PORT".to_owned())
+            Usage("give the virtual server, and then the real server: ADDRESS:PORT".to_owned())
         })?;
         Ok((real, plain))
     }
@@ -322,7 +335,7 @@ fn split(key: &str) -> Option<Vec<String>> {
 
 /// Checks that `path` leads to a setting.
 fn check(noun: Noun, table: &'static Table, path: &[String]) -> Result<(), String> {
-    let (name, rest) = path.split_first().ok_or("it names no setting")?;
+    let (name, rest) = path.split_first().ok_or("the name of a setting is missing")?;
     let Some(key) = table.key(name) else {
         if let Some(why) = alias::elsewhere(noun, name) {
             return Err(why.to_owned());
@@ -342,7 +355,7 @@ fn below(noun: Noun, name: &str, kind: &'static Kind, rest: &[String]) -> Result
         }
         Kind::Tables(table) => check(noun, table, rest),
         Kind::Map(inner) => below(noun, next, inner, after),
-        Kind::Plain(_) | Kind::List(_) => Err(format!("{name} has no settings of its own")),
+        Kind::Plain(_) | Kind::List(_) => Err(format!("{name} has no nested settings")),
     }
 }
 
@@ -352,10 +365,10 @@ fn unknown(noun: Noun, table: &'static Table, name: &str) -> String {
         known.extend(alias::aliases(table).iter().map(|alias| alias.keyword));
     }
     match spelling::nearest(name, &known) {
-        Some(near) => format!("{name} is no setting of {}: did you mean {near}?", table.noun),
+        Some(near) => format!("{name} is not a setting of {}; did you mean {near}?", table.noun),
         None => {
             let all = table.names().join(", ");
-            format!("{name} is no setting of {}; there are {all}", table.noun)
+            format!("{name} is not a setting of {}; valid settings: {all}", table.noun)
         }
     }
 }

@@ -80,8 +80,11 @@ fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Rep
         let Source { node, file, text } = *source;
         if syntax::is_template(text) {
             let place = Place { file: file.to_owned(), line: 1, column: 1 };
-            let error = Diagnostic::error(Some(place), "this is a template, not a configuration");
-            report.diagnostics.push(error.hint("render it first"));
+            let error = Diagnostic::error(
+                Some(place),
+                "this file is a template with unfilled placeholders",
+            );
+            report.diagnostics.push(error.hint("render the template first"));
             continue;
         }
         let opened = report.files().len();
@@ -115,8 +118,9 @@ fn warn_of_shared_includes<'a>(
         more => format!(" and {more} more"),
     };
     let place = Place { file: (*name).clone(), line: 1, column: 1 };
-    let message = format!("{first} and {node} both read {name}{more} of this machine");
-    let hint = format!("if {node} has its own, copy that here and include the copy");
+    let message = format!("{first} and {node} both include {name}{more} from this machine");
+    let hint =
+        format!("if {node} has its own version, copy it to this machine and include the copy");
     report.push(Diagnostic::warning(Some(place), message).hint(hint));
 }
 
@@ -125,16 +129,19 @@ fn refuse_ambiguous(sources: &[Source<'_>], report: &mut Report) {
         report.diagnostics.push(Diagnostic::error(None, message).hint(hint));
     };
     if sources.is_empty() {
-        refuse("there is no file to import".to_owned(), "leasehold import ds1=FILE ds2=FILE");
+        refuse(
+            "there is no file to import".to_owned(),
+            "name the files: leasehold import ds1=FILE ds2=FILE",
+        );
     }
     for (index, source) in sources.iter().enumerate() {
         match source.node {
             None if sources.len() > 1 => refuse(
-                format!("{} has no node's name", source.file),
-                "with several files each needs one: leasehold import ds1=FILE ds2=FILE",
+                format!("no node name is given for {}", source.file),
+                "with several files, name the node of each: leasehold import ds1=FILE ds2=FILE",
             ),
             Some(node) if sources[..index].iter().any(|one| one.node == Some(node)) => {
-                refuse(format!("{node} is given two files"), "one file per node");
+                refuse(format!("two files are given for {node}"), "give one file per node");
             }
             None | Some(_) => {}
         }

@@ -70,26 +70,27 @@ impl Options {
             "utf" | "ucp" => &mut self.unicode,
             "firstline" => {
                 return Err(Refused::Unserved {
-                    why: "a match may begin in any line",
-                    hint: "regex_max_offset, or a pattern that begins with \\A and [^\\n]*",
+                    why: "a match can't be restricted to the first line",
+                    hint: "use regex_max_offset, or begin the pattern with \\A[^\\n]*",
                 });
             }
             "allow_empty_class" | "alt_bsux" => {
                 return Err(Refused::Unserved {
-                    why: "patterns are not those of JavaScript",
-                    hint: "write the pattern without it: \\x{2019} for a character by its number",
+                    why: "JavaScript pattern syntax is not available",
+                    hint: "rewrite the pattern without this option; write a character by its code \
+                         as in \\x{2019}",
                 });
             }
             "alt_circumflex" => {
                 return Err(Refused::Idle { why: "with multiline, ^ matches after every newline" });
             }
             "match_unset_backref" | "dupnames" => {
-                return Err(Refused::Idle { why: "a pattern can't refer back to a group" });
+                return Err(Refused::Idle { why: "backreferences are not supported" });
             }
             "auto_callout" | "never_ucp" | "never_utf" | "never_backslash_c"
             | "no_auto_capture" | "no_auto_possess" | "no_dotstar_anchor" | "no_start_optimize"
             | "alt_verbnames" | "use_offset_limit" => {
-                return Err(Refused::Idle { why: "it does not change what is found" });
+                return Err(Refused::Idle { why: "it does not change what the pattern matches" });
             }
             _ => {
                 let index = FLAGS.iter().position(|(option, _)| *option == name);

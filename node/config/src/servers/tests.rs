@@ -83,18 +83,21 @@ fn what_is_not_there_is_told_with_the_nearest() {
     let no_server = "! no virtual server is called";
     assert_eq!(
         far("192.168.1.100:81", "10.0.0.9:80"),
-        format!("{no_server} 192.168.1.100:81; the nearest is 192.168.1.100:80")
+        format!("{no_server} 192.168.1.100:81; the closest match is 192.168.1.100:80")
     );
     assert_eq!(
         far("192.168.1.100:53", "10.0.0.9:53"),
-        format!("{no_server} 192.168.1.100:53; the nearest is 192.168.1.100:53/udp")
+        format!("{no_server} 192.168.1.100:53; the closest match is 192.168.1.100:53/udp")
     );
-    assert_eq!(far("wep", "10.0.0.9:80"), format!("{no_server} wep; the nearest is group web"));
+    assert_eq!(
+        far("wep", "10.0.0.9:80"),
+        format!("{no_server} wep; the closest match is group web")
+    );
     assert_eq!(
         far("fwmark 8", "[fd00::9]:0"),
-        format!("{no_server} fwmark 8; the nearest is fwmark 7")
+        format!("{no_server} fwmark 8; the closest match is fwmark 7")
     );
-    let no_real = "is no real server of 192.168.1.100:80; the nearest is";
+    let no_real = "is not a real server of 192.168.1.100:80; the closest match is";
     assert_eq!(
         far("192.168.1.100:80", "10.0.0.10:80"),
         format!("! 10.0.0.10:80 {no_real} 10.0.0.10:8080")

@@ -77,7 +77,7 @@ fn what_needs_ipvs_gets_a_hint_in_the_words_of_keepalived() {
     let errors = keepalived::nftables_errors(&[source], &keepalived::NoIncludes);
     let hints: Vec<&str> = errors.iter().filter_map(|one| one.hint.as_deref()).collect();
     assert_eq!(hints.len(), 2, "{errors:?}");
-    assert!(hints[0].starts_with("write lb_algo wrr") && !hints[1].contains('='), "{hints:?}");
+    assert!(hints[0].starts_with("set lb_algo wrr") && !hints[1].contains('='), "{hints:?}");
 }
 
 /// Resolves includes from the `include` folder of a test case.

@@ -58,7 +58,7 @@ fn verdict(path: &Path) -> String {
         }
         None => {
             let errors = diagnostics.iter().filter(|one| one.is_error()).count();
-            assert!(errors > 0, "{name} is refused in silence");
+            assert!(errors > 0, "{name} is refused without an error");
             let _ = writeln!(out, "refused: {errors} errors");
         }
     }
@@ -86,5 +86,5 @@ fn every_file_has_its_verdict() {
     for (stored, now) in stored.split("\n# ").zip(verdicts.split("\n# ")) {
         assert_eq!(stored, now);
     }
-    assert!(stored == verdicts, "{} has not every file", path.display());
+    assert!(stored == verdicts, "{} does not list every file", path.display());
 }

@@ -54,7 +54,7 @@ fn no_row_is_made_up() {
             continue;
         }
         let known = list.get(&block).is_some_and(|names| names.contains(name));
-        assert!(known, "`{name}` is no keyword of {block}");
+        assert!(known, "`{name}` is not a keyword of {block}");
     }
 }
 

@@ -228,7 +228,10 @@ fn what_is_far_too_much_is_refused_with_its_place() {
         (format!("{}\n", "${".repeat(200_000)), "unknown keyword"),
         ("~SEQ(A,1,5000) vrrp_instance V${A} x\n".to_owned(), "has no { }"),
         ("$A=aaaaaaaaaaaaaaaaaaaaaaaa\n$A=${A}${A}${A}\n~SEQ(I,1,70000) $A\n".to_owned(), ""),
-        (format!("~LST({{{}}}, {})\n", "A,".repeat(100), "1,".repeat(100)), "is no generator"),
+        (
+            format!("~LST({{{}}}, {})\n", "A,".repeat(100), "1,".repeat(100)),
+            "is not a valid generator",
+        ),
     ];
     for (text, expected) in cases {
         let (good, told) = import(&text);
@@ -274,7 +277,7 @@ fn deep_nesting_in_a_document_is_named() {
     let tables = format!("a = {}1{}", "{ a = ".repeat(1000), "}".repeat(1000));
     for text in [tables, format!("{}a = 1", "a.".repeat(1000))] {
         let (_, told) = document::parse_toml("a.toml", &text);
-        assert!(told.len() == 1 && told[0].message.contains("nested too deep"), "{told:?}");
+        assert!(told.len() == 1 && told[0].message.contains("nested too deeply"), "{told:?}");
     }
 }
 
@@ -349,14 +352,14 @@ fn a_file_that_includes_itself_twice_gets_one_error() {
     }
     let source = Source { node: None, file: "a.conf", text: TEXT };
     let (_, told) = keepalived::to_config(&[source], &Itself);
-    assert!(told.len() == 1 && told[0].message.contains("nested too deep"), "{told:?}");
+    assert!(told.len() == 1 && told[0].message.contains("nested too deeply"), "{told:?}");
 }
 
 #[test]
 fn a_range_of_all_addresses_is_refused() {
     let (good, told) =
         import("virtual_server_group a {\n ::/0 80\n}\nvirtual_server group a {\n}\n");
-    assert!(!good && told.iter().any(|line| line.contains("is the limit")), "{told:?}");
+    assert!(!good && told.iter().any(|line| line.contains("the limit is")), "{told:?}");
 }
 
 #[test]
@@ -365,7 +368,9 @@ fn too_many_real_servers_are_refused_with_a_place() {
         "virtual_server_group a {\n 10.0.0.0/22 80\n}\nvirtual_server group a {\n\
          ~SEQ(N,1,200) real_server 10.1.0.$N 80 { }\n}\n",
     );
-    let is_placed = |line: &String| line.contains(":4:1: error: 204800 real servers");
+    let is_placed = |line: &String| {
+        line.contains(":4:1: error: too many real servers (each counts once per service): 204800")
+    };
     assert!(!good && told.iter().any(is_placed), "{told:?}");
 }
 

@@ -66,7 +66,10 @@ fn every_encoding_and_line_end_gives_the_same_text() {
 fn latin_1_is_an_error_only_outside_comments() {
     assert_eq!(document::undecoded("f", &decode(b"a = 1 # gr\xfcn")), None);
     let error = document::undecoded("f", &decode(b"\na = '#gr\xfcn'")).unwrap();
-    assert_eq!(told(&[error]), ["f:2:9: error: this is no UTF-8 text; save the file as UTF-8"]);
+    assert_eq!(
+        told(&[error]),
+        ["f:2:9: error: the text is not valid UTF-8; save the file as UTF-8"]
+    );
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn a_vip_may_be_written_as_in_keepalived() {
     for line in ["'10.0.0.1/24 dev eth1 scope link'", "'10.0.0.1/24@eth1 scope link'"] {
         assert_eq!(vip(line).0.as_ref(), Some(&table));
     }
-    assert_eq!(vip("'10.0.0.1 dev'").1, ["f:2:22: error: `dev` takes a value"]);
+    assert_eq!(vip("'10.0.0.1 dev'").1, ["f:2:22: error: `dev` needs a value"]);
     assert!(vip("{ address = '10.0.0.1', interface = 'eth1' }").1[0].ends_with("mean dev?"));
 }
 

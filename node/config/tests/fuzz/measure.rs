@@ -55,7 +55,8 @@ impl Watchdog {
                         let spent = spent_by(&thread) - begun;
                         if spent >= limit {
                             let kept = keep(&folder, "hangs", toml, &text);
-                            let said = format!("no end after {spent:?}; the input is {kept}\n");
+                            let said =
+                                format!("still running after {spent:?}; the input is {kept}\n");
                             // The test harness would capture `eprintln!` and lose it on exit.
                             let _ = std::io::stderr().write_all(said.as_bytes());
                             std::process::exit(1);

@@ -35,11 +35,15 @@ impl Check {
     pub(super) fn nftables(&mut self, config: &Config) {
         self.at("global", |check| {
             if config.global.lvs_sync_daemon.is_some() {
-                check.refuse("lvs_sync_daemon", "connections can't be synchronised".to_owned());
+                check.refuse(
+                    "lvs_sync_daemon",
+                    "lvs_sync_daemon is set, but only IPVS can synchronise connections".to_owned(),
+                );
             }
             if config.global.lvs_timeouts.is_some() {
                 let message = "lvs_timeouts has no effect with nftables";
-                let hint = "net.netfilter.nf_conntrack_tcp_timeout_established and its like";
+                let hint = "set the conntrack timeouts instead, such as \
+                     net.netfilter.nf_conntrack_tcp_timeout_established";
                 check.at("lvs_timeouts", |check| check.warn(message, hint));
             }
         });
@@ -51,12 +55,12 @@ impl Check {
     }
 
     fn refuse(&mut self, setting: &str, what: String) {
-        let message = format!("nftables can't serve it: {what}");
+        let message = format!("not supported with nftables: {what}");
         let hint = self.worded(
-            "dataplane = \"ipvs\" on directors whose kernel has IPVS",
+            "set dataplane = \"ipvs\" and use a kernel with IPVS on every director",
             match setting {
-                "lb_algo" => "write lb_algo wrr (the default is wlc), or load the module ip_vs",
-                _ => "load the module ip_vs on every director",
+                "lb_algo" => "set lb_algo wrr (the default is wlc), or load the ip_vs module",
+                _ => "load the ip_vs module on every director",
             },
         );
         self.at(setting, |check| check.error(message, hint));
@@ -71,14 +75,20 @@ impl Check {
             }),
         };
         if marked {
-            self.refuse(field(server), "a firewall mark tells no address to translate".to_owned());
+            self.refuse(
+                field(server),
+                "a firewall mark gives no address for NAT to translate".to_owned(),
+            );
         }
         let scheduler = server.lb_algo.name();
         match server.lb_algo {
             Scheduler::Rr | Scheduler::Wrr | Scheduler::Sh => {}
             Scheduler::Lc | Scheduler::Wlc | Scheduler::Sed | Scheduler::Nq => self.refuse(
                 "lb_algo",
-                format!("{scheduler} counts connections; it has rr, wrr and sh"),
+                format!(
+                    "the scheduler {scheduler} needs connection counts (only rr, wrr and sh are \
+                     available)"
+                ),
             ),
             Scheduler::Lblc
             | Scheduler::Lblcr
@@ -87,14 +97,23 @@ impl Check {
             | Scheduler::Fo
             | Scheduler::Ovf
             | Scheduler::Twos => {
-                self.refuse("lb_algo", format!("{scheduler} is unknown; it has rr, wrr and sh"));
+                self.refuse(
+                    "lb_algo",
+                    format!("the scheduler {scheduler} (only rr, wrr and sh are available)"),
+                );
             }
         }
         if !server.flags.is_none() {
-            self.refuse("flags", "sh hashes the client's address, and has no flags".to_owned());
+            self.refuse(
+                "flags",
+                "scheduler flags (sh always hashes only the client's address)".to_owned(),
+            );
         }
         if server.ops {
-            self.refuse("ops", "connections are always tracked".to_owned());
+            self.refuse(
+                "ops",
+                "one-packet scheduling (nftables always tracks connections)".to_owned(),
+            );
         }
         self.nftables_persistence(server);
         self.nftables_kind("lb_kind", server.lb_kind);
@@ -110,7 +129,11 @@ impl Check {
                     [("uthreshold", real.uthreshold), ("lthreshold", real.lthreshold)]
                 {
                     if limit != 0 {
-                        check.refuse(name, "it counts no connections".to_owned());
+                        check.refuse(
+                            name,
+                            "connection thresholds (nftables does not count connections)"
+                                .to_owned(),
+                        );
                     }
                 }
             });
@@ -123,24 +146,25 @@ impl Check {
             Forward::Dr => "DR",
             Forward::Tun(_) => "TUN",
         };
-        self.refuse(setting, format!("{name} leaves addresses as they are; it has NAT only"));
+        self.refuse(setting, format!("{name} forwarding (only NAT is available)"));
     }
 
     fn nftables_persistence(&mut self, server: &VirtualServer) {
         let Some(persistence) = &server.persistence else { return };
         if persistence.engine.is_some() {
-            let what = "it reads no call identifiers".to_owned();
+            let what = "persistence by SIP Call-ID".to_owned();
             self.refuse("persistence_engine", what);
         }
         if persistence.granularity.is_some() {
-            let what = "the whole address of a client is hashed".to_owned();
+            let what =
+                "persistence by network (nftables hashes the client's whole address)".to_owned();
             self.refuse("persistence_granularity", what);
         }
         self.at("persistence_timeout", |check| {
             check.warn(
-                "with nftables a client keeps its real server by a hash of its address: while the \
-                 real servers stay the same, whatever the timeout",
-                "lb_algo is then as good as sh",
+                "with nftables, persistence ignores the timeout: a hash of the client's address \
+                 picks the real server, which stays the same until the real servers change",
+                "the virtual server behaves as with lb_algo sh",
             );
         });
     }

@@ -38,7 +38,7 @@ impl Check {
                         let own = file.weight.weight.filter(|own| !(-most..=most).contains(own));
                         if let Some(own) = own {
                             let message = format!("weight {own} is out of range");
-                            let hint = format!("-{most} to {most}");
+                            let hint = format!("expected -{most} to {most}");
                             check.at("weight", |check| check.error(message, &hint));
                         }
                     }
@@ -61,7 +61,7 @@ impl Check {
 
     pub(super) fn limit(&mut self, name: &str, value: u32, range: &RangeInclusive<u32>) {
         if !range.contains(&value) {
-            let hint = format!("{} to {}", range.start(), range.end());
+            let hint = format!("expected {} to {}", range.start(), range.end());
             let message = format!("{name} {value} is out of range");
             self.at(name, |check| check.error(message, &hint));
         }
@@ -76,9 +76,9 @@ impl Check {
             let is_own = self.worded(one.connect.is_some(), false);
             let what = if is_own { "connect has" } else { "the real server has" };
             self.at("connect", |check| {
-                let message = format!("the check has no port: {what} port 0");
+                let message = format!("the check has no port to connect to: {what} port 0");
                 let hint = check.worded("connect = \"10.0.0.9:80\"", "connect_port 80");
-                check.error(message, &format!("say where to: {hint}"));
+                check.error(message, &format!("give the check a port, for example {hint}"));
             });
         }
         if let Some(connect) = one.connect {
@@ -89,7 +89,7 @@ impl Check {
 
     fn peer(&mut self, address: IpAddr) {
         if let Some((ip, why)) = unusable(address) {
-            self.error(format!("{ip} {why}"), "a unicast address");
+            self.error(format!("{ip} {why}"), "use a unicast address");
         }
     }
 
@@ -98,26 +98,34 @@ impl Check {
         if let Some(own) = *bindto {
             self.at("bindto", |check| {
                 if let Some((ip, why)) = unusable(own) {
-                    check.error(format!("{ip} {why}"), "an address that each director has");
+                    check.error(format!("{ip} {why}"), "use an address that every director has");
                 } else if own.is_ipv4() != target.is_ipv4() {
                     check.error(
-                        format!("{own} is not of the address family of {target}, which is checked"),
-                        "both IPv4, or both IPv6",
+                        format!(
+                            "the source address {own} and the checked address {target} are of \
+                             different families"
+                        ),
+                        "make both IPv4, or both IPv6",
                     );
                 }
             });
         }
         if *bind_port == Some(0) {
-            self.at("bind_port", |check| check.error("bind_port 0 is any port", "1 to 65535"));
+            self.at("bind_port", |check| {
+                check.error("bind_port 0 is out of range", "expected 1 to 65535")
+            });
         }
         match bind_if {
             Some(name) => self.at("bind_if", |check| check.interface_name(name)),
             None => {
                 let local = |address: &IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
                 if let Some(address) = bindto.iter().chain([&target]).find(|one| local(one)) {
-                    let message = format!("{address} is of one link, and no bind_if says which");
+                    let message = format!("{address} is link-local, but bind_if is not set");
                     let name = if *bindto == Some(*address) { "bindto" } else { "connect" };
-                    let hint = self.worded("bind_if = \"eth1\"", "bind_if eth1");
+                    let hint = self.worded(
+                        "name the interface, for example bind_if = \"eth1\"",
+                        "name the interface, for example bind_if eth1",
+                    );
                     self.at(name, |check| check.error(message, hint));
                 }
             }
@@ -129,7 +137,10 @@ impl Check {
         let HttpCheck { urls, version: _, tls } = http;
         self.at("url", |check| {
             if urls.is_empty() {
-                check.error("an http check without a url", "give at least one: { path = \"/\" }");
+                check.error(
+                    "the http check has no url",
+                    "add at least one url, for example { path = \"/\" }",
+                );
             }
             for (index, url) in urls.iter().enumerate() {
                 check.at(&index.to_string(), |check| check.url(url));
@@ -141,10 +152,10 @@ impl Check {
                 Sni::Off => {}
                 Sni::Virtualhost => {
                     if urls.iter().any(|url| url.virtualhost.is_none()) && host.is_none() {
-                        let message = "a url without a virtualhost is asked for without a name";
+                        let message = "no TLS server name is sent for a url without a virtualhost";
                         let own =
                             check.worded("sni = \"www.example.org\"", "sni_name www.example.org");
-                        let hint = &format!("give it one, or the name itself: {own}");
+                        let hint = &format!("set virtualhost, or give the name itself: {own}");
                         check.at("sni", |check| check.warn(message, hint));
                     }
                 }
@@ -154,8 +165,8 @@ impl Check {
                 Trust::Any | Trust::System => {}
                 Trust::File(path) if path.starts_with('/') => {}
                 Trust::File(path) => check.at("trust", |check| {
-                    let hint = "\"any\", \"system\", or the path of a PEM file, from / on";
-                    check.error(format!("{path:?} is nothing to trust"), hint);
+                    let hint = "expected \"any\", \"system\", or the absolute path of a PEM file";
+                    check.error(format!("{path:?} is not a valid value for trust"), hint);
                 }),
             }
         });
@@ -166,16 +177,18 @@ impl Check {
         self.at("path", |check| {
             if !url.path.starts_with('/') || url.path.contains(broken) {
                 check.error(
-                    format!("{:?} is no path", url.path),
-                    "it begins with / and has no space: write %20 for one",
+                    format!("{:?} is not a valid URL path", url.path),
+                    "the path must begin with / and have no spaces; write %20 for a space",
                 );
             }
         });
         self.at("status_code", |check| {
             for (first, last) in &url.status_code {
                 if first > last || !(100..=999).contains(first) || *last > 999 {
-                    check
-                        .error(format!("{first}-{last} is no range of status codes"), "100 to 999");
+                    check.error(
+                        format!("{first}-{last} is not a valid range of status codes"),
+                        "expected 100 to 999",
+                    );
                 }
             }
         });
@@ -195,9 +208,10 @@ impl Check {
             self.at("max_offset", |check| {
                 check.error(
                     format!(
-                        "no match can begin at byte {min_offset} or later and before {max_offset}"
+                        "the pattern can never match: min_offset {min_offset} is not below \
+                         max_offset {max_offset}"
                     ),
-                    "max_offset above min_offset, or 0 for no limit",
+                    "set max_offset above min_offset, or to 0 for no limit",
                 );
             });
         }
@@ -208,15 +222,18 @@ impl Check {
         let odd = |c: char| c.is_whitespace() || c.is_control();
         if helo_name.is_empty() || helo_name.contains(odd) {
             self.at("helo_name", |check| {
-                let message = format!("{helo_name:?} is nothing to say HELO with");
-                check.error(message, "a host name, in one word");
+                let message = format!("{helo_name:?} is not a valid helo_name");
+                check.error(message, "use a host name without spaces");
             });
         }
         for (index, host) in hosts.iter().enumerate() {
             self.at_path(&["host", &index.to_string()], |check| {
                 check.at("connect", |check| {
                     if host.connect.port() == 0 {
-                        check.error("the host has port 0", "SMTP is on port 25");
+                        check.error(
+                            "the SMTP host has port 0",
+                            "give a port; SMTP usually uses port 25",
+                        );
                     }
                     check.peer(host.connect.ip());
                 });
@@ -228,8 +245,8 @@ impl Check {
     fn domain(&mut self, name: &str) {
         if !checks::is_domain(name) {
             self.error(
-                format!("{name:?} is no domain name"),
-                "labels of 1 to 63 characters with dots between them, or \".\" for the root",
+                format!("{name:?} is not a valid domain name"),
+                "expected labels of 1 to 63 characters separated by dots, or \".\" for the root",
             );
         }
     }
@@ -239,8 +256,11 @@ impl Check {
         let most = checks::MAX_DATAGRAM;
         if u32::try_from(payload.len()).map_or(true, |length| length > most) {
             self.at("payload", |check| {
-                let message = format!("{} bytes do not fit into a datagram", payload.len());
-                check.error(message, &format!("{most} at most"));
+                let message = format!(
+                    "the payload of {} bytes does not fit into a UDP datagram",
+                    payload.len()
+                );
+                check.error(message, &format!("the limit is {most} bytes"));
             });
         }
         let Some(reply) = reply else { return };
@@ -250,7 +270,10 @@ impl Check {
                 let (min, max) = (reply.min_length, reply.max_length);
                 check.at("min_length", |check| {
                     check.error(
-                        format!("no reply has {min} bytes or more and {max} or fewer"),
+                        format!(
+                            "no reply can match: the minimum length {min} is above the maximum \
+                             length {max}"
+                        ),
                         check.worded(
                             "raise max_length, which is 255 by default",
                             "raise max_reply_length, which is 255 by default",
@@ -261,7 +284,12 @@ impl Check {
             if !reply.begins.len().is_multiple_of(2)
                 || reply.begins.iter().flatten().any(|nibble| *nibble > 15)
             {
-                check.at("begins", |check| check.error("not whole bytes", "two digits a byte"));
+                check.at("begins", |check| {
+                    check.error(
+                        "the expected reply does not consist of whole bytes",
+                        "write two hexadecimal digits per byte",
+                    )
+                });
             }
         });
     }

@@ -3,8 +3,8 @@
 use super::Check;
 use crate::words;
 
-const WHOLE_PATH: &str = "write the whole path, from / on";
-const SHELL: &str = "write /bin/bash -c '...'";
+const WHOLE_PATH: &str = "use an absolute path";
+const SHELL: &str = "to use shell syntax, write /bin/bash -c '...'";
 
 /// Shell keywords and built-in commands, which can't be run as programs.
 const BUILT_IN: [&str; 10] = ["if", "for", "while", "[[", "!", "exit", "exec", "cd", "source", "."];
@@ -15,7 +15,7 @@ impl Check {
     pub(super) fn command(&mut self, command: &str) {
         let words = match words::split(command) {
             Ok(words) => words,
-            Err(error) => return self.error(error.to_string(), "the path of a program"),
+            Err(error) => return self.error(error.to_string(), "give the path of a program"),
         };
         let program = words[0].as_str();
         let operator = words.iter().find(|word| OPERATORS.contains(&word.as_str()));
@@ -24,13 +24,25 @@ impl Check {
         {
             self.error(format!("{program} is a relative path"), WHOLE_PATH);
         } else if program.starts_with(['<', '>', '(', '$', '`']) || BUILT_IN.contains(&program) {
-            self.warn(format!("there is no shell: {program} is no program"), SHELL);
+            self.warn(
+                format!("{program} is shell syntax, but scripts are run without a shell"),
+                SHELL,
+            );
         } else if let Some(operator) = operator {
-            self.warn(format!("there is no shell: {operator} is an argument of {program}"), SHELL);
+            self.warn(
+                format!(
+                    "{operator} is passed to {program} as an argument, because scripts are run \
+                 without a shell"
+                ),
+                SHELL,
+            );
         } else if !program.contains('/') && program != "leasehold" {
             // `leasehold` is exempt: imported BFD scripts call it without a path, since its
             // location varies.
-            self.warn(format!("{program} is looked for in PATH, on each director"), WHOLE_PATH);
+            self.warn(
+                format!("{program} has no path, so each director looks it up in PATH"),
+                WHOLE_PATH,
+            );
         }
     }
 }

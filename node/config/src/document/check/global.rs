@@ -17,7 +17,7 @@ impl Check {
             self.at("vrrp_mcast_group4", |check| {
                 check.error(
                     format!("{group} is not a multicast address"),
-                    "use one of 224.0.0.0/4; 224.0.0.18 is VRRP's own",
+                    "use an address in 224.0.0.0/4; the standard for VRRP is 224.0.0.18",
                 );
             });
         }
@@ -26,7 +26,10 @@ impl Check {
         {
             self.at("vrrp_mcast_group6", |check| {
                 let message = format!("{group} is not a multicast address");
-                check.error(message, "use one of ff00::/8; ff02::12 is VRRP's own");
+                check.error(
+                    message,
+                    "use an address in ff00::/8; the standard for VRRP is ff02::12",
+                );
             });
         }
         self.at("alerts", |check| check.alerts(&config.global.alerts));
@@ -52,7 +55,7 @@ impl Check {
         for (name, value) in all {
             let Some(value) = value.filter(|value| *value > MAX_LVS_TIMEOUT_S) else { continue };
             self.at(name, |check| {
-                let hint = format!("up to {MAX_LVS_TIMEOUT_S} seconds, 24 days");
+                let hint = format!("the limit is {MAX_LVS_TIMEOUT_S} seconds (24 days)");
                 check.error(format!("{name} {value} is out of range"), &hint);
             });
         }
@@ -62,7 +65,10 @@ impl Check {
         self.at("interface", |check| {
             check.interface_name(&daemon.interface);
             if daemon.interface == "lo" {
-                check.error("no other director hears lo", "name an interface that they share");
+                check.error(
+                    "sync messages on lo can't reach the other directors",
+                    "use an interface that connects the directors",
+                );
             }
         });
         if let Some(name) = &daemon.instance
@@ -71,28 +77,30 @@ impl Check {
             self.at("instance", |check| check.unknown_instance(config, name));
         }
         if daemon.maxlen.is_some_and(|bytes| !(1..=MAX_SYNC_BYTES).contains(&bytes)) {
-            self.at("maxlen", |check| check.error("maxlen is out of range", "1 to 65507 bytes"));
+            self.at("maxlen", |check| {
+                check.error("maxlen is out of range", "expected 1 to 65507 bytes")
+            });
         }
         if daemon.port == Some(0) {
-            self.at("port", |check| check.error("port 0 is out of range", "1 to 65535"));
+            self.at("port", |check| check.error("port 0 is out of range", "expected 1 to 65535"));
         }
         if daemon.ttl == Some(0) {
-            self.at("ttl", |check| check.error("ttl 0 is out of range", "1 to 255"));
+            self.at("ttl", |check| check.error("ttl 0 is out of range", "expected 1 to 255"));
         }
         if let Some(group) = daemon.group
             && !group.is_multicast()
         {
             self.at("group", |check| {
                 let message = format!("{group} is not a multicast address");
-                check.error(message, "leave it out for 224.0.0.81");
+                check.error(message, "remove it to use the default, 224.0.0.81");
             });
         }
     }
 
     pub(super) fn unknown_instance(&mut self, config: &Config, name: &str) {
         let hint = match config.instances.is_empty() {
-            true => "there is none".to_owned(),
-            false => format!("instances are: {}", some_of(config.instances.keys())),
+            true => "none is defined".to_owned(),
+            false => format!("known instances: {}", some_of(config.instances.keys())),
         };
         self.error(format!("no instance is called {name}"), &hint);
     }

@@ -18,19 +18,22 @@ const MAX_PREEMPT_DELAY_MS: u32 = 1_000_000;
 
 impl Check {
     pub(super) fn instance(&mut self, config: &Config, name: &str, instance: &Instance) {
-        self.name(name, "an instance's");
+        self.name(name, "instance");
         self.at("interface", |check| check.interface_name(&instance.interface));
         if instance.virtual_router_id == 0 {
             self.at("virtual_router_id", |check| {
-                check.error("virtual_router_id 0 is out of range", "1 to 255 (RFC 9568, 5.2.3)");
+                check.error(
+                    "virtual_router_id 0 is out of range",
+                    "expected 1 to 255 (RFC 9568, 5.2.3)",
+                );
             });
         }
         if matches!(instance.priority, Some(0 | 255)) {
             self.at("priority", |check| {
                 check.error(
-                    "the priority of an instance is 1 to 254",
-                    "leave it out to make directors without a priority of their own spares; \
-                     255 can be given to a single director",
+                    "the priority of an instance must be 1 to 254",
+                    "omit it to make directors without their own priority spares; 255 is only \
+                     allowed as a single director's priority",
                 );
             });
         }
@@ -40,7 +43,7 @@ impl Check {
                     check.director_name(director);
                     if own.priority == Some(0) {
                         check.at("priority", |check| {
-                            check.error("priority 0 is out of range", "1 to 255");
+                            check.error("priority 0 is out of range", "expected 1 to 255");
                         });
                     }
                     if let Some(interface) = &own.interface {
@@ -70,15 +73,15 @@ impl Check {
         let plain = |c: char| c.is_ascii_alphanumeric() || "_-.:".contains(c);
         if name.is_empty() || name.len() > MAX_INSTANCE_NAME || !name.chars().all(plain) {
             self.error(
-                format!("{name:?} can't be {whose} name"),
-                "1 to 64 of the letters a-z and A-Z, digits, and _ - . :",
+                format!("{name:?} is not a valid {whose} name"),
+                "use 1 to 64 characters from a-z, A-Z, 0-9 and _ - . :",
             );
         }
     }
 
     pub(super) fn director_name(&mut self, name: &str) {
         if name.is_empty() || name.chars().any(|c| c.is_whitespace() || c.is_control()) {
-            self.error(format!("{name:?} can't be a director's name"), "one word");
+            self.error(format!("{name:?} is not a valid director name"), "use a single word");
         }
     }
 
@@ -93,7 +96,10 @@ impl Check {
         ];
         for (key, _) in settings.into_iter().filter(|(_, is_set)| *is_set) {
             self.at(key, |check| {
-                check.error(format!("{key} needs neighbours, and lo has none"), "remove it");
+                check.error(
+                    format!("{key} can't be used on lo, which has no neighbours"),
+                    "remove it",
+                );
             });
         }
     }
@@ -102,8 +108,8 @@ impl Check {
         let odd = |c: char| c.is_whitespace() || c.is_control() || c == '/';
         if name.is_empty() || name.len() > MAX_INTERFACE_NAME || name.contains(odd) {
             self.error(
-                format!("{name:?} can't be an interface's name"),
-                "1 to 15 bytes, with no space and no slash",
+                format!("{name:?} is not a valid interface name"),
+                "use 1 to 15 bytes, without spaces or slashes",
             );
         }
     }
@@ -112,8 +118,9 @@ impl Check {
         let gateways = &instance.track_gateway;
         self.at("track_gateway", |check| {
             if gateways.len() > MAX_GATEWAYS {
-                let message = format!("{} gateways: {MAX_GATEWAYS} is the limit", gateways.len());
-                check.error(message, "each is asked 2.5 times a second");
+                let message =
+                    format!("too many gateways: {}, the limit is {MAX_GATEWAYS}", gateways.len());
+                check.error(message, "list fewer gateways; each is probed 2.5 times a second");
             }
             for (index, address) in gateways.iter().enumerate() {
                 let is_vip = instance.vips().any(|vip| vip.address == *address);
@@ -121,7 +128,7 @@ impl Check {
                     check.at(&index.to_string(), |check| {
                         check.error(
                             format!("{address} can't be a gateway"),
-                            "the address of a router on the instance's interface",
+                            "use the address of a router on the instance's interface",
                         );
                     });
                 }
@@ -133,7 +140,10 @@ impl Check {
         let delay = instance.preempt_delay_ms;
         self.at("preempt_delay_ms", |check| {
             if delay > MAX_PREEMPT_DELAY_MS {
-                check.error(format!("preempt_delay_ms {delay} is out of range"), "0 to 1000000");
+                check.error(
+                    format!("preempt_delay_ms {delay} is out of range"),
+                    "expected 0 to 1000000",
+                );
             } else if delay > 0 && !instance.preempt {
                 check.warn("preempt_delay_ms has no effect: preempt is false", "");
             }
@@ -145,7 +155,10 @@ impl Check {
         self.at("virtual_ipaddress", |check| {
             if vips.len() > MAX_VIPS_PER_INSTANCE {
                 check.error(
-                    format!("{} virtual addresses: 255 is the limit of one instance", vips.len()),
+                    format!(
+                        "too many virtual addresses in one instance: {}, the limit is 255",
+                        vips.len()
+                    ),
                     "spread them over several instances",
                 );
             }
@@ -155,7 +168,8 @@ impl Check {
                         let (own, first) = (vip.address, vips[0].address);
                         check.error(
                             format!("{own} and {first} are of different families"),
-                            "adverts have one family: move it to virtual_ipaddress_excluded",
+                            "an advert can list only one address family; move this address to \
+                             virtual_ipaddress_excluded",
                         );
                     }
                     check.vip(instance, vip);
@@ -180,23 +194,26 @@ impl Check {
             _ if address.is_unspecified() => Some("is the unspecified address"),
             _ if address.is_loopback() => Some("is a loopback address"),
             _ if address.is_multicast() => Some("is a multicast address"),
-            IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => Some("is an IPv4 address in IPv6"),
+            IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => {
+                Some("is an IPv4-mapped IPv6 address")
+            }
             IpAddr::V4(_) | IpAddr::V6(_) => None,
         };
         if let Some(why) = unusable {
             self.at("address", |check| {
-                check.error(format!("{address} {why}"), "a VIP is a unicast address");
+                check.error(format!("{address} {why}"), "a VIP must be a unicast address");
             });
         } else if is_broadcast(vip) {
             self.warn(
                 format!("{address} is the broadcast address of its /{} network", vip.prefix),
-                "no client can connect to it: choose another, or /32 if it is routed here",
+                "clients can't connect to it; choose another address, or write /32 if it is \
+                 routed to the directors",
             );
         }
         let longest = if address.is_ipv4() { 32 } else { 128 };
         if vip.prefix > longest || vip.prefix == 0 {
             self.at("prefix", |check| {
-                let hint = format!("1 to {longest}");
+                let hint = format!("expected 1 to {longest}");
                 check.error(format!("prefix {} is out of range", vip.prefix), &hint);
             });
         } else if directors(instance).any(|one| instance.interface_of(vip, one) == LOOPBACK) {
@@ -221,24 +238,30 @@ impl Check {
         let Vip { address, prefix, .. } = vip;
         if matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local()) {
             self.error(
-                format!("{address} is link-local, so nobody can reach it on lo"),
-                "name the interface of the clients",
+                format!("{address} is link-local, so clients can't reach it on lo"),
+                "use the interface that faces the clients",
             );
         } else if *prefix != longest {
             self.error(
-                format!("{address}/{prefix} on lo would claim its whole network for one director"),
-                &format!("write /{longest} for a routed VIP, or name the interface of the clients"),
+                format!(
+                    "{address}/{prefix} on lo would make every address of that network local to \
+                     the holder"
+                ),
+                &format!(
+                    "write /{longest} for a routed VIP, or use the interface that faces the \
+                     clients"
+                ),
             );
         }
     }
 
     fn label(&mut self, label: &str, address: IpAddr) {
         if address.is_ipv6() {
-            self.error("IPv6 addresses have no label", "remove it");
+            self.error("an IPv6 address can't have a label", "remove it");
         } else if label.len() > MAX_INTERFACE_NAME {
             self.error(format!("label {label:?} is longer than 15 bytes"), "shorten it");
         } else if label.is_empty() || label.contains(char::is_control) {
-            self.error(format!("{label:?} can't be a label"), "for example eth0:1");
+            self.error(format!("{label:?} is not a valid label"), "for example eth0:1");
         }
     }
 
@@ -248,8 +271,10 @@ impl Check {
             let there = instance.label_of(vip, director).unwrap_or_default();
             if there != label && there.len() > MAX_INTERFACE_NAME {
                 self.error(
-                    format!("label {there:?}, as {director} has it, is longer than 15 bytes"),
-                    "shorten what follows the interface's name",
+                    format!(
+                        "on {director} the label becomes {there:?}, which is longer than 15 bytes"
+                    ),
+                    "shorten the part after the interface name",
                 );
             }
         }
@@ -269,16 +294,20 @@ impl Check {
                 let places = places.take_while(|(of, one)| of.is_empty() || one.zone != 0);
                 let taken = places.filter_map(|place| Some((place.0, seen.insert(place, name)?)));
                 let Some((director, first)) = taken.reduce(|first, _| first) else { continue };
-                let whose = if first == name { "twice".to_owned() } else { format!("in {first}") };
+                let whose = if first == name {
+                    "is listed twice: this instance already has it".to_owned()
+                } else {
+                    format!("already belongs to instance {first}")
+                };
                 let there = if director.is_empty() {
                     String::new()
                 } else {
-                    format!(", on the same link of {director}")
+                    format!(", on the same interface of {director}")
                 };
                 self.at_path(&[name, list, &index.to_string()], |check| {
                     check.error(
-                        format!("{} is given {whose} already{there}", vip.address),
-                        "an address belongs to one instance, once",
+                        format!("{} {whose}{there}", vip.address),
+                        "list each address only once, in one instance",
                     );
                 });
             }

@@ -119,7 +119,7 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
             many => format!("{} and {} more", many[0], many.len() - 1),
         };
         Diagnostic::warning(None, format!("no member is called {director} (named by {by})"))
-            .hint(format!("members are: {}", listed(known)))
+            .hint(format!("known members: {}", listed(known)))
     };
     unknown.into_iter().map(warn).collect()
 }
@@ -226,19 +226,19 @@ impl Check {
         let sync_groups = ("sync_group", first(config.sync_groups.keys().next()));
         let peers = config.instances.values().map(|one| one.adverts.unicast_peer.len());
         let all = [
-            (peers.max().unwrap_or(0), MAX_PEERS, "unicast peers of one instance", &of_instances),
+            (peers.max().unwrap_or(0), MAX_PEERS, "unicast peers in one instance", &of_instances),
             (config.instances.len(), MAX_INSTANCES, "instances", &of_instances),
             (vips, MAX_VIPS, "virtual addresses", &of_instances),
             (config.sync_groups.len(), MAX_INSTANCES, "sync groups", &sync_groups),
             (config.scripts.len(), MAX_TRACKED, "scripts", &scripts),
             (config.processes.len(), MAX_TRACKED, "processes", &processes),
             (config.files.len(), MAX_DESTINATIONS, "files", &files),
-            (config.groups.len(), MAX_SERVICES, "groups of virtual servers", &groups),
+            (config.groups.len(), MAX_SERVICES, "virtual server groups", &groups),
         ];
         for (count, limit, what, (section, name)) in all {
             if count > limit {
                 self.at_path(&[section, name], |check| {
-                    check.error(format!("{count} {what}: {limit} is the limit"), "");
+                    check.error(format!("too many {what}: {count}, the limit is {limit}"), "");
                 });
             }
         }
@@ -271,7 +271,10 @@ impl Check {
             self.at_path(&[section, name], |check| {
                 let length = name.len();
                 if length > MAX_NAME {
-                    check.error(format!("a name of {length} bytes: {MAX_NAME} is the limit"), "");
+                    check.error(
+                        format!("the name is too long: {length} bytes, the limit is {MAX_NAME}"),
+                        "",
+                    );
                 } else {
                     check.printable(name);
                 }

@@ -18,7 +18,7 @@ impl Check {
     pub(super) fn no_mail(&mut self, what: &str) {
         self.warn(
             format!("{what}: no mail is sent without notification_email and smtp_server"),
-            self.worded("both belong in [global.alerts]", "both belong in global_defs"),
+            self.worded("set both in [global.alerts]", "set both in global_defs"),
         );
     }
 
@@ -67,8 +67,11 @@ impl Check {
             && alerts.lvs_notify_fifo_script.is_some()
         {
             self.at("lvs_notify_fifo_script", |check| {
-                let message = "the pipe is vrrp_notify_fifo too, which has a reader already";
-                check.error(message, "two readers of one pipe have half of its lines each");
+                check.error(
+                    "lvs_notify_fifo is the same FIFO as vrrp_notify_fifo, which already has a \
+                     script",
+                    "remove one script; two readers of a FIFO would each get only some lines",
+                );
             });
         }
         for ((name, path), script) in pipes {
@@ -78,8 +81,8 @@ impl Check {
                     // The VRRP and LVS FIFOs may share a path with each other, but not with
                     // `notify_fifo`, which would then get each line twice.
                     if name != "notify_fifo" && Some(path) == alerts.notify_fifo.as_ref() {
-                        let message = format!("{path} is notify_fifo already");
-                        check.error(message, "notify_fifo has all changes: remove this one");
+                        let message = format!("{path} is already used as notify_fifo");
+                        check.error(message, "remove this setting; notify_fifo gets all changes");
                     }
                 });
             }
@@ -97,7 +100,10 @@ impl Check {
 
     fn mail_address(&mut self, address: &str) {
         if !mail::is_address(address) {
-            self.error(format!("{address:?} is no mail address"), "for example ops@example.org");
+            self.error(
+                format!("{address:?} is not a valid mail address"),
+                "for example ops@example.org",
+            );
         }
     }
 
@@ -105,12 +111,12 @@ impl Check {
         let hint = "for example http://127.0.0.1:8080/leasehold";
         let odd = |c: char| c.is_whitespace() || c.is_control();
         if url.starts_with("https://") {
-            let message = format!("{url} is https, which is not served");
-            self.error(message, "http://, to a relay on this network that speaks TLS");
+            let message = format!("{url} uses https, which is not supported for webhooks");
+            self.error(message, "use an http:// URL of a local proxy that adds TLS");
         } else if url.strip_prefix("http://").is_none_or(|rest| rest.is_empty()) {
-            self.error(format!("{url:?} is no http:// URL"), hint);
+            self.error(format!("{url:?} is not an http:// URL"), hint);
         } else if url.contains(odd) {
-            self.error(format!("{url:?} has a space in it"), hint);
+            self.error(format!("{url:?} contains a space or a control character"), hint);
         }
     }
 
@@ -121,7 +127,9 @@ impl Check {
 
     pub(super) fn users(&mut self, script: &Script) {
         if script.user.is_none() && script.group.is_some() {
-            self.at("group", |check| check.error("a group without a user", "give the user too"));
+            self.at("group", |check| {
+                check.error("the script has a group but no user", "set the user too")
+            });
         }
         for (name, value) in [("user", &script.user), ("group", &script.group)] {
             if let Some(value) = value {
@@ -134,13 +142,16 @@ impl Check {
         if name.is_empty()
             || name.contains(|c: char| c.is_whitespace() || c.is_control() || c == ':')
         {
-            self.error(format!("{name:?} can't be a {what}"), "a name that the directors know");
+            self.error(
+                format!("{name:?} is not a valid {what} name"),
+                "use a name that exists on every director",
+            );
         }
     }
 
     pub(super) fn absolute(&mut self, what: &str, path: &str) {
         if !path.starts_with('/') {
-            self.error(format!("{what} {path:?} is no absolute path"), "write it from / on");
+            self.error(format!("{what} {path:?} is not an absolute path"), "begin the path with /");
         }
     }
 }

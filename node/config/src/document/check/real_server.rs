@@ -17,8 +17,9 @@ impl Check {
         entrances: &[ServiceMatch],
     ) {
         if server.real_servers.is_empty() && server.sorry_server.is_none() {
-            let message = "no real server and no sorry_server: clients are refused";
-            self.at("real_server", |check| check.warn(message, "give at least one real_server"));
+            let message =
+                "the virtual server has no real server and no sorry_server, so clients are refused";
+            self.at("real_server", |check| check.warn(message, "add at least one real_server"));
         }
         let mut seen: BTreeMap<SocketAddr, usize> = BTreeMap::new();
         for (index, real) in server.real_servers.iter().enumerate() {
@@ -28,8 +29,9 @@ impl Check {
                     if let Some(first) = seen.insert(real.address, index) {
                         let number = first + 1;
                         check.error(
-                            format!("{} is real server {number} already", real.address),
-                            "one entry for each address and port; weight says how much it takes",
+                            format!("{} is already listed as real server {number}", real.address),
+                            "list each address and port once; use weight to give a real server \
+                             more traffic",
                         );
                     }
                     check.target(config, server, entrances, real.address, kind);
@@ -59,8 +61,13 @@ impl Check {
         self.at("sorry_server", |check| {
             check.target(config, server, entrances, sorry.address, kind);
             if server.real_servers.iter().any(|real| real.address == sorry.address) {
-                let message = format!("{} is a real server too", sorry.address);
-                check.error(message, "a sorry_server serves when no real server can");
+                let message =
+                    format!("{} is both the sorry server and a real server", sorry.address);
+                check.error(
+                    message,
+                    "use a different server; the sorry_server is the fallback for when the real \
+                     servers are down",
+                );
             }
         });
     }
@@ -76,7 +83,7 @@ impl Check {
     ) {
         let ip = address.ip();
         if let Some((ip, why)) = unusable(ip) {
-            self.error(format!("{ip} {why}"), "a real server has a unicast address");
+            self.error(format!("{ip} {why}"), "a real server must have a unicast address");
         }
         // NAT to another port of the VIP is a common way to reach a program on the holder.
         let is_own = |one: &ServiceMatch| {
@@ -85,14 +92,19 @@ impl Check {
         };
         if entrances.iter().any(is_own) {
             self.warn(
-                format!("{address} is the virtual server itself: the holder answers these clients"),
-                "give the real server's own address, unless that is meant",
+                format!(
+                    "{address} is the virtual server's address, so the holder itself replies to \
+                     these clients"
+                ),
+                "use the real server's own address, unless this is intended",
             );
         }
         if matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local()) {
             self.error(
-                format!("{ip} is an address of one link, and the kernel forwards to none such"),
-                "give the real server an address of its network, in fd00::/8 for example",
+                format!(
+                    "{ip} is link-local, and the kernel does not forward to link-local addresses"
+                ),
+                "give the real server a routable address, for example in fd00::/8",
             );
         }
         let family = |one: &ServiceMatch| match one {
@@ -102,15 +114,16 @@ impl Check {
         let is_mixed = entrances.iter().any(|one| family(one) != Family::of(ip));
         if is_mixed && matches!(kind, Forward::Nat | Forward::Dr) {
             self.error(
-                format!("{ip} is not of the service's address family"),
-                "only TUN goes from one family to the other",
+                format!("{ip} has a different address family than the virtual server"),
+                "only TUN can connect IPv4 and IPv6",
             );
         } else if is_mixed && config.global.lvs_sync_daemon.is_some() {
             self.error(
                 format!(
-                    "{ip} is not of the service's address family, and connections are synchronised"
+                    "{ip} has a different address family than the virtual server, and \
+                     lvs_sync_daemon is set"
                 ),
-                "the kernel has no lvs_sync_daemon with mixed families",
+                "the kernel can't synchronise connections with mixed address families",
             );
         }
         self.port(server, entrances, address, kind);
@@ -140,7 +153,7 @@ impl Check {
                     "port {} has no effect: {name} keeps the port of each packet",
                     address.port()
                 ),
-                "port 0 with a firewall mark; a check has its port in `connect`",
+                "use port 0 with a firewall mark; set the port of a check in `connect`",
             );
         }
         let other = entrances.iter().find_map(|one| match one {
@@ -151,7 +164,7 @@ impl Check {
         });
         if let Some(port) = other {
             self.error(
-                format!("port {} is not the service's port {port}", address.port()),
+                format!("port {} differs from the virtual server's port {port}", address.port()),
                 &format!("{name} can't change the port; only NAT can"),
             );
         }
@@ -162,8 +175,9 @@ impl Check {
             let (lower, upper) = (real.lthreshold, real.uthreshold);
             self.at("lthreshold", |check| {
                 check.error(
-                    format!("lthreshold {lower} is above uthreshold, {upper}"),
-                    "the kernel refuses it: lthreshold is where new connections begin again",
+                    format!("lthreshold {lower} is above uthreshold {upper}"),
+                    "lower lthreshold; it is the number of connections below which the real \
+                     server gets new ones again",
                 );
             });
         }

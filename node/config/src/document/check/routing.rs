@@ -35,7 +35,7 @@ impl Check {
             if address.is_ipv4() != family.is_ipv4() {
                 self.at(name, |check| {
                     let message = format!("{address} and {family} are of different families");
-                    check.error(message, "a route has one family");
+                    check.error(message, "use only IPv4 or only IPv6 in one route");
                 });
             }
         }
@@ -44,18 +44,21 @@ impl Check {
         }
         match route.kind {
             RouteKind::Unicast if route.via.is_none() && route.dev.is_none() => {
-                self.error("the route has neither via nor dev", "a gateway, or an interface");
+                self.error(
+                    "the route has neither via nor dev",
+                    "give a gateway (via) or an interface (dev)",
+                );
             }
             RouteKind::Unicast => {}
             RouteKind::Blackhole | RouteKind::Unreachable | RouteKind::Prohibit => {
                 if route.via.is_some() || route.onlink {
-                    let message = "a route that leads nowhere has no gateway";
-                    self.error(message, "remove via, or blackhole, unreachable or prohibit");
+                    let message = "a blackhole, unreachable or prohibit route can't have a gateway";
+                    self.error(message, "remove via and onlink, or make it a unicast route");
                 }
             }
         }
         if route.onlink && (route.via.is_none() || route.dev.is_none()) {
-            self.at("onlink", |check| check.error("onlink takes via and dev", "give both"));
+            self.at("onlink", |check| check.error("onlink requires via and dev", "set both"));
         }
     }
 
@@ -70,7 +73,7 @@ impl Check {
         {
             let (from, to) = (from.address, to.address);
             let message = format!("{from} and {to} are of different families");
-            self.error(message, "a rule has one family: make two");
+            self.error(message, "write separate rules for IPv4 and IPv6");
         }
         for (name, interface) in [("iif", &rule.iif), ("oif", &rule.oif)] {
             if let Some(interface) = interface {
@@ -84,14 +87,17 @@ impl Check {
         let Network { address, prefix } = *network;
         let longest: u8 = if address.is_ipv4() { 32 } else { 128 };
         if prefix > longest {
-            let hint = format!("0 to {longest}");
+            let hint = format!("expected 0 to {longest}");
             return self.error(format!("prefix {prefix} is out of range"), &hint);
         }
         let start = Network::of(address, prefix).address;
         if start != address {
             self.error(
-                format!("{address}/{prefix} has bits beyond its prefix"),
-                &format!("{start}/{prefix}, or the whole address"),
+                format!("{address}/{prefix} has host bits set"),
+                &format!(
+                    "write {start}/{prefix} for the network, or omit the prefix for a single \
+                     address"
+                ),
             );
         }
     }
@@ -107,10 +113,13 @@ impl Check {
                 let Some(first) = seen.insert(place, name) else { continue };
                 self.at_path(&[name, "virtual_routes", &index.to_string()], |check| {
                     if first == name {
-                        check.error("this route is given twice", "one, or another metric");
+                        check.error(
+                            "this route is given twice",
+                            "remove one, or give it a different metric",
+                        );
                     } else {
-                        let message = format!("{first} has a route to there too");
-                        let hint = "where one director holds both, only one of them is set up";
+                        let message = format!("{first} has a route to the same destination");
+                        let hint = "a director that holds both instances sets up only one route";
                         check.warn(message, hint);
                     }
                 });

@@ -57,7 +57,10 @@ impl Check {
     fn group(&mut self, group: &VirtualServerGroup) {
         self.at("entries", |check| {
             if group.entries.is_empty() {
-                check.error("the group is empty", "give at least one entry, or remove the group");
+                check.error(
+                    "the virtual server group is empty",
+                    "add at least one entry, or remove the group",
+                );
             }
             for (index, entry) in group.entries.iter().enumerate() {
                 check.at(&index.to_string(), |check| check.entry(entry));
@@ -72,20 +75,25 @@ impl Check {
             GroupEntry::Range { first, last, .. } => match size(*first, *last) {
                 Size::Mixed => self.error(
                     format!("{first} and {last} are of different families"),
-                    "a range has one family",
+                    "use only IPv4 or only IPv6 in one range",
                 ),
                 Size::Backwards => self.error(
-                    format!("the range begins at {first} and ends before it, at {last}"),
-                    "the lower address first",
+                    format!("the range is backwards: {first} is above {last}"),
+                    "write the lower address first",
                 ),
                 Size::Of(addresses) if addresses > MAX_RANGE => self.error(
-                    format!("a range of {addresses} addresses: {MAX_RANGE} is the limit"),
-                    "use a firewall mark for so many",
+                    format!(
+                        "too many addresses in the range: {addresses}, the limit is {MAX_RANGE}"
+                    ),
+                    "use a firewall mark for a larger range",
                 ),
                 Size::Of(_) => {
                     let unusable = [*first, *last].into_iter().find_map(unusable);
                     if let Some((address, why)) = unusable {
-                        self.error(format!("{address} {why}"), "a service has unicast addresses");
+                        self.error(
+                            format!("{address} {why}"),
+                            "a virtual server must have unicast addresses",
+                        );
                     }
                 }
             },
@@ -93,7 +101,10 @@ impl Check {
     }
 
     fn mark_0(&mut self) {
-        self.error("fwmark 0 is every packet without a mark", "1 or more");
+        self.error(
+            "fwmark 0 is not allowed: it would match every unmarked packet",
+            "expected 1 or more",
+        );
     }
 
     /// Whether the numbers of services and real servers are within their limits.
@@ -113,12 +124,12 @@ impl Check {
         }
         let limits = [
             (services, MAX_SERVICES, "services"),
-            (destinations, MAX_DESTINATIONS, "real servers, each counted once per service"),
+            (destinations, MAX_DESTINATIONS, "real servers (each counts once per service)"),
         ];
         let mut fit = true;
         for (count, limit, what) in limits {
             if count > limit as u128 {
-                self.error(format!("{count} {what}: {limit} is the limit"), "");
+                self.error(format!("too many {what}: {count}, the limit is {limit}"), "");
                 fit = false;
             }
         }
@@ -129,7 +140,10 @@ impl Check {
         match &server.service {
             Service::Address(address) => {
                 if let Some((address, why)) = unusable(address.ip()) {
-                    self.error(format!("{address} {why}"), "a service has a unicast address");
+                    self.error(
+                        format!("{address} {why}"),
+                        "a virtual server must have a unicast address",
+                    );
                 }
                 if address.port() == 0 && server.persistence.is_none() {
                     self.port_0();
@@ -140,8 +154,8 @@ impl Check {
             Service::Group(name) => match config.groups.get(name) {
                 None => {
                     let hint = match config.groups.is_empty() {
-                        true => "there is none".to_owned(),
-                        false => format!("groups are: {}", some_of(config.groups.keys())),
+                        true => "none is defined".to_owned(),
+                        false => format!("known groups: {}", some_of(config.groups.keys())),
                     };
                     self.error(format!("no virtual_server_group is called {name}"), &hint);
                 }
@@ -158,8 +172,8 @@ impl Check {
 
     fn port_0(&mut self) {
         self.error(
-            "port 0 is every port, which takes persistence",
-            "give persistence_timeout, or a port",
+            "port 0 means all ports, which requires persistence",
+            "set persistence_timeout, or give a port",
         );
     }
 
@@ -181,13 +195,13 @@ impl Check {
             if !told {
                 let what = match entrance {
                     ServiceMatch::Address { address, port } => {
-                        format!("{address} port {port}, {},", server.protocol.name())
+                        format!("{address} port {port} ({})", server.protocol.name())
                     }
                     ServiceMatch::Fwmark { mark, .. } => format!("fwmark {mark}"),
                 };
                 self.error(
-                    format!("{what} belongs to virtual_server {first} already"),
-                    "one virtual server for each address, port and protocol",
+                    format!("{what} already belongs to virtual_server {first}"),
+                    "define only one virtual server for each address, port and protocol",
                 );
             }
             told = true;
@@ -204,10 +218,16 @@ impl Check {
             ServiceMatch::Fwmark { .. } => None,
         });
         let instance = self.instance_text(&addresses.collect());
-        let hint = format!("add this, with the clients' interface and a free VRID:\n{instance}");
+        let hint = format!(
+            "add the following, with the interface that faces the clients and an unused \
+             VRID:\n{instance}"
+        );
         self.at_path(&["0", field(first)], |check| {
             let noun = check.worded("instance", "vrrp_instance");
-            check.warn(format!("no director serves virtual servers: there is no {noun}"), &hint);
+            check.warn(
+                format!("no director will serve the virtual servers, because no {noun} is defined"),
+                &hint,
+            );
         });
     }
 
@@ -265,9 +285,10 @@ impl Check {
             return self.at(field(server), |check| {
                 check.error(
                     format!(
-                        "{address} is a virtual address of several instances, each on its link"
+                        "{address} is ambiguous: several instances have this link-local address, \
+                         on different links"
                     ),
-                    "serve it at an address that one instance has alone",
+                    "use an address that only one instance has",
                 );
             });
         }
@@ -281,7 +302,8 @@ impl Check {
             return self.at("instance", |check| {
                 check.error(
                     format!("{address} is a virtual address of instance {home}"),
-                    "leave instance out: the holder of the address serves it",
+                    "remove the instance setting; the holder of the address serves the virtual \
+                     server",
                 );
             });
         }
@@ -290,22 +312,24 @@ impl Check {
         self.at(field(server), |check| match (server_of, homeless.first()) {
             (Some(name), Some(first)) => check.warn(
                 format!(
-                    "{} no virtual address of any instance: the holder of {name} serves it, and \
-                     answers no ARP for it",
+                    "{} of any instance: the holder of {name} serves this virtual server, but \
+                     sends no ARP replies for it",
                     are(*first, homeless.len())
                 ),
-                "add it to virtual_ipaddress, unless it is routed to the directors",
+                "add the address to virtual_ipaddress, unless it is routed to the directors",
             ),
             (None, Some(first)) => check.error(
-                format!("{} no virtual address of any instance", are(*first, homeless.len())),
+                format!("{} of any instance", are(*first, homeless.len())),
                 check.worded(
-                    "add it to virtual_ipaddress, or say who serves it: instance = \"NAME\"",
-                    "add it to virtual_ipaddress",
+                    "add the address to virtual_ipaddress, or choose the instance that serves it: \
+                     instance = \"NAME\"",
+                    "add the address to virtual_ipaddress",
                 ),
             ),
             (None, None) if !has_address && !entrances.is_empty() => check.error(
-                "a firewall mark tells no instance",
-                "say whose holder serves it: instance = \"NAME\"",
+                "the virtual server has only a firewall mark, so it is unclear which instance it \
+                 belongs to",
+                "set instance = \"NAME\"; the holder of that instance then serves it",
             ),
             (Some(_) | None, None) => {}
         });
@@ -325,8 +349,8 @@ fn is_shared(config: &Config, address: IpAddr) -> bool {
 
 fn are(first: IpAddr, count: usize) -> String {
     match count {
-        1 => format!("{first} is"),
-        _ => format!("{first} and {} more are", count - 1),
+        1 => format!("{first} is not a VIP"),
+        _ => format!("{first} and {} more are not VIPs", count - 1),
     }
 }
 
@@ -393,7 +417,7 @@ pub(super) fn unusable(address: IpAddr) -> Option<(IpAddr, &'static str)> {
         IpAddr::V4(v4) if v4.is_broadcast() => "is the broadcast address",
         _ if address.is_unspecified() => "is the unspecified address",
         _ if address.is_multicast() => "is a multicast address",
-        IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => "is an IPv4 address in IPv6",
+        IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => "is an IPv4-mapped IPv6 address",
         IpAddr::V4(_) | IpAddr::V6(_) => return None,
     };
     Some((address, why))

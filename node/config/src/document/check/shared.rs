@@ -30,16 +30,20 @@ impl Check {
         let is_grouped =
             config.sync_groups.values().flat_map(|one| &one.members).any(|one| one == name);
         let refused = [
-            (is_grouped, "be in a sync group", "it never moves"),
+            (
+                is_grouped,
+                "be in a sync group",
+                "remove it from the sync group; a shared instance never moves between directors",
+            ),
             (
                 instance.use_vmac.is_some(),
                 "have use_vmac",
-                "routers reach it by a route, not by a MAC address",
+                "remove use_vmac; routers reach a shared VIP by a route, not by a MAC address",
             ),
             (
                 instance.adverts.foreign_master == ForeignMaster::Yield,
                 "yield to a foreign master",
-                "it takes no part in VRRP",
+                "remove foreign_master; a shared instance does not use VRRP",
             ),
         ];
         for (_, what, why) in refused.into_iter().filter(|(is_so, ..)| *is_so) {
@@ -50,7 +54,8 @@ impl Check {
         {
             self.warn(
                 format!("{name} is shared, so priorities and tracking weights have no effect"),
-                "every fit director serves it; a tracked item of weight 0 takes one out",
+                "every eligible director serves a shared instance; use weight 0 to take a \
+                 director out when a tracked item fails",
             );
         }
     }
@@ -61,8 +66,11 @@ impl Check {
         if kinds.any(|kind| kind.unwrap_or(server.lb_kind) == Forward::Nat) {
             self.at("lb_kind", |check| {
                 check.error(
-                    format!("{name} is shared, so NAT's answers would miss the director that expects them"),
-                    "lb_kind = \"DR\" or \"TUN\"",
+                    format!(
+                        "{name} is shared, so it can't use NAT: replies could reach a different \
+                         director than the request did"
+                    ),
+                    "set lb_kind = \"DR\" or \"TUN\"",
                 );
             });
         }
@@ -70,7 +78,8 @@ impl Check {
             self.at("ha_suspend", |check| {
                 check.error(
                     format!(
-                        "{name} is shared, so a director must check real servers before it serves"
+                        "{name} is shared, so health checks can't be paused: a director must \
+                         check the real servers before it serves"
                     ),
                     "remove ha_suspend",
                 );
@@ -81,15 +90,18 @@ impl Check {
             self.at("lb_algo", |check| {
                 let scheduler = server.lb_algo.name();
                 check.warn(
-                    format!("{name} is shared, and with {scheduler} connections break when a director comes or goes"),
-                    "lb_algo = \"mh\" picks the same real server on every director",
+                    format!(
+                        "{name} is shared, so with lb_algo {scheduler} connections break when a \
+                         director starts or stops serving"
+                    ),
+                    "set lb_algo = \"mh\", which picks the same real server on every director",
                 );
             });
         } else if !server.flags.flag_1 {
             self.at("lb_algo", |check| {
                 check.warn(
                     "mh drops the clients of a drained real server",
-                    "flags = [\"mh-fallback\"] sends them to another",
+                    "set flags = [\"mh-fallback\"] to send them to another real server",
                 );
             });
         }

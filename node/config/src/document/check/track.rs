@@ -16,15 +16,16 @@ impl Check {
         let grouped: BTreeSet<&str> = members.map(String::as_str).collect();
         for (name, group) in &config.sync_groups {
             self.at(name, |check| {
-                check.name(name, "a sync group's");
+                check.name(name, "sync group");
                 check.lease_name(config, name, &grouped);
                 check.at("members", |check| {
                     match group.members.len() {
-                        0 => check.error("the sync group has no member", "names of instances"),
+                        0 => check
+                            .error("the sync group has no members", "list the names of instances"),
                         1 if group.tracking.is_empty() && group.notify == Notify::default() => {
                             check.warn(
-                                "a sync group of one instance changes nothing",
-                                "name two or more, or remove the group",
+                                "a sync group with only one instance has no effect",
+                                "list two or more instances, or remove the group",
                             )
                         }
                         _ => {}
@@ -36,8 +37,8 @@ impl Check {
                             }
                             match seen.insert(member, name) {
                                 Some(first) if first != name => check.error(
-                                    format!("{member} is in the sync group {first} already"),
-                                    "an instance is in one group at most",
+                                    format!("{member} is already in the sync group {first}"),
+                                    "an instance can be in only one sync group",
                                 ),
                                 Some(_) | None => {}
                             }
@@ -54,8 +55,9 @@ impl Check {
     /// collide.
     fn lease_name(&mut self, config: &Config, name: &str, grouped: &BTreeSet<&str>) {
         if config.instances.contains_key(name) && !grouped.contains(name) {
-            let message = format!("an instance that is in no group is called {name} too");
-            self.error(message, "a lease is called by that name: rename one");
+            let message =
+                format!("the name {name} is also used by an instance that is not in a sync group");
+            self.error(message, "rename one of them; both would have a lease with this name");
         }
     }
 
@@ -67,7 +69,7 @@ impl Check {
                         check.tracked_name(config, kind, name);
                         let most = kind.most();
                         if weight.weight.is_some_and(|weight| !(-most..=most).contains(&weight)) {
-                            let hint = format!("-{most} to {most}");
+                            let hint = format!("expected -{most} to {most}");
                             check.error(format!("the weight of {name} is out of range"), &hint);
                         }
                     });
@@ -92,8 +94,8 @@ impl Check {
         let noun = self.worded(kind.noun(), kind.keyword());
         let block = self.worded(format!("[{noun}.{name}]"), format!("{noun} {name} {{ ... }}"));
         let hint = match others.is_empty() {
-            true => format!("there is none: add {block}"),
-            false => format!("they are: {others}"),
+            true => format!("none is defined; add {block}"),
+            false => format!("known names: {others}"),
         };
         self.error(format!("no {noun} is called {name}"), &hint);
     }
@@ -132,7 +134,7 @@ impl Check {
 
     fn unused(&mut self, used: &BTreeSet<&str>, name: &str) {
         if !used.contains(name) {
-            self.warn(format!("nothing tracks {name}: it is not watched"), "");
+            self.warn(format!("{name} is unused: nothing tracks it"), "");
         }
     }
 
@@ -149,16 +151,24 @@ impl Check {
 
     fn track_process(&mut self, process: &TrackProcess) {
         if let Err(error) = words::split(&process.process) {
-            self.at("process", |check| check.error(error.to_string(), "a program's name"));
+            self.at("process", |check| {
+                check.error(error.to_string(), "give the name of a program")
+            });
         }
         if process.quorum == 0 && process.quorum_max.is_none() {
             self.at("quorum", |check| {
-                check.warn("quorum 0 is always well", "quorum_max says how many are too many");
+                check.warn(
+                    "quorum 0 without quorum_max never fails",
+                    "raise quorum, or set quorum_max to limit the number of processes",
+                );
             });
         }
         if process.quorum_max.is_some_and(|most| most < process.quorum) {
             self.at("quorum_max", |check| {
-                check.error("quorum_max is below quorum: it is never well", "quorum or more");
+                check.error(
+                    "quorum_max is below quorum, so the process always counts as failed",
+                    "set quorum_max to quorum or more",
+                );
             });
         }
     }

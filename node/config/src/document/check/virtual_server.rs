@@ -56,14 +56,19 @@ impl Check {
         let words = flag_words(server.lb_algo).into_iter().zip(flags).skip(known);
         let unknown: Vec<&str> = words.filter(|(_, set)| *set).map(|(word, _)| word).collect();
         if !unknown.is_empty() {
-            let message = format!("{} knows no {}", server.lb_algo.name(), unknown.join(", "));
+            let message = format!(
+                "the scheduler {} does not support {}",
+                server.lb_algo.name(),
+                unknown.join(", ")
+            );
             self.at("flags", |check| check.warn(message, "only sh and mh have flags"));
         }
     }
 
     fn one_packet(&mut self, server: &VirtualServer, entrances: &[ServiceMatch]) {
         if server.ops && server.protocol != Protocol::Udp && has_address(entrances) {
-            let message = format!("ops is for UDP, and the service is {}", server.protocol.name());
+            let message =
+                format!("ops requires UDP, but the protocol is {}", server.protocol.name());
             self.at("ops", |check| check.error(message, "remove it, or make the protocol UDP"));
         }
     }
@@ -72,7 +77,7 @@ impl Check {
         let Some(persistence) = &server.persistence else { return };
         if !(1..=MAX_LVS_TIMEOUT_S).contains(&persistence.timeout_s) {
             let message = format!("persistence_timeout {} is out of range", persistence.timeout_s);
-            let hint = format!("1 to {MAX_LVS_TIMEOUT_S} seconds, 24 days");
+            let hint = format!("expected 1 to {MAX_LVS_TIMEOUT_S} seconds (24 days)");
             self.at("persistence_timeout", |check| check.error(message, &hint));
         }
         let families = entrances.iter().map(|one| match one {
@@ -84,16 +89,19 @@ impl Check {
             && !(1..=most).contains(&prefix)
         {
             let message = format!("persistence_granularity {prefix} is out of range");
-            let hint = format!("a prefix length of 1 to {most}");
+            let hint = format!("expected a prefix length of 1 to {most}");
             self.at("persistence_granularity", |check| check.error(message, &hint));
         }
         let Some(engine) = &persistence.engine else { return };
         self.at("persistence_engine", |check| {
             if engine != "sip" {
-                check.error(format!("{engine:?} is no persistence_engine"), "sip is the only one");
+                check.error(
+                    format!("{engine:?} is not a valid persistence_engine"),
+                    "only sip is supported",
+                );
             } else if server.protocol != Protocol::Udp && has_address(entrances) {
                 let message =
-                    format!("sip is for UDP, and the service is {}", server.protocol.name());
+                    format!("sip requires UDP, but the protocol is {}", server.protocol.name());
                 check.error(message, "remove it, or make the protocol UDP");
             }
         });
@@ -102,12 +110,14 @@ impl Check {
     fn quorum(&mut self, server: &VirtualServer) {
         let (quorum, hysteresis) = (server.quorum, server.hysteresis);
         if quorum == 0 {
-            self.at("quorum", |check| check.error("quorum 0 is always there", "1 or more"));
+            self.at("quorum", |check| {
+                check.error("quorum 0 is out of range", "expected 1 or more")
+            });
         } else if hysteresis >= quorum {
             self.at("hysteresis", |check| {
                 check.error(
-                    format!("hysteresis {hysteresis} is not below the quorum, {quorum}"),
-                    "the quorum would never be lost",
+                    format!("hysteresis {hysteresis} is not below quorum {quorum}"),
+                    "lower hysteresis; otherwise the quorum can never be lost",
                 );
             });
         }
@@ -116,8 +126,11 @@ impl Check {
         if (quorum, hysteresis) != (1, 0) && !server.real_servers.is_empty() && weights < wanted {
             self.at("quorum", |check| {
                 check.warn(
-                    format!("the quorum is never gained: it takes weight {wanted} of {weights}"),
-                    "a lower quorum, or higher weights",
+                    format!(
+                        "the quorum can never be reached: it needs a total weight of {wanted}, \
+                         but the real servers have {weights}"
+                    ),
+                    "lower the quorum, or raise the weights",
                 );
             });
         }
@@ -147,7 +160,7 @@ impl Check {
     /// A virtual host must not be able to break out of the Host header.
     pub(super) fn host(&mut self, host: &str) {
         if host.is_empty() || host.contains(|c: char| c.is_control() || c.is_whitespace()) {
-            self.error(format!("{host:?} is no host name"), "for example www.example.org");
+            self.error(format!("{host:?} is not a valid host name"), "for example www.example.org");
         }
     }
 }

@@ -24,7 +24,10 @@ impl Check {
         let v4 = instance.family() == Family::Inet;
         if instance.adverts.v3_checksum_as_v2 && (version == VrrpVersion::V2 || !v4) {
             self.at("v3_checksum_as_v2", |check| {
-                check.warn("v3_checksum_as_v2 has no effect: it is VRRPv3's over IPv4", "");
+                check.warn(
+                    "v3_checksum_as_v2 has no effect: it applies only to VRRPv3 over IPv4",
+                    "",
+                );
             });
         }
         if let Some(group) = instance.adverts.mcast_dst_ip {
@@ -41,13 +44,13 @@ impl Check {
         }
         self.at("version", |check| {
             if instance.family() == Family::Inet6 {
-                check.error("VRRPv2 has no IPv6", "version = 3, or leave it out");
+                check.error("VRRPv2 does not support IPv6", "set version = 3, or remove version");
             }
             let every = instance.advert_int_ms;
             if !every.is_multiple_of(1000) {
                 check.error(
-                    format!("VRRPv2 counts whole seconds, and advert_int_ms is {every}"),
-                    "version = 3, or leave it out; or a multiple of 1000",
+                    format!("VRRPv2 supports only whole seconds, but advert_int_ms is {every}"),
+                    "use a multiple of 1000, set version = 3, or remove version",
                 );
             }
         });
@@ -61,14 +64,17 @@ impl Check {
             VrrpVersion::V3 => {
                 if !every.is_multiple_of(10) {
                     self.error(
-                        format!("{given} is no multiple of {}", self.worded("10", "0.01")),
-                        "VRRPv3 counts hundredths of a second (RFC 9568, 5.2.7)",
+                        format!("{given} is not a multiple of {}", self.worded("10", "0.01")),
+                        "VRRPv3 measures the interval in hundredths of a second (RFC 9568, 5.2.7)",
                     );
                 }
                 if !ADVERT_INT_V3_MS.contains(&every) {
                     self.error(
                         format!("{given} is out of range for VRRPv3"),
-                        self.worded("10 to 40950 (RFC 9568, 5.2.7)", "0.01 to 40.95 seconds"),
+                        self.worded(
+                            "expected 10 to 40950 (RFC 9568, 5.2.7)",
+                            "expected 0.01 to 40.95 seconds",
+                        ),
                     );
                 }
             }
@@ -76,7 +82,7 @@ impl Check {
                 if !(1000..=MAX_ADVERT_INT_V2_MS).contains(&every) {
                     self.error(
                         format!("{given} is out of range for VRRPv2"),
-                        "1000 to 255000, in whole seconds",
+                        "expected 1000 to 255000, in whole seconds",
                     );
                 }
             }
@@ -88,22 +94,25 @@ impl Check {
         self.at("authentication", |check| {
             if version == VrrpVersion::V3 {
                 let why = if !instance.advert_int_ms.is_multiple_of(1000) {
-                    "a fraction of a second between adverts means VRRPv3"
+                    "a fractional advert interval requires VRRPv3"
                 } else if instance.family() == Family::Inet6 {
-                    "an IPv6 address means VRRPv3"
+                    "an IPv6 address requires VRRPv3"
                 } else {
-                    "its version is 3"
+                    "the instance uses VRRPv3"
                 };
                 check.warn(
-                    format!("authentication has no effect: {why}, which has none"),
+                    format!("authentication has no effect: {why}, which does not support it"),
                     "remove it; the lease, not the advert, decides who holds the VIP",
                 );
             }
             check.at("auth_pass", |check| {
                 if auth.auth_pass.is_empty() {
-                    check.error("auth_pass is empty", "1 to 8 bytes, or no authentication");
+                    check.error(
+                        "auth_pass is empty",
+                        "give a password of 1 to 8 bytes, or remove authentication",
+                    );
                 } else if auth.auth_pass.len() > AUTH_PASS_BYTES {
-                    check.warn("only the first 8 bytes of auth_pass count", "");
+                    check.warn("only the first 8 bytes of auth_pass are used", "");
                 }
             });
         });
@@ -111,7 +120,8 @@ impl Check {
 
     fn own_group(&mut self, instance: &Instance, group: IpAddr) {
         if !group.is_multicast() {
-            let hint = "one of 224.0.0.0/4 or ff00::/8; leave it out for the cluster's";
+            let hint = "use an address in 224.0.0.0/4 or ff00::/8, or remove it to use the \
+                        cluster's multicast group";
             self.error(format!("{group} is not a multicast address"), hint);
         } else {
             self.family_of_vips(instance, group);
@@ -129,7 +139,7 @@ impl Check {
                 None => "the adverts' destination".to_owned(),
             };
             let message = format!("{address} and {other} are of different families");
-            self.error(message, "adverts travel in the family of the VIPs");
+            self.error(message, "adverts must use the same address family as the VIPs");
         }
     }
 
@@ -147,7 +157,7 @@ impl Check {
             for peer in peers {
                 check.at(&peer.to_string(), |check| {
                     check.family_of_vips(instance, *peer);
-                    check.own_address(instance, *peer, "a peer");
+                    check.own_address(instance, *peer, "a unicast peer");
                 });
             }
             let far = peers.iter().any(|peer| !is_link_local(*peer) && peer.is_ipv6());
@@ -163,14 +173,15 @@ impl Check {
             {
                 let key = check.worded("src_ip", "unicast_src_ip");
                 let whose = match without.as_slice() {
-                    [] => "no director has".to_owned(),
-                    names => format!("{} has none", some_of(names.iter())),
+                    [] => "no director has one".to_owned(),
+                    names => format!("it is missing for {}", some_of(names.iter())),
                 };
                 check.error(
                     format!("IPv6 unicast needs the {key} of every director: {whose}"),
                     check.worded(
-                        "director.NAME.src_ip, or link-local peers (fe80::/10)",
-                        "unicast_src_ip in each file, and leasehold import NODE=FILE for each",
+                        "set director.NAME.src_ip, or use link-local peers (fe80::/10)",
+                        "set unicast_src_ip in each file, and import all files with leasehold \
+                         import NODE=FILE ...",
                     ),
                 );
             }
@@ -188,13 +199,16 @@ impl Check {
                 check.own_address(instance, source, check.worded("src_ip", "the source address"));
                 let key = check.worded("src_ip", "source address");
                 if let Some(first) = seen.insert(source, director) {
-                    let message = format!("{source} is the {key} of {first} already");
-                    check.error(message, "an address that this director alone has");
+                    let message = format!("{source} is already the {key} of {first}");
+                    check.error(message, "use an address that only this director has");
                 }
                 if !peers.is_empty() && !peers.contains(&source) {
                     check.warn(
-                        format!("{source} is not in unicast_peer: the others send it no advert"),
-                        "list the src_ip of every director; nobody sends to itself",
+                        format!(
+                            "{source} is not in unicast_peer, so the other directors send it no \
+                             adverts"
+                        ),
+                        "list the src_ip of every director; a director skips its own entry",
                     );
                 }
             });
@@ -204,10 +218,10 @@ impl Check {
     /// Validates a director's own address, which must be a unicast address and not a VIP.
     fn own_address(&mut self, instance: &Instance, address: IpAddr, what: &str) {
         if address.is_multicast() || address.is_unspecified() || address.is_loopback() {
-            self.error(format!("{address} can't be {what}"), "an address of one director");
+            self.error(format!("{address} can't be {what}"), "use a unicast address of a director");
         } else if instance.vips().any(|vip| vip.address == address) {
             let message = format!("{address} is a VIP of this instance, and can't be {what}");
-            self.error(message, "the address that the director always has");
+            self.error(message, "use a permanent address of the director");
         }
     }
 
@@ -219,8 +233,8 @@ impl Check {
             }
             if !vmac.xmit_base && !instance.adverts.unicast_peer.is_empty() {
                 check.error(
-                    "unicast adverts can't leave by a virtual MAC address",
-                    "use_vmac = { xmit_base = true }",
+                    "unicast adverts can't be sent from a virtual MAC address",
+                    "set use_vmac = { xmit_base = true }",
                 );
             }
         });
@@ -248,8 +262,8 @@ impl Check {
                 self.at_path(&[name, "virtual_router_id"], |check| {
                     check.error(
                         format!("{first} has virtual_router_id {vrid} on {wire} already"),
-                        "numbers are unique per interface and address family, unless adverts go \
-                         to different groups",
+                        "choose another virtual_router_id; it must be unique per interface and \
+                         address family, unless adverts go to different multicast groups",
                     );
                 });
             }
@@ -267,7 +281,10 @@ impl Check {
                     let message = format!("{first} has a macvlan called {interface} already");
                     check.error(
                         message,
-                        check.worded("use_vmac = { name = \"NAME\" }", "use_vmac NAME"),
+                        check.worded(
+                            "choose another name: use_vmac = { name = \"NAME\" }",
+                            "choose another name: use_vmac NAME",
+                        ),
                     );
                 });
             }

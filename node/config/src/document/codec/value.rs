@@ -26,7 +26,10 @@ pub(crate) fn number<N: Number>(range: RangeInclusive<N>) -> Codec<N> {
             .ok()
             .filter(|number| (min..=max).contains(number))
             .and_then(|number| N::try_from(number).ok())
-            .or_else(|| at.refuse(format!("{} {digits} is out of range", at.name), &wanted()))
+            .or_else(|| {
+                let hint = format!("expected {}", wanted());
+                at.refuse(format!("{} {digits} is out of range", at.name), &hint)
+            })
     };
     Codec::new(Shape::Integer(min..=max), read, |value, out, _| out.bare(value))
 }
@@ -77,7 +80,9 @@ pub(crate) fn formatted<V: Value>(
 ) -> Codec<V> {
     custom_text(
         Shape::Text(noun),
-        move |text, at| parse(text).or_else(|| at.refuse(format!("{text:?} is no {noun}"), hint)),
+        move |text, at| {
+            parse(text).or_else(|| at.refuse(format!("{text:?} is not a valid {noun}"), hint))
+        },
         show,
     )
 }
@@ -86,12 +91,12 @@ pub(crate) fn choice<V: Value>(choices: impl IntoIterator<Item = (&'static str, 
     let choices: Vec<_> = choices.into_iter().collect();
     let by_word = BTreeMap::from_iter(choices.clone());
     let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-    let hint = format!("one of {}", words.join(", "));
+    let hint = format!("expected one of {}", words.join(", "));
     custom_text(
         Shape::Choice(words),
         move |text, at| {
             let chosen = by_word.get(text).cloned();
-            chosen.or_else(|| at.refuse(format!("{text:?} is no {}", at.name), &hint))
+            chosen.or_else(|| at.refuse(format!("{text:?} is not a valid {}", at.name), &hint))
         },
         |_| None,
     )

@@ -27,14 +27,30 @@ macro_rules! kind {
 pub(super) fn check() -> Codec<Check> {
     let each = Kind::ALL.map(|kind| {
         let (own, help) = match kind {
-            Kind::Tcp => (Settings::new(CheckKind::Tcp), "The connection is accepted."),
-            Kind::Http => (kind!(Http, http()), "Every page is answered as expected."),
-            Kind::Smtp => (kind!(Smtp, smtp()), "The server greets, and takes HELO and QUIT."),
-            Kind::Dns => (kind!(Dns, dns()), "A query over UDP is answered without an error."),
-            Kind::Udp => (kind!(Udp, udp()), "A datagram is answered, or at least not refused."),
-            Kind::Ping => (Settings::new(CheckKind::Ping), "An ICMP echo comes back."),
-            Kind::Misc => (kind!(Misc, misc()), "A program exits with status 0."),
-            Kind::File => (kind!(File, file()), "A number in a file changes the weight."),
+            Kind::Tcp => {
+                (Settings::new(CheckKind::Tcp), "Passes if the TCP connection is accepted.")
+            }
+            Kind::Http => {
+                (kind!(Http, http()), "Passes if every URL returns the expected response.")
+            }
+            Kind::Smtp => (
+                kind!(Smtp, smtp()),
+                "Passes if the server sends its banner and accepts HELO and QUIT.",
+            ),
+            Kind::Dns => {
+                (kind!(Dns, dns()), "Passes if a DNS query over UDP gets a reply without an error.")
+            }
+            Kind::Udp => (
+                kind!(Udp, udp()),
+                "Passes if a datagram gets the expected reply or, without `reply`, no ICMP error.",
+            ),
+            Kind::Ping => {
+                (Settings::new(CheckKind::Ping), "Passes if an ICMP echo request gets a reply.")
+            }
+            Kind::Misc => (kind!(Misc, misc()), "Passes if a program exits with status 0."),
+            Kind::File => {
+                (kind!(File, file()), "Changes the real server's weight by a number in a file.")
+            }
         };
         Variant { word: kind.word(), noun: kind.noun(), help, settings: common(kind, own) }
     });
@@ -85,11 +101,11 @@ fn source(kind: Kind) -> Settings<Source> {
     settings! { Source::default();
         /// The source address, of the same family as the checked address. Every director must have
         /// it.
-        bindto: from_str("an address").or("by the routes").alias("bindto"),
+        bindto: from_str("an address").or("chosen by routing").alias("bindto"),
         /// The source port.
         bind_port: kind.has_port().then(|| number(1..=65535).or("any").alias("bind_port")),
         /// The outgoing interface. Required to check a link-local address (fe80::/10).
-        bind_if: text().or("by the routes").alias("bind_if"),
+        bind_if: text().or("chosen by routing").alias("bind_if"),
         /// The firewall mark of the check's packets, for routing rules and packet filters.
         fwmark: number(0..=u32::MAX).optional().alias("fwmark"),
     }
@@ -138,12 +154,13 @@ fn tls() -> Settings<TlsCheck> {
 }
 
 fn url() -> Codec<Url> {
-    let hint = "100 to 999, or a range such as \"200-299\"";
+    let hint = "expected 100 to 999, or a range such as \"200-299\"";
     let status = formatted("status code", hint, checks::status_codes, |(first, last)| {
         Some(if first == last { first.to_string() } else { format!("{first}-{last}") })
     })
     .expecting("a string such as \"200\" or \"200-299\"");
-    let hint = "\"md5:\" and 32 hexadecimal digits, as genhash prints them, or \"sha256:\" and 64";
+    let hint = "expected \"md5:\" and 32 hexadecimal digits, as genhash prints them, or \
+                \"sha256:\" and 64 digits";
     let digest = formatted("digest", hint, hex::digest, |digest| Some(hex::write_digest(digest)));
     settings! { Url { path: "/".to_owned(), ..Url::default() };
         /// The path to request. It must begin with `/`.
@@ -197,12 +214,12 @@ fn smtp() -> Settings<SmtpCheck> {
         /// The name in the HELO command.
         helo_name: text().alias("helo_name"),
         /// Several SMTP servers to check. All of them must pass.
-        hosts as "host": list(host).default_means("the check's own target"),
+        hosts as "host": list(host).default_means("the check's own address"),
     }
     .finish(move |smtp, at| {
         if !smtp.hosts.is_empty() {
             for key in &host_keys {
-                at.warn_of(key, "has no effect beside host", "each host has its own");
+                at.warn_of(key, "has no effect together with host", "set it in each host instead");
             }
         }
     })
@@ -220,7 +237,7 @@ fn dns() -> Settings<DnsCheck> {
 
 fn udp() -> Settings<UdpCheck> {
     let payload = hexadecimal(
-        "two digits a byte, such as \"0a1b\"",
+        "write two digits per byte, such as \"0a1b\"",
         |text| hex::bytes(&hex::nibbles(text)?),
         hex::write_bytes,
     );
@@ -234,7 +251,7 @@ fn udp() -> Settings<UdpCheck> {
 }
 
 fn reply() -> Codec<UdpReply> {
-    let hint = "two digits a byte, X for any digit, such as \"0aX1\"";
+    let hint = "write two digits per byte, with X for any digit, such as \"0aX1\"";
     let begins = || hexadecimal(hint, hex::nibbles, hex::write_nibbles);
     let plain =
         |begins| UdpReply { begins, min_length: 0, max_length: checks::DEFAULT_REPLY_LENGTH };

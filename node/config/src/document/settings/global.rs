@@ -69,7 +69,7 @@ fn sync_daemon() -> Codec<SyncDaemon> {
         /// The sync ID. A director ignores messages with a different ID, unless its own ID is 0.
         id: number(0..=255),
         /// The maximum size of a sync message, in bytes.
-        maxlen: number(1..=65507).or("by the interface's MTU"),
+        maxlen: number(1..=65507).or("derived from the interface's MTU"),
         /// The UDP port of the sync messages.
         port: number(1..=65535).or("8848"),
         /// The TTL of the sync messages.

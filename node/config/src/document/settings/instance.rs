@@ -27,7 +27,7 @@ pub(super) fn instance() -> Settings<Instance> {
         /// over them. Needs an interface without neighbours, such as `lo` or a dummy interface.
         shared: boolean(),
         /// The priority of directors that have no priority of their own.
-        priority: number(1..=254).or("a spare, below all others"),
+        priority: number(1..=254).or("none: such a director is a spare, below all others"),
         /// The time between two adverts.
         advert_int_ms: number(10..=255_000).alias("advert_int"),
         /// The authentication of adverts; VRRPv2 only.
@@ -82,7 +82,7 @@ fn director() -> Codec<Candidate> {
         /// This director's name for the instance's interface.
         interface: text().or("the instance's"),
         /// The source address of this director's adverts.
-        src_ip: ip().or("the interface's first address that is no VIP"),
+        src_ip: ip().or("the interface's first address that is not a VIP"),
         notify: notify(),
     }
     .table("a director")
@@ -164,7 +164,7 @@ fn vip() -> Codec<Vip> {
         Ok(settings) if settings.len() > 1 => at.as_table(&settings, &table.read),
         Ok(_) => parse_vip(text).or_else(|| {
             let hint = "for example \"10.0.0.1/24\" or \"fd00::1/64\"";
-            at.refuse(format!("{text:?} is no address"), hint)
+            at.refuse(format!("{text:?} is not a valid IP address"), hint)
         }),
         Err(why) => at.refuse(why, ""),
     };

@@ -62,8 +62,9 @@ pub(super) fn alerts() -> Settings<Alerts> {
         /// The default `smtp_alert` of instances and sync groups.
         smtp_alert: boolean().alias("smtp_alert").alias("smtp_alert_vrrp"),
         /// The default `smtp_alert` of real servers and virtual servers.
-        smtp_alert_checker:
-            boolean().or("real servers true, virtual servers false").alias("smtp_alert_checker"),
+        smtp_alert_checker: boolean()
+            .or("true for real servers, false for virtual servers")
+            .alias("smtp_alert_checker"),
         /// Sends no mail on entering the FAULT state.
         no_email_faults: boolean().alias("no_email_faults"),
         /// `http://` URLs. Every state change is sent to each URL as a JSON POST request.
@@ -79,7 +80,7 @@ pub(super) fn script() -> Codec<Script> {
         /// The user that runs the command.
         user: text().or("`script_user`"),
         /// The group that runs the command.
-        group: text().or("that of `user`, or else `script_group`"),
+        group: text().or("the group of `user`, or else `script_group`"),
     };
     let short = from_str("a command").short_for(command, |script| script.command.clone());
     either(short, long.short_table("a script", Short::Value("command")))
@@ -90,6 +91,6 @@ pub(super) fn command(command: String) -> Script {
 }
 
 fn relay() -> Codec<SmtpServer> {
-    let hint = "HOST or HOST:PORT, such as \"mail.example.org:25\" or \"[fd00::1]:25\"";
+    let hint = "expected HOST or HOST:PORT, such as \"mail.example.org:25\" or \"[fd00::1]:25\"";
     formatted("mail relay", hint, mail::server, |server| Some(mail::write_server(server)))
 }

@@ -87,11 +87,12 @@ fn line<T: Value>(parse: impl Fn(&[&str]) -> (Option<T>, Vec<Problem>) + Shared)
                 Problem::Wrong { message, hint, .. } => at.error(&message, hint),
                 Problem::Unserved { word, .. } => {
                     let word = words.get(word).copied().unwrap_or_default();
-                    at.error(&format!("`{word}` is not served yet"), "remove it");
+                    at.error(&format!("`{word}` is not supported yet"), "remove it");
                 }
             }
         }
         value
     };
-    custom_text(Shape::Text("a line"), read, |_| None).expecting("a string or a table")
+    custom_text(Shape::Text("a line in the syntax of `ip`"), read, |_| None)
+        .expecting("a string or a table")
 }

@@ -32,7 +32,7 @@ pub(super) fn script() -> Settings<TrackScript> {
         /// The user that runs the script.
         script.user: text().or("`script_user`"),
         /// The group that runs the script.
-        script.group: text().or("that of `user`, or else `script_group`"),
+        script.group: text().or("the group of `user`, or else `script_group`"),
         /// The interval between two starts of the script.
         interval_ms: number(INTERVAL_MS),
         /// After this time the script is killed, which counts as a failure.
@@ -93,7 +93,7 @@ fn reference(kind: Tracked) -> Codec<Weight> {
         .expecting("a weight, or a table of weight and reverse")
         .optional()
         .short_for(|weight| Weight { weight, reverse: false }, |long| long.weight);
-    let long = weight(kind, "0, or that of the script, process or file");
+    let long = weight(kind, "0, or the weight of the script, process or file");
     either(short, long.short_table(kind.setting(), Short::Weight)).recovering(Weight::default())
 }
 

@@ -23,7 +23,7 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         /// The transport protocol. It does not apply to a firewall mark.
         protocol: choice(Protocol::ALL.map(|protocol| (protocol.name(), protocol))),
         /// The instance whose holder serves this virtual server.
-        instance: text().or("the one with the address"),
+        instance: text().or("the instance that has the address"),
         /// The IPVS scheduler.
         lb_algo: choice(Scheduler::ALL.map(|algo| (algo.name(), algo))).alias("lvs_sched"),
         /// The forwarding method. `"TUN"` is an IPIP tunnel.
@@ -65,7 +65,7 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
     }
     .finish(|server, at| {
         if matches!(server.service, Service::Fwmark(_)) {
-            let complaint = "has no effect: a firewall mark has every protocol";
+            let complaint = "has no effect: a firewall mark matches every protocol";
             at.warn_of("protocol", complaint, "remove it");
         }
         canonical::virtual_server(server);
@@ -131,7 +131,11 @@ fn service() -> Settings<Service> {
         if let Some(key) = ["address", "group"].into_iter().find(|key| at.has(key))
             && keys.family.is_some()
         {
-            at.warn_of("family", &format!("has no effect: the {key} says it"), "it is for fwmark");
+            at.warn_of(
+                "family",
+                &format!("has no effect: the {key} determines the family"),
+                "remove it; family applies only to fwmark",
+            );
         }
         if keys.service().is_none() {
             // The placeholder for an invalid service is an address, whichever key was invalid.
@@ -171,7 +175,9 @@ fn names_one_service(at: &At<'_>) -> bool {
     match given.len() {
         0 => at.error("the virtual server has no address, fwmark or group", SOCKET_HINT),
         1 => return true,
-        _ => at.error(&format!("{} exclude each other", given.join(" and ")), "keep one of them"),
+        _ => {
+            at.error(&format!("{} can't be used together", given.join(" and ")), "keep one of them")
+        }
     }
     false
 }
@@ -218,7 +224,7 @@ fn tunnel() -> Codec<Forward> {
     }
     .finish(|keys, at| {
         if keys.tunnel != GUE && keys.port.is_some() {
-            at.warn_of("port", "has no effect: only gue has one", "remove it");
+            at.warn_of("port", "has no effect: only a gue tunnel has a port", "remove it");
         }
     })
     .short_table("a tunnel", Short::Forward)
@@ -232,8 +238,9 @@ fn flags(scheduler: Scheduler) -> Codec<SchedulerFlags> {
         (0..3)
             .find(|bit: &usize| word == names[*bit] || word == format!("flag-{}", bit + 1))
             .or_else(|| {
-                let message = format!("{word:?} is no flag of {}", scheduler.name());
-                at.refuse(message, &format!("one of {}", names.join(", ")))
+                let message =
+                    format!("{word:?} is not a flag of the scheduler {}", scheduler.name());
+                at.refuse(message, &format!("expected one of {}", names.join(", ")))
             })
     };
     list(custom_text(Shape::Word, parse, move |bit| Some(names[*bit].to_owned()))).map(
@@ -266,7 +273,7 @@ fn persistence() -> Settings<Option<Persistence>> {
         {
             let complaint = "has no effect without persistence_timeout";
             for key in ["persistence_granularity", "persistence_engine"] {
-                at.warn_of(key, complaint, "persistence_timeout = 360");
+                at.warn_of(key, complaint, "set it, for example persistence_timeout = 360");
             }
         }
     })
@@ -302,7 +309,7 @@ fn sorry_server() -> Codec<SorryServer> {
 pub(super) fn group() -> Codec<VirtualServerGroup> {
     let hint =
         "for example \"10.0.0.1:80\", \"10.0.0.1-10.0.0.9:80\", \"[fd00::1]:80\" or \"fwmark 7\"";
-    let entry = formatted("entry of a group", hint, parse_entry, |entry| Some(show_entry(entry)));
+    let entry = formatted("group entry", hint, parse_entry, |entry| Some(show_entry(entry)));
     settings! { VirtualServerGroup::default();
         /// The addresses, ranges and marks: `"10.0.0.1:80"`, `"10.0.0.1-10.0.0.9:80"`,
         /// `"[fd00::1]:80"`, `"[fd00::1-fd00::9]:80"`, `"fwmark 7"` or `"fwmark 7 inet6"`. A range

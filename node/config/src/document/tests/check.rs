@@ -134,7 +134,7 @@ fn read(check: &str) -> (Option<Check>, Vec<String>) {
         let server = config.virtual_servers.get_mut(&server)?;
         server.real_servers.first_mut()?.checks.pop()
     });
-    (check, told.filter(|line| !line.starts_with("nothing tracks")).collect())
+    (check, told.filter(|line| !line.ends_with("nothing tracks it")).collect())
 }
 
 /// The defaults come from keepalived's check_api.c, check_http.c, check_dns.c and check_misc.c.
@@ -205,7 +205,7 @@ fn a_check_that_sends_nothing_has_nowhere_to_send_it() {
         }
     }
     let (check, told) = read("type = \"ping\", bind_port = 9");
-    assert!(check.is_none() && told[0].contains("no setting of a ping check"), "{told:?}");
+    assert!(check.is_none() && told[0].contains("not a setting of a ping check"), "{told:?}");
 }
 
 #[test]

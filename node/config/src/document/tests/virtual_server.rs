@@ -152,7 +152,7 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
     let seconds = || of(1..=2_147_483u32);
     let timeouts = (seconds(), seconds(), seconds())
         .prop_map(|(tcp, tcpfin, udp)| LvsTimeouts { tcp, tcpfin, udp })
-        .prop_filter("nothing is no setting", |one| *one != LvsTimeouts::default());
+        .prop_filter("empty timeouts mean no setting", |one| *one != LvsTimeouts::default());
     let numbers = (any::<u8>(), of(1..=65507u16), of(1..=u16::MAX), of(1..=u8::MAX));
     let daemon = (any::<String>(), of(".{0,5}"), numbers, of(any::<IpAddr>())).prop_map(
         |(interface, instance, numbers, group)| SyncDaemon {
@@ -229,9 +229,9 @@ fn a_dataplane_is_checked_when_asked_for() {
     assert_eq!(told.len(), 1, "{told:?}");
     assert_eq!(
         told[0].to_string(),
-        "error: virtual_server 10.0.0.1 80 tcp, lb_algo: nftables can't serve it: wlc counts \
-         connections; it has rr, wrr and sh\n  hint: dataplane = \"ipvs\" on directors whose kernel \
-         has IPVS"
+        "error: virtual_server 10.0.0.1 80 tcp, lb_algo: not supported with nftables: the \
+         scheduler wlc needs connection counts (only rr, wrr and sh are available)\n  hint: set \
+         dataplane = \"ipvs\" and use a kernel with IPVS on every director"
     );
     config.virtual_servers[0].lb_algo = Scheduler::Wrr;
     assert_eq!(check_backend(&config, Dataplane::Nftables), vec![]);
@@ -250,6 +250,6 @@ fn what_would_be_too_much_is_refused_before_it_is_written_out() {
         .virtual_servers
         .insert(VirtualServer::new(Service::Group("all".to_owned()), Protocol::Tcp));
     let told = super::validate(&config);
-    assert_eq!(told.iter().filter(|one| one.message.contains("1024 is the limit")).count(), 900);
-    assert_eq!(told.iter().filter(|one| one.message.contains("65536 is the limit")).count(), 1);
+    assert_eq!(told.iter().filter(|one| one.message.contains("the limit is 1024")).count(), 900);
+    assert_eq!(told.iter().filter(|one| one.message.contains("the limit is 65536")).count(), 1);
 }

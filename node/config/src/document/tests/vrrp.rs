@@ -320,7 +320,7 @@ fn what_a_director_runs_is_its_own_before_the_instances() {
     assert_eq!(at("ds1"), ("/own".to_owned(), "/down".to_owned()));
     assert_eq!(at("ds2"), ("/up".to_owned(), "/down".to_owned()));
     let own = &instance.directors["ds1"].notify;
-    assert_eq!(own.notify_backup, None, "what is said twice is left out");
+    assert_eq!(own.notify_backup, None, "a value that equals the instance's is dropped");
 }
 
 #[test]

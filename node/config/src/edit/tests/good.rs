@@ -386,7 +386,10 @@ fn sites_from_nothing() {
 fn warnings() {
     let base = config(BASE);
     let long = edited(&base, "instance set VI_1 auth_type=PASS auth_pass=123456789");
-    assert_eq!(long.warnings, ["auth_pass=123456789: only the first 8 bytes of auth_pass count"]);
+    assert_eq!(
+        long.warnings,
+        ["auth_pass=123456789: only the first 8 bytes of auth_pass are used"]
+    );
     let again = edited(&long.config, "instance set VI_1 --priority ds2=7");
     assert_eq!(again.warnings, [""; 0]);
 }

@@ -7,12 +7,17 @@ use super::Block::{
 use super::Status::{NoMeaning, Served};
 use super::{Row, Table};
 
-const INHERITED: &str = "for the checks within; what stands further in counts";
+const INHERITED: &str =
+    "the default for the checks in this block; a value in an inner block overrides it";
 
 pub(super) const TABLE: Table = &[
     (
         VirtualServerGroup,
-        &[("fwmark", Served, "with inet or inet6; other lines are addresses, ranges and networks")],
+        &[(
+            "fwmark",
+            Served,
+            "takes inet or inet6; the other lines of the block are addresses, ranges and networks",
+        )],
     ),
     (VirtualServer, VIRTUAL_SERVER),
     (RealServer, REAL_SERVER),
@@ -23,177 +28,230 @@ pub(super) const TABLE: Table = &[
     (Dns, DNS),
     (Misc, MISC),
     (Udp, UDP),
-    (BfdCheck, &[("name", Served, "of a bfd_instance"), ("alpha", Served, "as in other checks")]),
+    (
+        BfdCheck,
+        &[("name", Served, "the name of a bfd_instance"), ("alpha", Served, "as in other checks")],
+    ),
     (FileCheck, FILE_CHECK),
     (Bfd, BFD),
 ];
 
 const VIRTUAL_SERVER: &[Row] = &[
-    ("ip_family", Served, "for fwmark; otherwise that of the first real server, as in keepalived"),
-    ("lb_algo lvs_sched", Served, "wlc where it is left out; needs a kernel that has it"),
+    (
+        "ip_family",
+        Served,
+        "applies to fwmark; the default is the family of the first real server, as in keepalived",
+    ),
+    ("lb_algo lvs_sched", Served, "the default is wlc; the kernel must have the scheduler"),
     (
         "lb_kind lvs_method",
         Served,
-        "NAT where it is left out; DR, TUN with type ipip, gue port N or gre, nocsum, csum, remcsum",
+        "NAT (the default), DR or TUN; TUN takes type ipip, gue port N or gre, and nocsum, csum \
+         or remcsum",
     ),
-    ("protocol", Served, "UDP where it is left out, as in keepalived, with a warning"),
-    ("weight", Served, "for real servers that give none"),
-    ("persistence_timeout", Served, "360 without a value; 0 is none"),
+    ("protocol", Served, "the default is UDP, as in keepalived, with a warning"),
+    ("weight", Served, "the default for real servers"),
+    ("persistence_timeout", Served, "360 if no value is given; 0 turns persistence off"),
     (
         "persistence_granularity",
         Served,
-        "a netmask or a prefix length; alone it means persistence_timeout 360, as in keepalived",
+        "a netmask or a prefix length; without persistence_timeout it implies a timeout of 360, \
+         as in keepalived",
     ),
     ("persistence_engine", Served, "sip"),
     ("ops", Served, "UDP only"),
     (
         "sh-port sh-fallback mh-port mh-fallback",
         Served,
-        "above or below lb_algo; keepalived ignores them above it",
+        "may come before or after lb_algo; keepalived ignores them before it",
     ),
-    ("flag-1 flag-2 flag-3", Served, "what they mean is the scheduler's"),
-    ("delay_loop", Served, "60 seconds where it is left out; for the checks within"),
+    ("flag-1 flag-2 flag-3", Served, "the meaning depends on the scheduler"),
+    (
+        "delay_loop",
+        Served,
+        "the default interval of the checks in this block; 60 seconds if not set",
+    ),
     ("retry delay_before_retry connect_timeout warmup", Served, INHERITED),
-    ("alpha inhibit_on_failure", Served, "for real servers that do not say"),
-    ("virtualhost", Served, "for checks that name none"),
+    ("alpha inhibit_on_failure", Served, "the default for real servers"),
+    ("virtualhost", Served, "the default for checks"),
     (
         "omega",
         Served,
-        "scripts, pipes and mails only where it is served; all of it goes down where it is given \
-         up, not only at the stop",
+        "only the serving director runs scripts, writes to FIFOs and sends mail; it reports \
+         everything as down whenever it stops serving, not only at shutdown",
     ),
-    ("quorum", Served, "1 where it is left out"),
-    ("hysteresis", Served, "made less than the quorum, as in keepalived"),
-    ("quorum_up quorum_down", Served, "run by every director; with omega by the holder alone"),
-    ("sorry_server", Served, "without a port, the service's"),
-    ("sorry_server_inhibit sorry_server_lvs_method", Served, "above or below sorry_server"),
+    ("quorum", Served, "the default is 1"),
+    ("hysteresis", Served, "reduced to less than the quorum if necessary, as in keepalived"),
+    ("quorum_up quorum_down", Served, "run by every director; with omega, only by the holder"),
+    ("sorry_server", Served, "the port defaults to the virtual server's port"),
+    (
+        "sorry_server_inhibit sorry_server_lvs_method",
+        Served,
+        "may come before or after sorry_server",
+    ),
     (
         "ha_suspend",
         Served,
-        "checks pause where the VIP is not held; with a group, while none of its addresses is",
+        "checks pause on directors that do not hold the VIP; for a group, on directors that hold \
+         none of its addresses",
     ),
-    (
-        "smtp_alert",
-        Served,
-        "smtp_alert_checker's or smtp_alert's where it is left out, or else off",
-    ),
+    ("smtp_alert", Served, "defaults to the global smtp_alert_checker or smtp_alert, or else off"),
     ("snmp_name", NoMeaning, "there is no SNMP agent"),
     ("hashed", NoMeaning, "keepalived ignores it too"),
-    ("real_server", Served, "without a port, the service's; with DR and TUN always the service's"),
+    (
+        "real_server",
+        Served,
+        "the port defaults to the virtual server's port, and is always that port with DR and TUN",
+    ),
 ];
 
 const REAL_SERVER: &[Row] = &[
-    ("weight", Served, "0 to 65535; 1 where it is left out"),
-    ("lvs_method", Served, "the virtual server's where it is left out"),
-    ("uthreshold lthreshold", Served, "lthreshold is not above uthreshold"),
-    ("inhibit_on_failure alpha", Served, "off says otherwise than the virtual server"),
+    ("weight", Served, "0 to 65535; the default is 1"),
+    ("lvs_method", Served, "defaults to the virtual server's method"),
+    ("uthreshold lthreshold", Served, "lthreshold must not be above uthreshold"),
+    ("inhibit_on_failure alpha", Served, "off overrides the virtual server's setting"),
     ("retry delay_before_retry connect_timeout delay_loop warmup", Served, INHERITED),
-    ("virtualhost", Served, "for checks that name none"),
-    ("notify_up notify_down", Served, "run by every director; with omega by the holder alone"),
-    ("smtp_alert", Served, "smtp_alert_checker's or smtp_alert's where it is left out, or else on"),
+    ("virtualhost", Served, "the default for checks"),
+    ("notify_up notify_down", Served, "run by every director; with omega, only by the holder"),
+    ("smtp_alert", Served, "defaults to the global smtp_alert_checker or smtp_alert, or else on"),
     ("snmp_name", NoMeaning, "there is no SNMP agent"),
     (
         "TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK DNS_CHECK MISC_CHECK PING_CHECK UDP_CHECK FILE_CHECK",
         Served,
         "every check must pass",
     ),
-    ("BFD_CHECK", Served, "becomes a misc check that asks BIRD or FRR once a second"),
+    ("BFD_CHECK", Served, "becomes a misc check that queries BIRD or FRR once a second"),
 ];
 
 const CHECKER: &[Row] = &[
     (
         "retry",
         Served,
-        "1 where it is left out, 3 in DNS_CHECK, 0 in MISC_CHECK; not before the first answer, \
+        "the default is 1, or 3 in DNS_CHECK and 0 in MISC_CHECK; the first check is not retried, \
          as in keepalived",
     ),
     (
         "delay_before_retry",
         Served,
-        "1 second where it is left out, 3 in HTTP_GET and SSL_GET, delay_loop in DNS_CHECK",
+        "the default is 1 second, or 3 in HTTP_GET and SSL_GET, and delay_loop in DNS_CHECK",
     ),
-    ("connect_timeout", Served, "5 seconds where it is left out"),
-    ("delay_loop", Served, "60 seconds where it is left out"),
-    ("connect_ip connect_port", Served, "the real server's where they are left out"),
-    ("alpha", Served, "of this check; the real server's where it is left out"),
-    ("warmup", Served, "the first check comes at a random time within it; without it, at once"),
-    ("log_all_failures", Served, "each failure is logged, not only those that change something"),
+    ("connect_timeout", Served, "the default is 5 seconds"),
+    ("delay_loop", Served, "the default is 60 seconds"),
+    ("connect_ip connect_port", Served, "defaults to the real server's address and port"),
+    ("alpha", Served, "applies to this check; defaults to the real server's setting"),
+    (
+        "warmup",
+        Served,
+        "the first check is delayed by a random time up to this value; without warmup it runs at \
+         once",
+    ),
+    ("log_all_failures", Served, "logs every failure, not only those that change the state"),
     ("bindto", Served, "an address that every director has"),
-    ("bind_port bind_if fwmark", Served, "of what the check sends"),
+    ("bind_port bind_if fwmark", Served, "applies to the packets that the check sends"),
 ];
 
 const HTTP: &[Row] = &[
-    ("url", Served, "one or more; each is asked in every check, and must be answered as it should"),
-    ("virtualhost", Served, "for pages that name none"),
-    ("nb_get_retry", Served, "as retry; elsewhere it has no effect, as in keepalived 2"),
-    ("http_protocol", Served, "1.0, 1.0C, 1.1; also 2, which keepalived has not"),
-    ("enable_sni sni_name", Served, "SSL_GET; sni_name alone is enable_sni, as in keepalived"),
-    ("tls_compliant", NoMeaning, "how a connection is closed changes no answer"),
-    ("fast_recovery", NoMeaning, "every url is asked in each check: there is no delay between two"),
+    (
+        "url",
+        Served,
+        "one or more; every url is requested in each check, and must return the expected response",
+    ),
+    ("virtualhost", Served, "the default for urls"),
+    (
+        "nb_get_retry",
+        Served,
+        "the same as retry; in other checks it has no effect, as in keepalived 2",
+    ),
+    ("http_protocol", Served, "1.0, 1.0C or 1.1; also 2, which keepalived does not have"),
+    (
+        "enable_sni sni_name",
+        Served,
+        "only in SSL_GET; sni_name without a value means enable_sni, as in keepalived",
+    ),
+    ("tls_compliant", NoMeaning, "how the connection is closed does not affect the result"),
+    (
+        "fast_recovery",
+        NoMeaning,
+        "every url is requested in each check, without a delay between urls",
+    ),
 ];
 
 const URL: &[Row] = &[
-    ("path", Served, "a url without one is ignored, as in keepalived"),
-    ("status_code", Served, "codes and ranges; 200-299 where it is left out"),
-    ("virtualhost", Served, "the check's, real server's or virtual server's where it is left out"),
+    ("path", Served, "a url without a path is ignored, as in keepalived"),
+    ("status_code", Served, "codes and ranges; the default is 200-299"),
+    (
+        "virtualhost",
+        Served,
+        "defaults to the virtualhost of the check, the real server or the virtual server",
+    ),
     ("digest", Served, "MD5 of the body, as genhash prints it"),
     (
         "regex",
         Served,
-        "matched in linear time: look-around and backreferences are refused; escapes are taken \
-         once before, as in keepalived",
+        "matched in linear time, so look-around and backreferences are refused; C escapes are \
+         interpreted first, as in keepalived",
     ),
-    ("regex_no_match", Served, "the page is good where it does not match"),
+    ("regex_no_match", Served, "the check passes if the body does not match"),
     (
         "regex_options",
         Served,
-        "caseless, multiline, dotall, extended, ungreedy, dollar_endonly, utf and ucp; firstline, \
-         alt_bsux and allow_empty_class are refused, and the others change nothing",
+        "caseless, multiline, dotall, extended, ungreedy, dollar_endonly, utf and ucp are \
+         supported; firstline, alt_bsux and allow_empty_class are refused; other options have no \
+         effect",
     ),
-    ("regex_min_offset", Served, "a match begins at this byte or later"),
-    ("regex_max_offset", Served, "a match begins at this byte at last"),
-    ("tls_compliant", NoMeaning, "how a connection is closed changes no answer"),
-    ("regex_stack", NoMeaning, "a detail of PCRE2"),
+    ("regex_min_offset", Served, "a match must begin at this byte or later"),
+    ("regex_max_offset", Served, "a match must begin at this byte or earlier"),
+    ("tls_compliant", NoMeaning, "how the connection is closed does not affect the result"),
+    ("regex_stack", NoMeaning, "it applies only to PCRE2, which Leasehold does not use"),
 ];
 
 const SMTP: &[Row] = &[
-    ("helo_name", Served, "smtpchecker.keepalived.org where it is left out"),
+    ("helo_name", Served, "the default is smtpchecker.keepalived.org"),
     (
         "host",
         Served,
-        "connect_ip, connect_port, bindto, bind_port, bind_if, fwmark; all must answer",
+        "takes connect_ip, connect_port, bindto, bind_port, bind_if and fwmark; all hosts must \
+         pass",
     ),
 ];
 
 const DNS: &[Row] = &[
-    ("type", Served, "A, NS, CNAME, SOA, MX, TXT, AAAA, RRSIG, DNSKEY; SOA where it is left out"),
-    ("name", Served, "the root where it is left out"),
+    ("type", Served, "A, NS, CNAME, SOA, MX, TXT, AAAA, RRSIG or DNSKEY; the default is SOA"),
+    ("name", Served, "the default is the DNS root"),
 ];
 
 const MISC: &[Row] = &[
-    ("misc_path", Served, "a check without one is ignored, as in keepalived"),
-    ("misc_timeout", Served, "the virtual server's delay_loop where it is left out"),
-    ("misc_dynamic", Served, "an exit status of 2 to 255 sets the weight to itself less 2"),
-    ("user", Served, "and a group; script_user's where it is left out"),
+    ("misc_path", Served, "a check without this keyword is ignored, as in keepalived"),
+    ("misc_timeout", Served, "defaults to the virtual server's delay_loop"),
+    ("misc_dynamic", Served, "an exit status of 2 to 255 sets the weight to the status minus 2"),
+    ("user", Served, "a user and an optional group; defaults to script_user"),
 ];
 
 const UDP: &[Row] = &[
-    ("payload", Served, "hexadecimal, also single digits"),
-    ("require_reply", Served, "hexadecimal, X for any digit; alone it means any reply"),
-    ("min_reply_length", Served, "0 where it is left out"),
-    ("max_reply_length", Served, "255 where it is left out; above 65507 is 65507"),
+    ("payload", Served, "hexadecimal; a single digit is accepted as a byte"),
+    (
+        "require_reply",
+        Served,
+        "hexadecimal, with X for any digit; without a value, any reply passes",
+    ),
+    ("min_reply_length", Served, "the default is 0"),
+    ("max_reply_length", Served, "the default is 255; values above 65507 are reduced to 65507"),
 ];
 
 const FILE_CHECK: &[Row] = &[
-    ("track_file", Served, "a check without one is ignored, as in keepalived"),
-    ("weight", Served, "-32767 to 32767, and reverse; the file's own where it is left out"),
+    ("track_file", Served, "a check without this keyword is ignored, as in keepalived"),
+    ("weight", Served, "-32767 to 32767 [reverse]; defaults to the weight of the track_file"),
 ];
 
 const BFD: &[Row] = &[
-    ("neighbor_ip neighbour_ip", Served, "a session to another director is left out"),
-    ("source_ip", Served, "only marks a director's address; give it to BIRD or FRR too"),
-    ("weight", Served, "-253 to 253, and reverse"),
-    ("vrrp checker", Served, "only track_bfd, or only BFD_CHECK, may name the session"),
+    ("neighbor_ip neighbour_ip", Served, "a session to another director is ignored"),
+    (
+        "source_ip",
+        Served,
+        "used only to recognise a director's address; configure it in BIRD or FRR too",
+    ),
+    ("weight", Served, "-253 to 253 [reverse]"),
+    ("vrrp checker", Served, "restricts the session to track_bfd (vrrp) or to BFD_CHECK (checker)"),
     (
         "min_rx min_tx idle_tx multiplier passive ttl hoplimit max_hops multihop",
         NoMeaning,

@@ -71,8 +71,8 @@ impl Keyword {
     /// The warning that this keyword is ignored.
     pub(super) fn warning(&self) -> String {
         let what = match self.status {
-            Status::Served | Status::NotYet => "is not served yet",
-            Status::NoMeaning => "has no meaning here",
+            Status::Served | Status::NotYet => "is not supported yet",
+            Status::NoMeaning => "does not apply to Leasehold",
         };
         format!("`{}` {what}: {}", self.name, self.note)
     }
@@ -181,7 +181,7 @@ pub(super) fn suggest(block: Block, name: &str) -> Option<String> {
     // Many keywords of an instance have a global default with the prefix `vrrp_`.
     let twin = name.strip_prefix("vrrp_").map_or_else(|| format!("vrrp_{name}"), str::to_owned);
     if find(block, &twin).is_some() {
-        return Some(format!("in {block} it is `{twin}`"));
+        return Some(format!("in {block} the keyword is `{twin}`"));
     }
     let here = || all().filter(move |keyword| keyword.block == block);
     let near = here().map(|keyword| (distance(keyword.name, name), keyword.name)).min();
@@ -200,9 +200,9 @@ pub(super) fn suggest(block: Block, name: &str) -> Option<String> {
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Served => "served",
-            Self::NotYet => "not yet",
-            Self::NoMeaning => "no meaning here",
+            Self::Served => "supported",
+            Self::NotYet => "not supported yet",
+            Self::NoMeaning => "not applicable",
         })
     }
 }

@@ -25,107 +25,134 @@ const INSTANCE: &[Row] = &[
     (
         "state",
         Served,
-        "decides nothing but whether nopreempt counts (it needs BACKUP) and the default priority \
-         (255 with MASTER)",
+        "only decides whether nopreempt applies (it needs BACKUP) and the default priority (255 \
+         with MASTER)",
     ),
-    ("interface", Served, "may differ from director to director"),
-    ("virtual_router_id", Served, "1 to 255, the same on every director"),
-    ("priority", Served, "1 to 255; 100 where it is left out"),
+    ("interface", Served, "may differ between directors"),
+    ("virtual_router_id", Served, "1 to 255; must be the same on every director"),
+    ("priority", Served, "1 to 255; the default is 100"),
     (
         "advert_int",
         Served,
-        "0.01 to 40.95 with VRRPv3, whole seconds up to 255 with VRRPv2; a fraction means VRRPv3",
+        "0.01 to 40.95 seconds with VRRPv3, whole seconds up to 255 with VRRPv2; a fraction \
+         implies VRRPv3",
     ),
     (
         "version",
         Served,
-        "2 or 3; IPv6 is always 3, and at version 2 a fraction in advert_int is rounded",
+        "2 or 3; IPv6 always uses 3; with version 2, a fraction in advert_int is rounded",
     ),
-    ("authentication", Served, "VRRPv2 only; the same on every director"),
-    ("virtual_ipaddress", Served, "the same on every director"),
+    ("authentication", Served, "VRRPv2 only; must be the same on every director"),
+    ("virtual_ipaddress", Served, "must be the same on every director"),
     ("preempt", Served, "the default"),
     ("nopreempt", Served, "only with state BACKUP, as in keepalived"),
     ("preempt_delay", Served, "0 to 1000 seconds"),
     (
         "virtual_ipaddress_excluded",
         Served,
-        "addresses of either family that adverts do not list; the same on every director",
+        "addresses of either family that are not listed in adverts; must be the same on every \
+         director",
     ),
-    ("no_virtual_ipaddress", Served, "no warning of missing VIPs; VRRPv3 sends no adverts then"),
-    ("virtual_routes", Served, "see the table of their words; the same on every director"),
-    ("virtual_rules", Served, "see the table of their words; the same on every director"),
+    (
+        "no_virtual_ipaddress",
+        Served,
+        "suppresses the warning about missing VIPs; without VIPs, VRRPv3 sends no adverts",
+    ),
+    (
+        "virtual_routes",
+        Served,
+        "see the table of options for this block; must be the same on every director",
+    ),
+    (
+        "virtual_rules",
+        Served,
+        "see the table of options for this block; must be the same on every director",
+    ),
     ("promote_secondaries", NotYet, "set net.ipv4.conf.IF.promote_secondaries=1 yourself"),
-    ("accept", NoMeaning, "the holder always answers for its VIPs"),
-    ("no_accept", NotYet, "the holder answers for its VIPs"),
-    ("vrf", NotYet, "adverts go out of the instance's interface"),
-    ("down_timer_adverts", NoMeaning, "the lease's ttl decides when a holder is over"),
+    ("accept", NoMeaning, "the holder always accepts packets for its VIPs"),
+    ("no_accept", NotYet, "the holder always accepts packets for its VIPs"),
+    ("vrf", NotYet, "adverts are sent on the instance's interface"),
+    (
+        "down_timer_adverts",
+        NoMeaning,
+        "a holder is replaced when its lease expires, not after missed adverts",
+    ),
     (
         "mcast_src_ip unicast_src_ip",
         Served,
-        "the src_ip of the director whose file it is; a file for all directors can't say it",
+        "becomes the src_ip of the file's director; ignored in a file that applies to all \
+         directors",
     ),
-    ("mcast_dst_ip", Served, "the same on every director"),
+    ("mcast_dst_ip", Served, "must be the same on every director"),
     (
         "unicast_peer",
         Served,
-        "the peers and unicast_src_ip of every file make one list; a director sends to all but itself",
+        "the peers and unicast_src_ip of all files are merged into one list; a director sends to \
+         all addresses except its own",
     ),
     ("unicast_ttl", Served, "1 to 255"),
-    ("unicast_fault_no_peer", NoMeaning, "without a peer adverts are multicast"),
+    ("unicast_fault_no_peer", NoMeaning, "without a peer, adverts are sent by multicast"),
     (
         "check_unicast_src",
         NoMeaning,
-        "always so: with unicast_peer only adverts of a listed peer are heard",
+        "always on: with unicast_peer, only adverts from listed peers are accepted",
     ),
     (
         "use_vmac",
         Served,
-        "a macvlan with the address 00:00:5e:00:01:VRID, or :02: for IPv6; the name is called \
-         vrrp.VRID or vrrp6.VRID where none is given",
+        "creates a macvlan with the address 00:00:5e:00:01:VRID, or :02: for IPv6; its default \
+         name is vrrp.VRID or vrrp6.VRID",
     ),
-    ("vmac_xmit_base", Served, "adverts leave by the interface below; unicast implies it"),
-    ("use_vmac_addr", NotYet, "VIPs on other interfaces have the MAC address of theirs"),
+    (
+        "vmac_xmit_base",
+        Served,
+        "adverts are sent from the underlying interface; implied by unicast",
+    ),
+    ("use_vmac_addr", NotYet, "a VIP on another interface uses the MAC address of that interface"),
     ("use_ipvlan", NotYet, "VIPs have the MAC address of the holder's interface"),
-    ("auth_hmac", NotYet, "adverts are not signed; the lease, not the advert, is what counts"),
+    (
+        "auth_hmac",
+        NotYet,
+        "adverts are not signed; the lease, not the advert, decides who holds the VIP",
+    ),
     (
         "skip_check_adv_addr lower_prio_no_advert higher_prio_send_advert owner_ignore_adverts",
         NoMeaning,
-        "adverts inform; the lease decides who holds the VIP",
+        "adverts are only informational; the lease decides who holds the VIP",
     ),
     (
         "strict_mode",
         NoMeaning,
-        "no packet filter is set up and no setting is refused: the VIP answers, where keepalived \
-         drops packets to it",
+        "unlike in keepalived, packets to the VIP are not dropped, and no setting is refused",
     ),
-    ("v3_checksum_as_v2", Served, "of VRRPv3 over IPv4"),
-    ("old_unicast_checksum", NoMeaning, "for peers older than keepalived 1.3"),
+    ("v3_checksum_as_v2", Served, "applies to VRRPv3 over IPv4"),
+    ("old_unicast_checksum", NoMeaning, "it is only needed for peers older than keepalived 1.3"),
     ("native_ipv6", NoMeaning, "keepalived ignores it too"),
     (
         "garp_master_delay garp_master_refresh garp_lower_prio_delay",
         Served,
-        "0 to 86400 seconds; global_defs says it where the instance does not",
+        "0 to 86400 seconds; the default comes from global_defs",
     ),
     (
         "garp_master_repeat garp_master_refresh_repeat garp_lower_prio_repeat",
         Served,
-        "up to 1000; global_defs says it where the instance does not",
+        "up to 1000; the default comes from global_defs",
     ),
-    ("garp_extra_if vmac_garp_intvl", NotYet, "announcements leave by the VIP's interface alone"),
+    ("garp_extra_if vmac_garp_intvl", NotYet, "announcements are sent only on the VIP's interface"),
     (
         "timer_expired_backup thread_timer_expired",
         NoMeaning,
-        "always on: a director that wakes too late finds its lease over",
+        "always on: a director that was stalled for too long finds that its lease has expired",
     ),
     (
         "notify_master notify_backup notify_fault notify_stop notify_deleted notify \
          notify_master_rx_lower_pri",
         Served,
-        "a command, in quotes where it has arguments, and after it a user and a group; each \
-         director runs what its file says",
+        "a command, in quotes if it has arguments, followed by an optional user and group; each \
+         director runs the command from its own file",
     ),
-    ("notify_priority_changes", Served, "changes of the priority are told too"),
-    ("smtp_alert", Served, "global_defs says it where the instance does not"),
+    ("notify_priority_changes", Served, "also sends notifications when the priority changes"),
+    ("smtp_alert", Served, "the default comes from global_defs"),
     ("lvs_sync_daemon_interface", NotYet, "write lvs_sync_daemon in global_defs"),
     ("linkbeat_use_polling", NoMeaning, "the kernel reports every link change"),
     ("kernel_rx_buf_size", NoMeaning, "buffers are sized by the kernel"),
@@ -141,35 +168,35 @@ const INSTANCE_TRACKING: &[Row] = &[
     (
         "track_file track_process",
         Served,
-        "NAME [weight -254 to 254 [reverse]]; without a weight, its own",
+        "NAME [weight -254 to 254 [reverse]]; the weight defaults to the one in the definition",
     ),
-    ("track_bfd", Served, "becomes a tracked script that asks BIRD or FRR"),
-    ("dont_track_primary", Served, "the instance's own interface may be down"),
-    ("track_src_ip", NotYet, "the source address of adverts is not watched"),
+    ("track_bfd", Served, "becomes a tracked script that queries BIRD or FRR"),
+    ("dont_track_primary", Served, "it is not a fault if the instance's own interface is down"),
+    ("track_src_ip", NotYet, "the source address of adverts is not tracked"),
 ];
 
 const AUTHENTICATION: &[Row] = &[
     ("auth_type", Served, "PASS or AH"),
-    ("auth_pass", Served, "only the first 8 bytes go on the wire"),
+    ("auth_pass", Served, "only the first 8 bytes are used"),
 ];
 
 const AUTH_HMAC: &[Row] = &[(
     "key active_key time_window anti_replay mode",
     NotYet,
-    "adverts are not signed; the lease, not the advert, is what counts",
+    "adverts are not signed; the lease, not the advert, decides who holds the VIP",
 )];
 
 const VIRTUAL_ADDRESS: &[Row] = &[
-    ("brd dev label scope", Served, "as `ip address add` has them"),
+    ("brd dev label scope", Served, "as in `ip address add`"),
     ("use_vmac", NotYet, "the VIP has the MAC address of the holder's interface"),
     ("peer", NotYet, "no point-to-point address is set up"),
     (
         "home -nodad mngtmpaddr noprefixroute autojoin",
         NotYet,
-        "the address has no such flag; IPv6 VIPs are always added without address detection",
+        "the flag is not set; IPv6 VIPs are always added without duplicate address detection",
     ),
-    ("preferred_lft", NotYet, "lifetimes follow the lease"),
-    ("no_track track_group", NotYet, "the VIP's interface is watched"),
+    ("preferred_lft", NotYet, "address lifetimes are derived from the lease"),
+    ("no_track track_group", NotYet, "the VIP's interface is always tracked"),
 ];
 
 const VIRTUAL_ROUTE: &[Row] = &[
@@ -177,20 +204,20 @@ const VIRTUAL_ROUTE: &[Row] = &[
         "to inet inet6 via gw dev oif src table metric priority preference scope type mtu onlink unicast blackhole \
          unreachable prohibit",
         Served,
-        "as `ip route` has them; a table by its number, or main, local and default",
+        "as in `ip route`; a table is a number, or main, local or default",
     ),
     (
         "or from as nexthop nhid encap vrf tos dsfield local broadcast multicast throw nat anycast xresolve \
          prefix",
         NotYet,
-        "this route is not set up",
+        "the whole route is ignored",
     ),
     (
         "proto protocol hoplimit advmss rtt rttvar reordering window cwnd ssthresh realms rto_min \
          initcwnd initrwnd quickack congctl features add append prepend pref expires ttl-propagate \
          fastopen_no_cookie no_track track_group weight",
         NotYet,
-        "the route is set up without it",
+        "the route is set up without this option",
     ),
 ];
 
@@ -198,32 +225,36 @@ const VIRTUAL_RULE: &[Row] = &[
     (
         "inet inet6 from to iif dev oif fwmark priority order preference pref table lookup",
         Served,
-        "as `ip rule` has them; a table by its number, or main, local and default",
+        "as in `ip rule`; a table is a number, or main, local or default",
     ),
     (
         "not tos dsfield goto nop type realms suppress_prefixlength suppress_ifgroup tunnel-id \
          uidrange l3mdev ipproto sport dport",
         NotYet,
-        "this rule is not set up",
+        "the whole rule is ignored",
     ),
-    ("proto protocol no_track track_group", NotYet, "the rule is set up without it"),
+    ("proto protocol no_track track_group", NotYet, "the rule is set up without this option"),
 ];
 
 const SYNC_GROUP: &[Row] = &[
-    ("group", Served, "names of instances, which move together: one lease covers them"),
-    ("sync_group_tracking_weight", Served, "always on: weights count in a group without it too"),
+    ("group", Served, "the names of the member instances, which share one lease and move together"),
+    (
+        "sync_group_tracking_weight",
+        Served,
+        "always on: weights apply in a sync group even without this keyword",
+    ),
     (
         "track_interface track_script track_file track_process",
         Served,
-        "of every instance in it; otherwise as in vrrp_instance",
+        "applies to every instance in the group; otherwise as in vrrp_instance",
     ),
-    ("track_bfd", Served, "becomes a tracked script that asks BIRD or FRR"),
+    ("track_bfd", Served, "becomes a tracked script that queries BIRD or FRR"),
     (
         "notify_master notify_backup notify_fault notify_stop notify notify_priority_changes",
         Served,
-        "once for the group; the first file's counts",
+        "applies once to the whole group; if the files differ, the first file is used",
     ),
-    ("smtp_alert", Served, "global_defs says it where the group does not"),
+    ("smtp_alert", Served, "the default comes from global_defs"),
     ("global_tracking", NoMeaning, "keepalived ignores it too"),
 ];
 
@@ -231,34 +262,56 @@ const SCRIPT: &[Row] = &[
     (
         "script",
         Served,
-        "well while it exits with 0; in quotes where it has arguments, and with its whole path",
+        "healthy while it exits with status 0; use an absolute path, and quotes if it has \
+         arguments",
+    ),
+    ("interval timeout", Served, "0.001 to 86400 seconds; the timeout defaults to the interval"),
+    (
+        "weight",
+        Served,
+        "-253 to 253 [reverse]; the default for track_script; with 0, a failure is a fault",
     ),
     (
-        "interval timeout",
+        "rise fall",
         Served,
-        "0.001 to 86400 seconds; the timeout is the interval where none is given",
+        "the number of consecutive results that changes the state; the default is 1",
     ),
-    ("weight", Served, "-253 to 253 [reverse], where a track_script gives none; 0 is a fault"),
-    ("rise fall", Served, "results in a row that count; 1 where none is given"),
-    ("user", Served, "a user and a group; script_user where none is given"),
-    ("init_fail", Served, "not well before its first result"),
+    ("user", Served, "a user and an optional group; defaults to script_user"),
+    ("init_fail", Served, "the script counts as failed until its first result"),
 ];
 
 const TRACK_PROCESS: &[Row] = &[
     ("process", Served, "a name or a path, and its parameters"),
-    ("param_match", Served, "initial or partial; each parameter must be the same without"),
-    ("full_command", Served, "the command line is compared, not the name that the kernel has"),
-    ("weight", Served, "-254 to 254 [reverse], where a track_process gives none; 0 is a fault"),
-    ("quorum quorum_max", Served, "how many are enough, and too many"),
+    ("param_match", Served, "initial or partial; by default every parameter must match exactly"),
+    (
+        "full_command",
+        Served,
+        "compares the command line instead of the kernel's name for the process",
+    ),
+    (
+        "weight",
+        Served,
+        "-254 to 254 [reverse]; the default for track_process; with 0, a failure is a fault",
+    ),
+    (
+        "quorum quorum_max",
+        Served,
+        "the minimum (quorum) and maximum (quorum_max) number of processes that counts as healthy",
+    ),
     ("delay terminate_delay fork_delay", Served, "0 to 86400 seconds"),
 ];
 
 const TRACK_FILE: &[Row] = &[
-    ("file", Served, "a number, which times the weight is added to the priority"),
     (
-        "weight",
+        "file",
         Served,
-        "-254 to 254 [reverse], where a track_file gives none; 1 where neither does",
+        "the file holds a number, which is multiplied by the weight and added to the priority",
     ),
-    ("init_file", Served, "[VALUE] [overwrite]: written where there is none; 0 without a value"),
+    ("weight", Served, "-254 to 254 [reverse]; the default for track_file lines; 1 if not set"),
+    (
+        "init_file",
+        Served,
+        "[VALUE] [overwrite]: writes VALUE (default 0) if the file does not exist, or always with \
+         overwrite",
+    ),
 ];

@@ -92,18 +92,22 @@ impl Lower<'_> {
         let (at, name, block) = (one.keyword.at, &name.text, self.block(one)?);
         let last = |names: &[&str]| block.iter().rfind(|line| names.contains(&line.name()));
         let Some(neighbour) = last(&["neighbor_ip", "neighbour_ip"]) else {
-            let message = format!("bfd_instance {name} has no neighbor_ip: it is ignored");
-            self.report.warn(at, message, "neighbor_ip 192.0.2.1");
+            let message = format!("bfd_instance {name} has no neighbor_ip, and is ignored");
+            self.report.warn(at, message, "add a line such as neighbor_ip 192.0.2.1");
             return None;
         };
         let neighbour =
             self.value(neighbour, "an address", |text| host(text.split('%').next()?))?;
         if is_needless(neighbour) {
             let message = format!(
-                "bfd_instance {name} is needless: {neighbour} is a director, and the lease already \
-                 tells when it is gone"
+                "bfd_instance {name} is not needed: {neighbour} is a director, and the lease \
+                 already detects when it fails"
             );
-            self.report.warn(at, message, "remove it; what tracks it is left out too");
+            self.report.warn(
+                at,
+                message,
+                "remove it; the track_bfd lines that refer to it are ignored too",
+            );
             return None;
         }
         self.unserved(Block::Bfd, block);
@@ -111,7 +115,8 @@ impl Lower<'_> {
             "bfd_instance {name} has no effect until BIRD or FRR runs a session to {neighbour}"
         );
         let hint = format!(
-            "BIRD: `protocol bfd {{ neighbor {neighbour}; }}`; FRR: `peer {neighbour}` below `bfd`"
+            "in BIRD, add `protocol bfd {{ neighbor {neighbour}; }}`; in FRR, add `peer \
+             {neighbour}` below `bfd`"
         );
         self.report.warn(at, message, &hint);
         let (vrrp, checker) = (last(&["vrrp"]).is_some(), last(&["checker"]).is_some());
@@ -154,7 +159,11 @@ impl Lower<'_> {
         let Some(block) = self.block(one) else { return false };
         self.unserved(Block::BfdCheck, block);
         let Some(name) = block.iter().find(|line| line.name() == "name") else {
-            self.report.warn(at, "BFD_CHECK without name is ignored", "name a bfd_instance");
+            self.report.warn(
+                at,
+                "BFD_CHECK without name is ignored",
+                "add a name line with the name of a bfd_instance",
+            );
             return false;
         };
         let Some(name) = self.argument(name) else { return false };
@@ -181,11 +190,11 @@ impl Lower<'_> {
         let hint = match sessions.get(&name.text) {
             Some(None) => return None,
             Some(Some(session)) if serves(session) => return Some(session),
-            Some(Some(_)) => "remove `vrrp` or `checker` from its definition",
-            None => "define it",
+            Some(Some(_)) => "remove `vrrp` or `checker` from the bfd_instance",
+            None => "define the bfd_instance",
         };
         let message = format!(
-            "there is no bfd_instance {} for this: it is ignored, as in keepalived",
+            "there is no usable bfd_instance {}, so this reference is ignored, as in keepalived",
             name.text
         );
         self.report.warn(name.at, message, hint);

@@ -43,8 +43,9 @@ impl Lower<'_> {
                     http.version = self.choice(line, &checks::VERSIONS).unwrap_or(http.version);
                 }
                 "enable_sni" | "sni_name" if !secure => {
-                    let message = format!("`{word}` has no effect in HTTP_GET: there is no TLS");
-                    self.report.warn(line.keyword.at, message, "SSL_GET, if that is meant");
+                    let message =
+                        format!("`{word}` has no effect in HTTP_GET, which does not use TLS");
+                    self.report.warn(line.keyword.at, message, "use SSL_GET for HTTPS");
                 }
                 "enable_sni" => sni = self.switch(line),
                 // Without a value, the virtual host is sent as the server name.
@@ -60,7 +61,11 @@ impl Lower<'_> {
         }
         if http.urls.is_empty() {
             let message = format!("{name} without a url is ignored, as in keepalived");
-            self.report.warn(lines.one.keyword.at, message, "url { path / }");
+            self.report.warn(
+                lines.one.keyword.at,
+                message,
+                "add a url, for example url { path / }",
+            );
             return None;
         }
         for url in &mut http.urls {
@@ -112,7 +117,7 @@ impl Lower<'_> {
         url.regex = self.pattern(draft, one.keyword.at);
         let Some(path) = path else {
             let message = "a url without a path is ignored, as in keepalived";
-            self.report.warn(one.keyword.at, message, "path /");
+            self.report.warn(one.keyword.at, message, "add a path, for example path /");
             return None;
         };
         Some(Url { path, ..url })
@@ -123,8 +128,8 @@ impl Lower<'_> {
             match checks::status_codes(&word.text) {
                 Some(range) => url.status_code.push(range),
                 None => {
-                    let message = format!("status_code {:?} is no code", word.text);
-                    let hint = "100 to 999, or a range such as 200-299";
+                    let message = format!("status_code {:?} is not a valid status code", word.text);
+                    let hint = "expected 100 to 999, or a range such as 200-299";
                     self.report.error(word.at, message, hint);
                 }
             }
@@ -142,13 +147,14 @@ impl Lower<'_> {
             match options.add(&word.text) {
                 Ok(()) => {}
                 Err(pcre::Refused::Unknown) => {
-                    let message = format!("regex_options has no {}: it is ignored", word.text);
+                    let message =
+                        format!("unknown option {} in regex_options is ignored", word.text);
                     let near = pcre::nearest_option(&word.text);
                     let hint = near.map(|near| format!("did you mean {near}?"));
                     self.report.warn(word.at, message, hint.as_deref().unwrap_or_default());
                 }
                 Err(pcre::Refused::Unserved { why, hint }) => {
-                    let message = format!("regex_options {} can't be served: {why}", word.text);
+                    let message = format!("regex_options {} is not supported: {why}", word.text);
                     self.report.error(word.at, message, hint);
                 }
                 Err(pcre::Refused::Idle { why }) => {
@@ -164,14 +170,14 @@ impl Lower<'_> {
         let Some(regex) = regex else {
             let idle = no_match || min_offset.is_some() || max_offset.is_some();
             if idle || options != Options::default() {
-                let message = "settings of a pattern have no effect without regex";
-                self.report.warn(at, message, "regex \"it works\"");
+                let message = "the regex_* settings have no effect without regex";
+                self.report.warn(at, message, "add a pattern, for example regex \"it works\"");
             }
             return None;
         };
         if pcre::is_possessive(&regex.value) {
-            let message = "a possessive quantifier is matched as any other";
-            let hint = "more is found where what follows needs what it took";
+            let message = "a possessive quantifier is treated as an ordinary greedy quantifier";
+            let hint = "check the pattern; it may match text that it does not match in keepalived";
             self.report.warn(regex.at, message, hint);
         }
         let least = min_offset.as_ref().map_or(0, |offset| offset.value);
@@ -184,7 +190,7 @@ impl Lower<'_> {
                  keepalived",
                 offset.value
             );
-            self.report.warn(offset.at, message, "regex_max_offset above regex_min_offset");
+            self.report.warn(offset.at, message, "set regex_max_offset above regex_min_offset");
         }
         let (min_offset, max_offset) = if backwards { (0, 0) } else { (least, most) };
         let regex = options.inline(&regex.value);

@@ -49,9 +49,13 @@ impl Lower<'_> {
             let connect = lines.connection.connect(target);
             hosts.insert(0, SmtpHost { connect, source: lines.connection.source.clone() });
         } else if let Some(timeout) = lines.times.connect_timeout_ms.filter(|_| !hosts.is_empty()) {
-            let message =
-                "only the hosts are checked; with this, keepalived checks the real server too";
-            self.report.warn(timeout.at, message, "add a host for it, if that is meant");
+            let message = "only the host blocks are checked; with connect_timeout set here, \
+                           keepalived also checks the real server";
+            self.report.warn(
+                timeout.at,
+                message,
+                "to check the real server, add a host block for it",
+            );
         }
         SmtpCheck { helo_name, hosts }
     }
@@ -89,8 +93,9 @@ impl Lower<'_> {
         }
         let lengths = [&min_length, &max_length];
         if begins.is_none() && lengths.iter().any(|length| length.is_some()) {
-            let message = "the length of a reply has no effect without require_reply";
-            self.report.warn(lines.one.keyword.at, message, "require_reply");
+            let message =
+                "min_reply_length and max_reply_length have no effect without require_reply";
+            self.report.warn(lines.one.keyword.at, message, "add require_reply");
         }
         let reply = begins.map(|begins| UdpReply {
             begins,
@@ -103,12 +108,16 @@ impl Lower<'_> {
     fn payload(&mut self, line: &Statement) -> Option<Vec<u8>> {
         let digits = self.digits(line)?;
         if digits.is_empty() {
-            self.report.error(line.keyword.at, "payload has no value", "payload 0a1b");
+            self.report.error(
+                line.keyword.at,
+                "payload has no value",
+                "give hexadecimal digits, for example payload 0a1b",
+            );
         }
         let payload = hex::bytes(&digits);
         if payload.is_none() {
-            let message = "payload has an X: what is sent has to be known";
-            self.report.error(line.keyword.at, message, "X is for require_reply");
+            let message = "payload must not contain the wildcard X";
+            self.report.error(line.keyword.at, message, "X is only allowed in require_reply");
         }
         payload
     }
@@ -121,7 +130,11 @@ impl Lower<'_> {
         let digits = hex::loose_nibbles(&words.join(" "));
         if digits.is_none() {
             let message = format!("{} {} is not hexadecimal", line.keyword.text, words.join(" "));
-            self.report.error(line.arguments[0].at, message, "such as 0a1b, or X for any digit");
+            self.report.error(
+                line.arguments[0].at,
+                message,
+                "write digits such as 0a1b; in require_reply, X matches any digit",
+            );
         }
         digits
     }
@@ -160,7 +173,11 @@ impl Lower<'_> {
         }
         let Some(command) = command else {
             let message = "MISC_CHECK without misc_path is ignored, as in keepalived";
-            self.report.warn(lines.one.keyword.at, message, "misc_path \"/usr/bin/check it\"");
+            self.report.warn(
+                lines.one.keyword.at,
+                message,
+                "add a command, for example misc_path \"/usr/bin/check web\"",
+            );
             return None;
         };
         let mut script = self.script(command, user, lines.one.keyword.at);
@@ -194,7 +211,11 @@ impl Lower<'_> {
         }
         let Some(track_file) = track_file else {
             let message = "FILE_CHECK without track_file is ignored, as in keepalived";
-            self.report.warn(lines.one.keyword.at, message, "the name of a track_file block");
+            self.report.warn(
+                lines.one.keyword.at,
+                message,
+                "add a track_file line with the name of a track_file block",
+            );
             return None;
         };
         self.inherits_reverse(Tracked::File, &track_file, options);
@@ -211,8 +232,8 @@ impl Lower<'_> {
             None | Some((_, "noreverse")) => false,
             Some((_, "reverse")) => true,
             Some((word, other)) => {
-                let message = format!("{other:?} is no option of a weight");
-                self.report.error(word.at, message, "reverse or noreverse");
+                let message = format!("{other:?} is not a valid weight option");
+                self.report.error(word.at, message, "expected reverse or noreverse");
                 return None;
             }
         };

@@ -92,8 +92,8 @@ impl Lower<'_> {
         let value = self.located(one, &wanted, number(0, most));
         *slot = value.map(|value| {
             if value.value < least {
-                let message = format!("{name} 0 means {least}, as in keepalived");
-                self.report.warn(value.at, message, &wanted);
+                let message = format!("{name} 0 is treated as {least}, as in keepalived");
+                self.report.warn(value.at, message, &format!("expected {wanted}"));
             }
             value.value.max(least)
         });
@@ -104,7 +104,7 @@ impl Lower<'_> {
     /// sample file.
     fn pacing(&mut self, one: &Statement) -> Option<u32> {
         let read = |text: &str| microseconds(text).filter(|pacing| *pacing <= MAX_PACING_US);
-        let pacing = self.value(one, "0 to 1 seconds", read)?;
+        let pacing = self.value(one, "0 to 1 second", read)?;
         (pacing != 0).then_some(pacing)
     }
 
@@ -142,8 +142,12 @@ impl Lower<'_> {
                 "ttl" => daemon.ttl = self.after(option, value, "1 to 255", number(1, 255)),
                 "group" => daemon.group = self.after(option, value, "an address", host),
                 other => {
-                    let message = format!("{other:?} is no option of lvs_sync_daemon");
-                    self.report.error(option.at, message, "inst, id, maxlen, port, ttl or group");
+                    let message = format!("{other:?} is not an option of lvs_sync_daemon");
+                    self.report.error(
+                        option.at,
+                        message,
+                        "expected inst, id, maxlen, port, ttl or group",
+                    );
                     return None;
                 }
             }
@@ -161,8 +165,8 @@ impl Lower<'_> {
                 "tcpfin" => &mut timeouts.tcpfin,
                 "udp" => &mut timeouts.udp,
                 other => {
-                    let message = format!("{other:?} is no option of lvs_timeouts");
-                    self.report.error(option.at, message, "tcp, tcpfin or udp");
+                    let message = format!("{other:?} is not an option of lvs_timeouts");
+                    self.report.error(option.at, message, "expected tcp, tcpfin or udp");
                     return None;
                 }
             };

@@ -168,8 +168,9 @@ impl Lower<'_> {
             "MASTER" => true,
             "BACKUP" => false,
             other => {
-                let message = format!("{other:?} is no state: BACKUP is meant, as in keepalived");
-                self.report.warn(word.at, message, "MASTER or BACKUP, in capitals");
+                let message =
+                    format!("{other:?} is not a valid state: BACKUP is used, as in keepalived");
+                self.report.warn(word.at, message, "write MASTER or BACKUP, in capitals");
                 false
             }
         };
@@ -189,20 +190,23 @@ impl Lower<'_> {
             }
         }
         let Some(word) = auth_type else {
-            let message = "authentication without auth_type: adverts carry none";
-            return self.report.warn(one.keyword.at, message, "auth_type PASS");
+            let message =
+                "authentication without auth_type is ignored: adverts are not authenticated";
+            return self.report.warn(one.keyword.at, message, "add auth_type PASS");
         };
         let Some(auth_type) = AuthType::from_word(&word.text) else {
-            let message = format!("{:?} is no auth_type: adverts carry none", word.text);
+            let message =
+                format!("{:?} is not a valid auth_type: adverts are not authenticated", word.text);
             let hint = match nearest(&word.text.to_ascii_uppercase(), &["PASS", "AH"]) {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => "PASS or AH, in capitals".to_owned(),
+                None => "write PASS or AH, in capitals".to_owned(),
             };
             return self.report.warn(word.at, message, &hint);
         };
         let Some(auth_pass) = auth_pass else {
-            let message = "authentication without auth_pass: adverts carry none";
-            return self.report.warn(one.keyword.at, message, "give auth_pass, or no block");
+            let message =
+                "authentication without auth_pass is ignored: adverts are not authenticated";
+            return self.report.warn(one.keyword.at, message, "add auth_pass, or remove the block");
         };
         let auth = Auth { auth_type, auth_pass: auth_pass.text.clone() };
         self.set(one, &mut router.authentication, At { value: auth, at: auth_pass.at });
@@ -215,11 +219,11 @@ impl Lower<'_> {
         let name = &router.name;
         if router.interface.is_none() {
             let message = format!("vrrp_instance {name} has no interface");
-            self.report.error(router.at, message, "interface eth0");
+            self.report.error(router.at, message, "add a line such as interface eth0");
         }
         if router.virtual_router_id.is_none() {
             let message = format!("vrrp_instance {name} has no virtual_router_id");
-            self.report.error(router.at, message, "virtual_router_id 51");
+            self.report.error(router.at, message, "add a line such as virtual_router_id 51");
         }
     }
 
@@ -231,8 +235,8 @@ impl Lower<'_> {
             && version.value == VrrpVersion::V2
             && v6
         {
-            let message = "VRRPv2 has no IPv6: VRRPv3 is meant, as in keepalived";
-            self.report.warn(version.at, message, "version 3");
+            let message = "VRRPv2 does not support IPv6: VRRPv3 is used, as in keepalived";
+            self.report.warn(version.at, message, "write version 3");
             router.version = None;
         }
         let version = router.version.as_ref().map(|version| version.value);
@@ -244,14 +248,18 @@ impl Lower<'_> {
         match version {
             Some(VrrpVersion::V2) => {
                 let whole = (every.value.saturating_add(500) / 1000).max(1);
-                let message = format!("VRRPv2 counts seconds: {whole} is used, as in keepalived");
-                self.report.warn(every.at, message, "version 3 has fractions");
+                let message = format!(
+                    "VRRPv2 supports only whole seconds: advert_int {whole} is used, as in \
+                     keepalived"
+                );
+                self.report.warn(every.at, message, "write version 3 to keep the fraction");
                 every.value = whole * 1000;
             }
             Some(VrrpVersion::V3) => {}
             None => self.report.warn(
                 every.at,
-                "a fraction in advert_int makes adverts VRRPv3; keepalived, at version 2, rounds it",
+                "a fractional advert_int selects VRRPv3; keepalived would use VRRPv2 and round \
+                 the interval",
                 "write whole seconds to stay with VRRPv2",
             ),
         }
@@ -273,7 +281,7 @@ impl Lower<'_> {
         match (settings.xmit_base, &mut settings.value.use_vmac) {
             (Some(_), Some(vmac)) => vmac.xmit_base = true,
             (Some(at), None) => {
-                self.report.warn(at, "without use_vmac this has no effect", "remove it");
+                self.report.warn(at, "vmac_xmit_base has no effect without use_vmac", "remove it");
             }
             (None, Some(vmac)) => vmac.xmit_base = !router.peers.is_empty(),
             (None, None) => {}
@@ -286,13 +294,18 @@ impl Lower<'_> {
         router.settings.places.record(one);
         for line in self.block(one).unwrap_or_default() {
             let Some(peer) = host(&line.keyword.text) else {
-                let message = format!("{:?} is no IP address", line.keyword.text);
-                self.report.error(line.keyword.at, message, "one peer per line");
+                let message = format!("{:?} is not a valid IP address", line.keyword.text);
+                self.report.error(line.keyword.at, message, "write one peer address per line");
                 continue;
             };
             if let Some(option) = line.arguments.first() {
-                let message = format!("{:?} after the peer is not served yet", option.text);
-                self.report.warn(option.at, message, "the cluster checks its own members");
+                let message =
+                    format!("the option {:?} of a unicast peer is not supported yet", option.text);
+                self.report.warn(
+                    option.at,
+                    message,
+                    "remove it; the cluster verifies its members itself",
+                );
             }
             router.peers.push(At { value: peer, at: line.keyword.at });
         }
@@ -307,18 +320,26 @@ impl Lower<'_> {
             match word.text.as_str() {
                 "name" => vmac.name = words.next().map(|word| word.text.clone()),
                 text if text.contains(':') => {
-                    let message = format!("the MAC address {text} is not served yet");
-                    self.report.warn(word.at, message, "it is 00:00:5e:00:01:VRID");
+                    let message = format!("a custom MAC address ({text}) is not supported yet");
+                    self.report.warn(
+                        word.at,
+                        message,
+                        "the virtual MAC address is always 00:00:5e:00:01:VRID",
+                    );
                 }
                 "netlink_notify_msg" => {}
                 "group" => {
                     words.next();
-                    self.report.warn(word.at, "group of use_vmac is not served yet", "");
+                    self.report.warn(
+                        word.at,
+                        "the group option of use_vmac is not supported yet",
+                        "",
+                    );
                 }
                 text if vmac.name.is_none() => vmac.name = Some(text.to_owned()),
                 text => {
                     let message = format!("{text:?} after use_vmac is ignored");
-                    self.report.warn(word.at, message, "use_vmac NAME");
+                    self.report.warn(word.at, message, "write only use_vmac NAME");
                 }
             }
         }
@@ -363,7 +384,7 @@ impl Lower<'_> {
                 Problem::Unserved { word, .. } => {
                     let name = texts.get(word).copied().unwrap_or_default();
                     let note = keywords::find(block, name).map_or("", |known| known.note);
-                    let message = format!("`{name}` is not served yet: {note}");
+                    let message = format!("`{name}` is not supported yet: {note}");
                     self.report.warn(at(word), message, "");
                 }
             }

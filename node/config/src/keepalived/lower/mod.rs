@@ -231,8 +231,8 @@ impl Lower<'_> {
     ) -> bool {
         let Some(first) = firsts.get(name) else { return false };
         let first = self.report.place(*first);
-        let message = format!("{} {name} is defined at {first} already", one.name());
-        self.report.error(at, message, "names are unique: rename one");
+        let message = format!("{} {name} is already defined at {first}", one.name());
+        self.report.error(at, message, "rename one of them; names must be unique");
         true
     }
 }

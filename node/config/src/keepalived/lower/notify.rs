@@ -34,8 +34,12 @@ impl Lower<'_> {
             "notify_stop" => notify.notify_stop = self.notify_script(one),
             "notify_deleted" if one.arguments.is_empty() => {
                 let message =
-                    "notify_deleted without a script is ignored: removal is told as FAULT";
-                self.report.warn(one.keyword.at, message, "notify_deleted /bin/true");
+                    "notify_deleted without a script is ignored: a removal is reported as FAULT";
+                self.report.warn(
+                    one.keyword.at,
+                    message,
+                    "give a script, for example notify_deleted /bin/true",
+                );
             }
             "notify_deleted" => notify.notify_deleted = self.notify_script(one),
             "notify_master_rx_lower_pri" => {
@@ -127,15 +131,16 @@ impl Lower<'_> {
         for (name, path, script) in narrower {
             if path.is_some() && path == all {
                 (*path, *script) = (None, None);
-                let message = format!("{name} has the path of notify_fifo, and is left out");
-                let hint = "notify_fifo has all changes; keepalived ignores this one too";
+                let message = format!("{name} has the same path as notify_fifo, and is ignored");
+                let hint = "remove it; notify_fifo gets all changes, and keepalived ignores it too";
                 self.report.warn(place(name), message, hint);
             }
         }
         if vrrp.is_some() && vrrp == lvs && vrrp_script.is_some() && lvs_script.is_some() {
             *lvs_script = None;
-            let message = "lvs_notify_fifo_script is left out: its pipe has a reader already";
-            let hint = "two readers of one pipe have half of its lines each";
+            let message = "lvs_notify_fifo_script is ignored: vrrp_notify_fifo_script already \
+                           reads the same FIFO";
+            let hint = "remove one script; two readers of a FIFO would each get only some lines";
             self.report.warn(place("lvs_notify_fifo_script"), message, hint);
         }
     }
@@ -163,24 +168,28 @@ impl Lower<'_> {
         let local = Some(format!("{text}@localhost")).filter(|local| mail::is_address(local));
         let message = match &local {
             Some(local) => format!("{text} has no domain: {local} is used"),
-            None => format!("{text:?} is no mail address, and is left out"),
+            None => format!("{text:?} is not a valid mail address, and is ignored"),
         };
-        self.report.warn(word.at, message, "write a whole address, such as ops@example.org");
+        self.report.warn(word.at, message, "write a complete address, such as ops@example.org");
         local
     }
 
     /// Reads `smtp_server HOST [PORT]`.
     fn smtp_server(&mut self, one: &Statement) -> Option<SmtpServer> {
         self.no_block(one);
-        let host = self.first_argument(one, "a host, and a port")?;
+        let host = self.first_argument(one, "give a host and an optional port")?;
         let port = match one.arguments.get(1) {
             Some(word) => self.after(host, Some(word), "a port", number(1, u16::MAX))?,
             None => SmtpServer::PORT,
         };
         let server = SmtpServer::new(&host.text, port);
         if matches!(&server, SmtpServer::Name { host, .. } if !mail::is_host(host)) {
-            let message = format!("smtp_server {:?} is no host", host.text);
-            self.report.error(host.at, message, "a name or an address, and a port");
+            let message = format!("smtp_server {:?} is not a valid host", host.text);
+            self.report.error(
+                host.at,
+                message,
+                "give a host name or an IP address, and an optional port",
+            );
             return None;
         }
         Some(server)

@@ -115,7 +115,7 @@ impl Lower<'_> {
         let address = self.after(keyword, words.first(), "an address", host)?;
         if let Some(extra) = words.get(2) {
             let message = format!("{:?} after the port is ignored", extra.text);
-            self.report.warn(extra.at, message, "an address and a port");
+            self.report.warn(extra.at, message, "write only an address and a port");
         }
         let port = match words.get(1) {
             Some(word) => Some(self.after(&words[0], Some(word), "a port", number(0, 65535))?),
@@ -127,7 +127,7 @@ impl Lower<'_> {
     /// Reads `NAT`, `DR`, or `TUN` with its tunnel options.
     pub(super) fn forward(&mut self, one: &Statement) -> Option<At<Forward>> {
         self.no_block(one);
-        let word = self.first_argument(one, "NAT, DR or TUN")?;
+        let word = self.first_argument(one, "expected NAT, DR or TUN")?;
         let mut words = one.arguments[1..].iter();
         let mut kind = match word.text.as_str() {
             "NAT" => Forward::Nat,
@@ -135,7 +135,7 @@ impl Lower<'_> {
             "TUN" => Forward::Tun(Tunnel::default()),
             other => {
                 let message = format!("{} {other} is not NAT, DR or TUN", one.keyword.text);
-                self.report.error(word.at, message, "in capitals");
+                self.report.error(word.at, message, "write it in capitals");
                 return None;
             }
         };
@@ -163,8 +163,9 @@ impl Lower<'_> {
                 }
                 other => {
                     let Some(checksum) = TunnelChecksum::from_word(other) else {
-                        let message = format!("{other:?} is no option of TUN");
-                        let hint = "type ipip, type gue port N, type gre, nocsum, csum or remcsum";
+                        let message = format!("{other:?} is not an option of TUN");
+                        let hint = "expected type ipip, type gue port N, type gre, nocsum, csum or \
+                             remcsum";
                         self.report.error(option.at, message, hint);
                         return None;
                     };

@@ -17,13 +17,16 @@ impl Lower<'_> {
     /// and not for an argument, so that form gets a warning.
     pub(super) fn notify_script(&mut self, one: &Statement) -> Option<Script> {
         self.no_block(one);
-        let first = self.first_argument(one, "the path of a program")?;
+        let first = self.first_argument(one, "give the path of a program")?;
         let (command, who) = match &one.arguments[1..] {
             [_, _, _, ..] if !is_whole(first) => (self.command(one)?, None),
             [] => (self.startable(first.unescaped(), first.at), None),
             [user, rest @ ..] => {
                 if !is_whole(first) || rest.len() > 1 {
-                    let message = format!("{} is the user that runs {}", user.text, first.text);
+                    let message = format!(
+                        "{} is treated as the user that runs {}, not as an argument",
+                        user.text, first.text
+                    );
                     self.report.warn(user.at, message, QUOTES);
                 }
                 let who = (user.text.clone(), rest.first().map(|group| group.text.clone()));
@@ -41,8 +44,11 @@ impl Lower<'_> {
             && user.text.starts_with(|c: char| c.is_alphabetic() || c == '_')
         {
             self.no_block(one);
-            let message = format!("{} is taken for a user; keepalived ignores it", user.text);
-            let hint = "put a user in a `user` line, and arguments inside the quotes";
+            let message = format!(
+                "{} is treated as the user that runs the script; keepalived ignores it",
+                user.text
+            );
+            let hint = "put the user in a `user` line, and arguments inside the quotes";
             self.report.warn(user.at, message, hint);
             let who = (user.text.clone(), rest.first().map(|group| group.text.clone()));
             return (self.startable(first.unescaped(), first.at), Some(who));
@@ -54,16 +60,19 @@ impl Lower<'_> {
     /// quoted.
     pub(super) fn command(&mut self, one: &Statement) -> Option<String> {
         self.no_block(one);
-        let first = self.first_argument(one, "the path of a program")?;
+        let first = self.first_argument(one, "give the path of a program")?;
         let mut command = first.unescaped();
         match one.arguments.get(1) {
             None => {}
             Some(extra) if is_whole(first) => {
-                let message = "what follows the quoted command is ignored, as in keepalived";
+                let message = "the text after the quoted command is ignored, as in keepalived";
                 self.report.warn(extra.at, message, QUOTES);
             }
             Some(extra) => {
-                let message = format!("{command} gets its arguments here; keepalived needs quotes");
+                let message = format!(
+                    "Leasehold passes these arguments to {command}; keepalived passes them only \
+                     if they are quoted with the command"
+                );
                 self.report.warn(extra.at, message, QUOTES);
                 command =
                     shell_join(&one.arguments.iter().map(Word::unescaped).collect::<Vec<_>>());
@@ -83,8 +92,9 @@ impl Lower<'_> {
             self.report.warn(at, "a command that begins with </ is run by /bin/bash", "");
             shell_join(&["/bin/bash".to_owned(), "-c".to_owned(), command])
         } else if is_relative {
-            let message = format!("{program} is a relative path: it is looked for below /");
-            self.report.warn(at, message, "write the whole path, from / on");
+            let message =
+                format!("{program} is a relative path, which is resolved from the root directory");
+            self.report.warn(at, message, "use an absolute path");
             format!("/{}", command.trim_start().trim_start_matches("./"))
         } else {
             command

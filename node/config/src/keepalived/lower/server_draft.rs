@@ -51,8 +51,8 @@ impl Lower<'_> {
         let value = &mut server.value;
         let protocol = draft.protocol.as_ref().map(|protocol| protocol.value);
         if protocol.is_none() && !matches!(value.service, Service::Fwmark(_)) {
-            let message = "the virtual server has no protocol: UDP is meant, as in keepalived";
-            self.report.warn(at, message, "protocol TCP, if that is meant");
+            let message = "the virtual server has no protocol: UDP is used, as in keepalived";
+            self.report.warn(at, message, "add protocol TCP if you want TCP");
         }
         value.protocol = protocol.unwrap_or(Protocol::Udp);
         value.lb_algo = draft.lb_algo.as_ref().map_or(Scheduler::Wlc, |one| one.value);
@@ -69,7 +69,11 @@ impl Lower<'_> {
             let inhibit = draft.sorry_inhibit.as_ref().map(|flag| flag.at);
             let unused = [inhibit, draft.sorry_kind.as_ref().map(|kind| kind.at)];
             for at in unused.into_iter().flatten() {
-                self.report.warn(at, "without sorry_server this has no effect", "remove it");
+                self.report.warn(
+                    at,
+                    "this setting has no effect without sorry_server",
+                    "remove it",
+                );
             }
         }
         if let (Some(sorry), Some(written)) = (&mut value.sorry_server, &draft.sorry) {
@@ -107,8 +111,8 @@ impl Lower<'_> {
     pub(super) fn persist_for_every_port(&mut self, draft: &mut ServerDraft, at: Pos) {
         if draft.persistence_timeout.is_none_or(|timeout| timeout.value == 0) {
             let message =
-                "port 0 is every port and means persistence_timeout 360, as in keepalived";
-            self.report.warn(at, message, "give persistence_timeout, or a port");
+                "port 0 means all ports, which implies persistence_timeout 360, as in keepalived";
+            self.report.warn(at, message, "set persistence_timeout, or give a port");
             draft.persistence_timeout = Some(At { value: DEFAULT_PERSISTENCE_S, at });
         }
     }
@@ -118,9 +122,9 @@ impl Lower<'_> {
         let timeout_s = match (&draft.persistence_timeout, granularity) {
             (Some(timeout), _) => timeout.value,
             (None, Some(granularity)) => {
-                let message = "persistence_granularity alone means persistence_timeout 360, as in \
-                               keepalived";
-                self.report.warn(granularity.at, message, "write both");
+                let message = "persistence_granularity without persistence_timeout implies a \
+                               timeout of 360 seconds, as in keepalived";
+                self.report.warn(granularity.at, message, "set persistence_timeout explicitly");
                 DEFAULT_PERSISTENCE_S
             }
             (None, None) => 0,
@@ -128,8 +132,8 @@ impl Lower<'_> {
         if timeout_s == 0 {
             let unused = [granularity.map(|one| one.at), draft.engine.as_ref().map(|one| one.at)];
             for at in unused.into_iter().flatten() {
-                let message = "without persistence_timeout this has no effect";
-                self.report.warn(at, message, "persistence_timeout 360");
+                let message = "this setting has no effect without persistence_timeout";
+                self.report.warn(at, message, "add a line such as persistence_timeout 360");
             }
             return None;
         }
@@ -150,7 +154,7 @@ impl Lower<'_> {
                 "hysteresis {} is not below the quorum: {} is used, as in keepalived",
                 hysteresis.value, value.hysteresis
             );
-            self.report.warn(hysteresis.at, message, "a hysteresis below the quorum");
+            self.report.warn(hysteresis.at, message, "set hysteresis below the quorum");
         }
     }
 
@@ -178,12 +182,17 @@ impl Lower<'_> {
     fn warn_other_port(&mut self, at: Pos, own: u16, service: u16) {
         let (message, hint) = match service {
             0 => (
-                format!("port {own} counts for checks at most: DR and TUN keep each packet's port"),
-                "only NAT changes the port",
+                format!(
+                    "port {own} is used only for health checks: DR and TUN keep each packet's port"
+                ),
+                "only NAT can change the port",
             ),
             _ => (
-                format!("port {own} is not the service's: {service} is used, as in keepalived"),
-                "only NAT changes the port; the checks keep theirs",
+                format!(
+                    "port {own} differs from the virtual server's port: {service} is used, as in \
+                     keepalived"
+                ),
+                "only NAT can change the port; health checks still use the port as written",
             ),
         };
         self.report.warn(at, message, hint);
@@ -212,13 +221,18 @@ impl Lower<'_> {
                 if let Some(family) = &draft.family
                     && family.value != Family::of(address.ip())
                 {
-                    let message = format!("ip_family is not that of {}", address.ip());
-                    self.report.error(family.at, message, "remove it: the address says it");
+                    let message = format!("ip_family does not match the address {}", address.ip());
+                    self.report.error(
+                        family.at,
+                        message,
+                        "remove ip_family; the address determines the family",
+                    );
                 }
             }
             Service::Group(_) => {
                 if let Some(family) = &draft.family {
-                    let message = "ip_family has no effect: the entries of the group say it";
+                    let message =
+                        "ip_family has no effect: the entries of the group determine the family";
                     self.report.warn(family.at, message, "remove it");
                 }
             }

@@ -31,14 +31,18 @@ impl Lower<'_> {
     fn entry(&mut self, line: &Statement) -> Option<GroupEntry> {
         let at = line.keyword.at;
         if line.block.is_some() {
-            self.report.error(at, "an entry of a group takes no { }", "remove the braces");
+            self.report.error(
+                at,
+                "an entry of a group does not take a { } block",
+                "remove the braces",
+            );
             return None;
         }
         let value = if line.name() == "fwmark" {
             let word = line.arguments.get(1).map_or(Family::Inet.word(), |word| &word.text);
             let Some(family) = Family::from_word(word) else {
-                let message = format!("{word:?} is no address family");
-                self.report.error(line.arguments[1].at, message, "inet or inet6");
+                let message = format!("{word:?} is not a valid address family");
+                self.report.error(line.arguments[1].at, message, "expected inet or inet6");
                 return None;
             };
             let read = number(1, u32::MAX);
@@ -46,7 +50,7 @@ impl Lower<'_> {
             GroupEntry::Fwmark(Fwmark { mark, family })
         } else {
             let Some((first, last)) = range(&line.keyword.text) else {
-                let message = format!("{:?} is no address and no range", line.keyword.text);
+                let message = format!("{:?} is not a valid address or range", line.keyword.text);
                 self.report.error(at, message, RANGES);
                 return None;
             };

@@ -33,8 +33,8 @@ impl Lower<'_> {
 
     /// Warns that `what` is repeated. `which` names the line that is used: "first" or "last".
     pub(super) fn warn_repeated(&mut self, one: &Statement, what: &str, which: &str) {
-        let message = format!("{what} is given twice: the {which} counts, as in keepalived");
-        self.report.warn(one.keyword.at, message, "remove one");
+        let message = format!("{what} is given twice: the {which} is used, as in keepalived");
+        self.report.warn(one.keyword.at, message, "remove one of them");
     }
 
     /// The argument of a keyword that takes exactly one.
@@ -42,7 +42,7 @@ impl Lower<'_> {
         let name = &one.keyword.text;
         if let Some(extra) = one.arguments.get(1) {
             let message = format!("{:?} after the value of {name} is ignored", extra.text);
-            self.report.warn(extra.at, message, "one value per line");
+            self.report.warn(extra.at, message, "write only one value");
         }
         if name != "vrrp_instance" {
             self.no_block(one);
@@ -66,7 +66,7 @@ impl Lower<'_> {
     pub(super) fn block_name<'s>(&mut self, one: &'s Statement) -> Option<&'s Word> {
         if let Some(extra) = one.arguments.get(1) {
             let message = format!("{:?} after the name is ignored", extra.text);
-            self.report.warn(extra.at, message, "one word");
+            self.report.warn(extra.at, message, "use a single word");
         }
         let word = one.arguments.first();
         if word.is_none() {
@@ -78,7 +78,7 @@ impl Lower<'_> {
 
     pub(super) fn no_block(&mut self, one: &Statement) {
         if one.block.is_some() {
-            let message = format!("{} takes no {{ }}", one.keyword.text);
+            let message = format!("{} does not take a {{ }} block", one.keyword.text);
             self.report.error(one.keyword.at, message, "remove the braces");
         }
     }
@@ -128,7 +128,7 @@ impl Lower<'_> {
         };
         let value = read(&word.text);
         if value.is_none() {
-            let message = format!("{} {} is not {wanted}", option.text, word.text);
+            let message = format!("invalid {} {}: expected {wanted}", option.text, word.text);
             self.report.error(word.at, message, "");
         }
         value
@@ -159,7 +159,7 @@ impl Lower<'_> {
     /// Reads `user USER [GROUP]`.
     pub(super) fn user(&mut self, one: &Statement) -> Option<(String, Option<String>)> {
         self.no_block(one);
-        let user = self.first_argument(one, "a user, and a group")?;
+        let user = self.first_argument(one, "give a user and an optional group")?;
         Some((user.text.clone(), one.arguments.get(1).map(|group| group.text.clone())))
     }
 
@@ -200,7 +200,11 @@ impl Lower<'_> {
         let Some(zero) = one.arguments.first().filter(|word| word.text == "0") else {
             return false;
         };
-        self.report.warn(zero.at, format!("{} 0 means 1, as in keepalived", one.name()), "write 1");
+        self.report.warn(
+            zero.at,
+            format!("{} 0 is treated as 1, as in keepalived", one.name()),
+            "write 1",
+        );
         true
     }
 
@@ -208,7 +212,8 @@ impl Lower<'_> {
     pub(super) fn is_placeholder(&mut self, one: &Statement) -> bool {
         let blank = |word: &&Word| word.text.starts_with('<') && word.text.ends_with('>');
         let Some(word) = one.arguments.iter().find(blank) else { return false };
-        let message = format!("{} is a placeholder: {} is ignored", word.text, one.keyword.text);
+        let message =
+            format!("{} is an unfilled placeholder, so {} is ignored", word.text, one.keyword.text);
         self.report.warn(word.at, message, "give a value, or remove the line");
         true
     }
@@ -216,7 +221,11 @@ impl Lower<'_> {
     pub(super) fn block<'s>(&mut self, one: &'s Statement) -> Option<&'s [Statement]> {
         if one.block.is_none() {
             let name = &one.keyword.text;
-            self.report.error(one.keyword.at, format!("{name} has no {{ }}"), "its `{` is missing");
+            self.report.error(
+                one.keyword.at,
+                format!("{name} has no {{ }} block"),
+                "add the missing `{`",
+            );
         }
         one.block.as_deref()
     }

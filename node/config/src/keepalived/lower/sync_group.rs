@@ -44,8 +44,12 @@ impl Lower<'_> {
         group.members.sort();
         group.members.dedup();
         if group.members.is_empty() {
-            let message = format!("the sync group {} has no member: it is ignored", name.text);
-            self.report.warn(name.at, message, "group { VI_1 VI_2 }, with their names");
+            let message = format!("the sync group {} has no members, and is ignored", name.text);
+            self.report.warn(
+                name.at,
+                message,
+                "list its instances, for example group { VI_1 VI_2 }",
+            );
             return None;
         }
         Some(lowered)
@@ -63,9 +67,12 @@ impl Lower<'_> {
             let members: BTreeSet<&str> =
                 group.value.group.members.iter().map(String::as_str).collect();
             for (_, at) in weighted.iter().filter(|(one, _)| members.contains(one)) {
-                let message =
-                    format!("the weights of members of {name} count here, not in keepalived");
-                let hint = "sync_group_tracking_weight if they should, or weight 0 for a fault";
+                let message = format!(
+                    "Leasehold applies the tracking weights of the members of {name}, but \
+                     keepalived ignores them"
+                );
+                let hint = "add sync_group_tracking_weight to confirm this, or use weight 0 to \
+                            make a failure a fault";
                 self.report.warn(*at, message, hint);
             }
         }

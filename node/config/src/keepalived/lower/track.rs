@@ -43,8 +43,12 @@ impl Lower<'_> {
             places.record(line);
         }
         if script.script.command.is_empty() {
-            let message = format!("vrrp_script {} has no script: it is ignored", name.text);
-            self.report.warn(name.at, message, "script \"/usr/bin/killall -0 haproxy\"");
+            let message = format!("vrrp_script {} has no script, and is ignored", name.text);
+            self.report.warn(
+                name.at,
+                message,
+                "add a line such as script \"/usr/bin/killall -0 haproxy\"",
+            );
             return None;
         }
         let at = places.find("script").unwrap_or(name.at);
@@ -98,7 +102,7 @@ impl Lower<'_> {
         }
         if process.process.is_empty() {
             let message = format!("vrrp_track_process {} has no process", name.text);
-            self.report.error(name.at, message, "process haproxy");
+            self.report.error(name.at, message, "add a line such as process haproxy");
         }
         if process.quorum_max == Some(0) {
             process.quorum = 0;
@@ -144,7 +148,11 @@ impl Lower<'_> {
         }
         if file.file.is_empty() {
             let message = format!("track_file {} has no file", name.text);
-            self.report.error(name.at, message, "file \"/run/keepalived.priority\"");
+            self.report.error(
+                name.at,
+                message,
+                "add a line such as file \"/run/keepalived.priority\"",
+            );
         }
         canonical::weight(&mut file.weight, 1);
         Some(file)
@@ -160,8 +168,8 @@ impl Lower<'_> {
                 text => match text.parse() {
                     Ok(value) => file.init = Some(value),
                     Err(_) => {
-                        let message = format!("init_file {text} is no number");
-                        self.report.error(word.at, message, "init_file 0 overwrite");
+                        let message = format!("init_file {text} is not a number");
+                        self.report.error(word.at, message, "for example init_file 0 overwrite");
                     }
                 },
             }
@@ -209,13 +217,20 @@ impl Lower<'_> {
     fn is_defined(&mut self, kind: Tracked, name: &Word) -> bool {
         let block = format!("{} {}", kind.keyword(), name.text);
         if kind != Tracked::Interface && !self.weights.contains_key(&(kind, name.text.clone())) {
-            let message = format!("there is no {block}: it is not tracked, as in keepalived");
+            let message = format!("{block} is not defined, so it is not tracked, as in keepalived");
             self.report.warn(name.at, message, &format!("add {block} {{ ... }}"));
             return false;
         }
         if kind == Tracked::Script && self.scripts_below.contains(&name.text) {
-            let message = format!("{block} is defined below: it counts here, not in keepalived");
-            self.report.warn(name.at, message, "test it, and move it above the instance");
+            let message = format!(
+                "{block} is defined after this instance: Leasehold tracks it, but keepalived does \
+                 not"
+            );
+            self.report.warn(
+                name.at,
+                message,
+                "check that the script works, and move it above the instance",
+            );
         }
         true
     }
@@ -252,8 +267,12 @@ impl Lower<'_> {
                 "reverse" => weight.reverse = true,
                 "noreverse" => {}
                 other => {
-                    let message = format!("{other:?} is no option of a {}", kind.setting());
-                    self.report.error(word.at, message, "weight N, and reverse; one name per line");
+                    let message = format!("{other:?} is not an option of {}", kind.setting());
+                    self.report.error(
+                        word.at,
+                        message,
+                        "write one name per line, optionally followed by weight N and reverse",
+                    );
                 }
             }
         }

@@ -18,8 +18,8 @@ impl Lower<'_> {
             && keywords::find(block, name).is_none()
             && keywords::find(Block::Root, name).is_some();
         if misplaced {
-            let message = format!("`{name}` stands inside the block of {block}");
-            self.report.error(one.keyword.at, message, "a `}` is missing above it");
+            let message = format!("`{name}` is not allowed inside {block}");
+            self.report.error(one.keyword.at, message, "check for a missing `}` above it");
         }
         misplaced
     }
@@ -40,7 +40,7 @@ impl Lower<'_> {
         for (name, places) in groups {
             if self.report.diagnostics.is_full_of_warnings() {
                 // The report is full: one more warning marks it as truncated.
-                return self.report.warn(places[0], "more without effect", "");
+                return self.report.warn(places[0], "further keywords have no effect", "");
             }
             let (message, hint) = match keywords::find(block, name) {
                 Some(known) if known.status == Status::Served => continue,
@@ -111,11 +111,13 @@ impl Lower<'_> {
                     let value = one.arguments.first().map_or("1", |word| word.text.as_str());
                     (
                         ", as in keepalived 2: it belongs in HTTP_GET",
-                        format!("retry {value}, if that is meant"),
+                        format!("write retry {value} instead"),
                     )
                 }
-                ("host", _) => (": the check has it", "write it in SMTP_CHECK".to_owned()),
-                ("PING_CHECK", _) => (": an echo has no port", "remove it".to_owned()),
+                ("host", _) => {
+                    (": it applies to the whole check", "move it to SMTP_CHECK".to_owned())
+                }
+                ("PING_CHECK", _) => (": ICMP has no ports", "remove it".to_owned()),
                 (_, _) => (", as in keepalived", "remove it".to_owned()),
             };
             let message = format!("`{name}` has no effect in {block}{why}");

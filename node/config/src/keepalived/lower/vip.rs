@@ -30,8 +30,8 @@ pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
             let is_new =
                 seen.insert(Zoned::new(vip.address, vip.dev.as_ref().unwrap_or(&interface)));
             if !is_new {
-                let message = format!("{} is given twice: the first counts", vip.address);
-                lower.report.warn(*at, message, "remove one");
+                let message = format!("{} is given twice: the first is used", vip.address);
+                lower.report.warn(*at, message, "remove one of them");
             }
             is_new
         });
@@ -43,8 +43,15 @@ pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
 pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
     for one in lines.iter().filter(|one| keywords::find(Block::Instance, one.name()).is_none()) {
         if one.block.iter().flatten().any(|line| looks_like_address(line.name())) {
-            let message = format!("the instance has no VIP, and `{}` has addresses", one.name());
-            lower.report.error(one.keyword.at, message, "write virtual_ipaddress, or remove it");
+            let message = format!(
+                "the instance has no VIP, but the unknown block `{}` contains addresses",
+                one.name()
+            );
+            lower.report.error(
+                one.keyword.at,
+                message,
+                "rename the block to virtual_ipaddress, or remove it",
+            );
         }
     }
 }
@@ -60,7 +67,11 @@ pub(super) fn warn_of_none(lower: &mut Lower<'_>, router: &Router, lines: &[Stat
 
 fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
     if line.block.is_some() {
-        lower.report.error(line.keyword.at, "an address takes no { }", "remove the braces");
+        lower.report.error(
+            line.keyword.at,
+            "an address does not take a { } block",
+            "remove the braces",
+        );
         return None;
     }
     let mut vip = read_address(lower, &line.keyword)?;
@@ -70,14 +81,18 @@ fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
             "dev" => vip.dev = argument(lower, word, words.next()),
             "label" if vip.address.is_ipv6() => {
                 words.next();
-                lower.report.warn(word.at, "the label is ignored: IPv6 has none", "remove it");
+                lower.report.warn(
+                    word.at,
+                    "the label is ignored: an IPv6 address can't have a label",
+                    "remove it",
+                );
             }
             "label" => vip.label = argument(lower, word, words.next()),
             "brd" | "broadcast" => vip.broadcast = broadcast(lower, word, words.next(), &vip),
             "scope" => vip.scope = scope(lower, word, words.next()),
             option if looks_like_address(option) => {
-                let message = format!("{option} is a second address in one line");
-                lower.report.error(word.at, message, "one address per line");
+                let message = format!("{option} is a second address on the same line");
+                lower.report.error(word.at, message, "write one address per line");
             }
             option => {
                 if WITH_VALUE.contains(&option) {
@@ -100,7 +115,7 @@ fn read_address(lower: &mut Lower<'_>, word: &Word) -> Option<Vip> {
         None => (word.text.as_str(), None),
     };
     let Ok(address) = text.parse::<IpAddr>() else {
-        let message = format!("{:?} is no address", word.text);
+        let message = format!("{:?} is not a valid IP address", word.text);
         lower.report.error(word.at, message, "for example 10.0.0.1/24 or fd00::1/64");
         return None;
     };
@@ -110,8 +125,8 @@ fn read_address(lower: &mut Lower<'_>, word: &Word) -> Option<Vip> {
         Some(text) => match text.parse().ok().filter(|prefix| (1..=longest).contains(prefix)) {
             Some(prefix) => prefix,
             None => {
-                let message = format!("/{text} is no prefix length of {address}");
-                lower.report.error(word.at, message, &format!("/1 to /{longest}"));
+                let message = format!("/{text} is not a valid prefix length for {address}");
+                lower.report.error(word.at, message, &format!("expected /1 to /{longest}"));
                 return None;
             }
         },
@@ -134,8 +149,15 @@ fn broadcast(
     let hosts = u32::MAX.checked_shr(u32::from(vip.prefix)).unwrap_or(0);
     match (text.as_str(), vip.address) {
         ("+" | "-", IpAddr::V4(_)) if vip.prefix > 30 => {
-            let message = format!("brd {text} has no effect: /{} has no broadcast", vip.prefix);
-            lower.report.warn(option.at, message, "give a prefix, or the address");
+            let message = format!(
+                "brd {text} has no effect: a /{} network has no broadcast address",
+                vip.prefix
+            );
+            lower.report.warn(
+                option.at,
+                message,
+                "use a shorter prefix, or write the broadcast address itself",
+            );
             None
         }
         // As in `ip address`, `+` sets all host bits and `-` clears them.
@@ -144,7 +166,7 @@ fn broadcast(
         (text, IpAddr::V4(_) | IpAddr::V6(_)) => {
             let address = text.parse().ok();
             if address.is_none() {
-                let message = format!("brd {text} is no IPv4 address");
+                let message = format!("brd {text} is not a valid IPv4 address");
                 lower.report.error(option.at, message, "");
             }
             address
@@ -163,7 +185,7 @@ fn scope(lower: &mut Lower<'_>, option: &Word, value: Option<&Word>) -> Scope {
     };
     scope.unwrap_or_else(|| {
         let message = format!("scope {text} is unknown");
-        lower.report.error(option.at, message, "global, site, link or host");
+        lower.report.error(option.at, message, "expected global, site, link or host");
         Scope::Global
     })
 }

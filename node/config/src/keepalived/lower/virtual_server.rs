@@ -53,8 +53,8 @@ impl Lower<'_> {
                 Some(first) => {
                     let first = self.report.place(*first);
                     let service = &server.value.service;
-                    let message = format!("virtual_server {service} is defined at {first} already");
-                    self.report.error(server.at, message, "remove one, or put them together");
+                    let message = format!("virtual_server {service} is already defined at {first}");
+                    self.report.error(server.at, message, "remove one of them, or merge them");
                 }
                 None => {
                     firsts.insert(key, server.at);
@@ -165,7 +165,7 @@ impl Lower<'_> {
     fn scheduling(&mut self, one: &Statement, draft: &mut ServerDraft) -> bool {
         match one.name() {
             "ip_family" => {
-                self.read_into(one, &mut draft.family, "inet or inet6", Family::from_word);
+                self.read_into(one, &mut draft.family, "expected inet or inet6", Family::from_word);
             }
             "protocol" => {
                 let read = |text: &str| {

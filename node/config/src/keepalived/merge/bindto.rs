@@ -38,12 +38,12 @@ pub(super) fn without_own_addresses(
     let written = members.iter().flat_map(|one| &one.places);
     let mut written = written.filter(|(path, _)| path.iter().any(|step| step == "bindto"));
     let at = written.next().map_or(members[0].at, |(_, at)| *at);
-    let message =
-        "bindto is another address on each node: the routes decide where checks come from";
+    let message = "bindto differs between the nodes, and is ignored: the routing table chooses \
+                   the source address of checks";
     report.warn(
         at,
         message,
-        "bind_if, or fwmark with a rule of routing, is the same on every node",
+        "use bind_if, or fwmark with a routing rule; these can be the same on every node",
     );
     values
 }

@@ -15,8 +15,13 @@ impl Merge<'_> {
         let at = member.router.priority.as_ref().map_or(member.router.at, |one| one.at);
         let Some(node) = member.node else {
             if priority == 255 {
-                let message = "priority 255 is for one director; every one gets 254";
-                self.report.warn(at, message, "leasehold import NODE=FILE for each");
+                let message = "priority 255 is allowed for only one director, but this file \
+                               applies to all: 254 is used";
+                self.report.warn(
+                    at,
+                    message,
+                    "import one file per node: leasehold import NODE=FILE ...",
+                );
             }
             instance.priority = Some(priority.min(254));
             return self.note(&["instance", name, "priority"], at);
@@ -44,22 +49,22 @@ impl Merge<'_> {
             if let Some(at) = router.nopreempt
                 && router.is_master()
             {
-                let message = "nopreempt does not count with state MASTER, as in keepalived";
-                self.report.warn(at, message, "state BACKUP on every node");
+                let message = "nopreempt is ignored with state MASTER, as in keepalived";
+                self.report.warn(at, message, "set state BACKUP on every node");
             }
             if let Some(at) = router.nopreempt
                 && router.priority() == OWNER
                 && !router.is_master()
             {
-                let message = "nopreempt does not count with priority 255, as in keepalived";
-                self.report.warn(at, message, "a priority of at most 254");
+                let message = "nopreempt is ignored with priority 255, as in keepalived";
+                self.report.warn(at, message, "use a priority of at most 254");
             }
             if let Some(delay) = &router.preempt_delay_ms
                 && router.counted_delay() == 0
                 && delay.value > 0
             {
                 let with = if router.is_master() { "state MASTER" } else { "nopreempt" };
-                let message = format!("preempt_delay does not count with {with}, as in keepalived");
+                let message = format!("preempt_delay is ignored with {with}, as in keepalived");
                 self.report.warn(delay.at, message, "");
             }
         }
@@ -75,8 +80,9 @@ impl Merge<'_> {
             let (first, name) = (self.report.place(top.preemption_at()), &top.name);
             self.report.warn(
                 other.preemption_at(),
-                format!("{name} has other preemption settings at {first}: those count"),
-                "the node of the highest priority is the one that would preempt",
+                format!("{name} has different preemption settings at {first}, and those are used"),
+                "the settings of the node with the highest priority apply, because that node \
+                 would preempt",
             );
         }
     }
@@ -89,8 +95,12 @@ impl Merge<'_> {
             if node.is_none()
                 && let Some(source) = &router.source
             {
-                let message = format!("{} is one node's, and the file is for all", source.value);
-                let hint = "leasehold import NODE=FILE for each keeps it";
+                let message = format!(
+                    "the source address {} is ignored: it belongs to one node, but this file \
+                     applies to all",
+                    source.value
+                );
+                let hint = "to keep it, import one file per node: leasehold import NODE=FILE ...";
                 self.report.warn(source.at, message, hint);
             }
             for peer in router.peers.iter().chain(&router.source).filter(|_| unicast) {

@@ -60,8 +60,11 @@ impl Merge<'_> {
                 }
                 None => self.report.warn(
                     id.at,
-                    format!("router_id {} names one node, and the file is for all", id.value),
-                    "leasehold import NODE=FILE keeps it",
+                    format!(
+                        "router_id {} is ignored: it names one node, but this file applies to all",
+                        id.value
+                    ),
+                    "to keep it, import one file per node: leasehold import NODE=FILE ...",
                 ),
             }
         }
@@ -98,7 +101,11 @@ impl Merge<'_> {
         let Some(first) = all.next() else { return };
         for other in all.filter(|other| other.value != first.value) {
             let place = self.report.place(first.at);
-            self.report.error(other.at, format!("lvs_sync_daemon differs from {place}"), SAME);
+            self.report.error(
+                other.at,
+                format!("lvs_sync_daemon differs from the value at {place}"),
+                SAME,
+            );
         }
         let At { value: LoweredSyncDaemon { daemon, has_id }, at } = first;
         let mut daemon = daemon.clone();

@@ -32,7 +32,9 @@ impl Merge<'_> {
                 self.report.warn(
                     members[0].router.at,
                     format!("vrrp_instance {name} is not in the file of {node}"),
-                    &format!("{node} becomes a spare: it holds {name} when no other can"),
+                    &format!(
+                        "{node} becomes a spare: it holds {name} only if no other director can"
+                    ),
                 );
             }
             self.instance(name, members);
@@ -77,7 +79,7 @@ impl Merge<'_> {
                         "vrrp_instance {} is called {} at {first}: both have virtual_router_id {}",
                         member.router.name, twin.router.name, vrid.value
                     ),
-                    "give it one name in every file",
+                    "use the same name in every file",
                 );
             }
         }
@@ -147,8 +149,13 @@ impl Merge<'_> {
             let at = |router: &Router| router.authentication.as_ref().map_or(router.at, |a| a.at);
             // The message must not include the password, which would end up in logs.
             let place = self.report.place(at(first));
-            let message = format!("authentication of {} differs from {place}", first.name);
-            self.report.error(at(other), message, "the same on every node, or none");
+            let message =
+                format!("authentication of {} differs from the value at {place}", first.name);
+            self.report.error(
+                at(other),
+                message,
+                "use the same authentication on every node, or none",
+            );
         }
         self.compare_settings(first, other);
         let lists = |router: &Router| [router.addresses.clone(), router.excluded.clone()];
@@ -170,9 +177,13 @@ impl Merge<'_> {
             let at =
                 |router: &Router| router.settings.places.find("unicast_peer").unwrap_or(router.at);
             let place = self.report.place(at(first));
-            let which = if other.peers.is_empty() { "missing here and given" } else { "missing" };
+            let which = if other.peers.is_empty() { "missing here but set" } else { "missing" };
             let message = format!("unicast_peer is {which} at {place}");
-            self.report.error(at(other), message, "all nodes by unicast, or all by multicast");
+            self.report.error(
+                at(other),
+                message,
+                "use unicast on all nodes, or multicast on all nodes",
+            );
         }
     }
 
@@ -195,8 +206,12 @@ impl Merge<'_> {
                 None => self.missing_vip(word, vip, *at, first),
                 Some((own, first_at)) if own.dev != vip.dev => {
                     let place = self.report.place(*first_at);
-                    let message = format!("{} has another dev at {place}", vip.address);
-                    self.report.error(*at, message, "only the instance's interface may differ");
+                    let message = format!("{} has a different dev at {place}", vip.address);
+                    self.report.error(
+                        *at,
+                        message,
+                        "only the instance's own interface may differ between nodes",
+                    );
                 }
                 Some((own, first_at)) if own != vip => {
                     self.warn_first_counts("a VIP's prefix, label, brd or scope", *first_at, *at);
@@ -216,7 +231,7 @@ impl Merge<'_> {
         self.report.error(
             at,
             format!("{} is missing in vrrp_instance {} at {place}", vip.address, other.name),
-            &format!("the same {word} on every node"),
+            &format!("use the same {word} on every node"),
         );
     }
 

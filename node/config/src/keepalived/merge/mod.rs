@@ -26,7 +26,7 @@ use crate::keepalived::{Includes, keywords};
 /// Each file with the name of its director; `None` for a single file that applies to all.
 type Files<'a> = [(Option<&'a str>, NodeFile)];
 
-const SAME: &str = "the same on every node";
+const SAME: &str = "make it the same on every node";
 
 /// The TOML keys on which the files must agree. A difference would make nodes miss each other's
 /// adverts, misdirect a node's traffic, or give a node's scripts more privileges.
@@ -149,7 +149,7 @@ impl Merge<'_> {
         let place = self.report.place(first);
         // Do not quote a list or table: it would be shown as TOML, not in the file's syntax.
         let message = if [mine, theirs].iter().any(|value| value.starts_with(['[', '{'])) {
-            format!("{name} differs from {place}")
+            format!("{name} differs from the value at {place}")
         } else {
             format!(
                 "{name} is {} here and {} at {place}",
@@ -162,9 +162,15 @@ impl Merge<'_> {
 
     fn warn_first_counts(&mut self, what: &str, first: Pos, other: Pos) {
         let place = self.report.place(first);
-        let message =
-            format!("{what} differs from {}, which counts for every director", place.file);
-        self.report.warn(other, message, &format!("check that {place} suits them all"));
+        let message = format!(
+            "{what} differs from the value in {}, which is used for every director",
+            place.file
+        );
+        self.report.warn(
+            other,
+            message,
+            &format!("check that the value at {place} suits all directors"),
+        );
     }
 
     /// Records where the setting with this TOML path was written.
@@ -189,7 +195,7 @@ fn by_settings<T>(
 fn differences(mine: &[Setting], theirs: &[Setting]) -> Vec<(&'static str, String, String)> {
     let value = |all: &[Setting], name: &str| {
         let found = all.iter().find(|(own, _)| *own == name).map(|(_, value)| value.clone());
-        found.unwrap_or_else(|| "left out".to_owned())
+        found.unwrap_or_else(|| "not set".to_owned())
     };
     let mut names: Vec<&'static str> = mine.iter().chain(theirs).map(|(name, _)| *name).collect();
     names.sort_unstable();

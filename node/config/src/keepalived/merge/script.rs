@@ -48,17 +48,29 @@ impl Merge<'_> {
         if without.any(|file| file.script_security) {
             // Writing the user into the configuration would disable scripts on a director without
             // that user.
-            let message =
-                format!("no script_user: scripts run as {DEFAULT_USER}, or else as nobody");
-            self.report.warn(at, message, "keepalived runs none of them without that user");
+            let message = format!(
+                "script_user is not set: scripts run as {DEFAULT_USER}, or as nobody if that user \
+                 does not exist"
+            );
+            self.report.warn(
+                at,
+                message,
+                "keepalived would not run the scripts if that user does not exist",
+            );
             return None;
         }
         let (user, hint) = if machine.has_user(DEFAULT_USER) {
-            (DEFAULT_USER, "a director without that user runs none of them")
+            (
+                DEFAULT_USER,
+                "create that user on every director; otherwise the scripts are not run there",
+            )
         } else {
-            ("root", "check that only root can change them, or write script_user in global_defs")
+            (
+                "root",
+                "check that only root can modify the scripts, or set script_user in global_defs",
+            )
         };
-        let message = format!("no script_user: scripts run as {user}, as in keepalived");
+        let message = format!("script_user is not set: scripts run as {user}, as in keepalived");
         self.report.warn(at, message, hint);
         Some(user)
     }
@@ -99,7 +111,7 @@ impl Merge<'_> {
         theirs.dedup();
         if !theirs.is_empty() && !mine.is_empty() && mine != theirs {
             let message =
-                format!("{key} has another user or group at {}", self.report.place(first));
+                format!("{key} runs as a different user or group at {}", self.report.place(first));
             self.report.error(other, message, SAME);
         }
     }

@@ -49,7 +49,8 @@ pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
                 continue;
             };
             let message = format!(
-                "{key} of {name} differs between the files: each director keeps its own, in {member}"
+                "{key} of sync group {name} differs between the files: it is moved to the \
+                 instance {member}, where each director keeps its own script"
             );
             report.warn(other.places.find(key).unwrap_or(other.at), message, "");
             for (&(file, group), router) in copies.iter().zip(indices) {
@@ -77,8 +78,10 @@ impl Merge<'_> {
         for (key, mine, theirs) in differences(&settings(first), &settings(other)) {
             let [there, here] = [first, other].map(|one| one.places.find(key).unwrap_or(one.at));
             if scripts.contains(&key) {
-                let message = format!("{key} differs from {}", self.report.place(there));
-                let hint = "put it in a vrrp_instance, where each director keeps its own";
+                let message =
+                    format!("{key} differs from the value at {}", self.report.place(there));
+                let hint =
+                    "move it to a vrrp_instance, where each director can have its own script";
                 self.report.error(here, message, hint);
             } else {
                 self.report_difference(key, &mine, there, &theirs, here);

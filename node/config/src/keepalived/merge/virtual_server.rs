@@ -30,7 +30,7 @@ impl Merge<'_> {
         if sorted(first) != sorted(other) {
             let place = self.report.place(first.at);
             let name = &first.name;
-            let message = format!("virtual_server_group {name} has other entries at {place}");
+            let message = format!("virtual_server_group {name} has different entries at {place}");
             self.report.error(other.at, message, SAME);
         }
     }
@@ -55,7 +55,7 @@ impl Merge<'_> {
             for node in absent_nodes(files, members.iter().map(|(node, _)| *node)) {
                 let service = &first.value.service;
                 let message = format!("virtual_server {service} is not in the file of {node}");
-                let hint = format!("{node} serves it too when it holds the VIP");
+                let hint = format!("{node} will also serve it while it holds the VIP");
                 self.report.warn(first.at, message, &hint);
             }
             let index = self.config.virtual_servers.len().to_string();
@@ -101,9 +101,11 @@ impl Merge<'_> {
         let taken = homes.first().copied().or_else(like).or_else(any);
         let Some(name) = taken.map(str::to_owned) else { return };
         let service = &server.service;
-        let message = format!("{service} tells no instance: the holder of {name} serves it");
+        let message = format!(
+            "it is unclear which instance {service} belongs to: the holder of {name} will serve it"
+        );
         server.instance = Some(name);
-        let hint = "in TOML, instance = \"NAME\" says otherwise";
+        let hint = "to choose another instance, set instance = \"NAME\" in the TOML document";
         self.report.warn(first.at, message, hint);
     }
 
@@ -174,7 +176,7 @@ impl Merge<'_> {
         let place = self.report.place(other.at);
         let service = &other.value.service;
         let message = format!("{} is missing in virtual_server {service} at {place}", real.address);
-        self.report.error(at, message, "the same real servers on every node");
+        self.report.error(at, message, "use the same real servers on every node");
     }
 }
 

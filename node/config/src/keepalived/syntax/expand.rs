@@ -124,8 +124,13 @@ impl Expander<'_> {
         let line = trimmed(&line);
         let Some(first) = line.first() else { return self.put(line) };
         if depth > MAX_DEPTH {
-            let hint = "a file includes itself, or a definition contains itself";
-            return self.report.error(first.at, "this is nested too deep", hint);
+            let hint =
+                "check for a file that includes itself, or a definition that contains itself";
+            return self.report.error(
+                first.at,
+                "includes, definitions or generators are nested too deeply",
+                hint,
+            );
         }
         self.holding(at, line.len(), |this| this.statement(line.to_vec(), depth));
     }
@@ -177,15 +182,20 @@ impl Expander<'_> {
                 return self.put(&text);
             }
             if line.len() > MAX_LINE {
-                let message = format!("the line grows to more than {MAX_LINE} characters");
-                return self.report.error(line[0].at, message, "a definition contains itself");
+                let message = format!("the line expands to more than {MAX_LINE} characters");
+                return self.report.error(
+                    line[0].at,
+                    message,
+                    "check for a definition that contains itself",
+                );
             }
         }
         if let Some(first) = line.first() {
             let hint = format!(
-                "a definition contains itself, or the line needs over {MAX_SUBSTITUTIONS} substitutions"
+                "check for a definition that contains itself; the limit is {MAX_SUBSTITUTIONS} \
+                 substitutions per line"
             );
-            self.report.error(first.at, "the substitution does not end", &hint);
+            self.report.error(first.at, "the line needs too many variable substitutions", &hint);
         }
     }
 
@@ -214,7 +224,7 @@ impl Expander<'_> {
     fn stop(&mut self, at: Pos, message: &str) {
         if !self.full {
             self.full = true;
-            self.report.error(at, message, "fewer lines, includes, definitions and generators");
+            self.report.error(at, message, "use fewer lines, includes, definitions and generators");
         }
     }
 
@@ -224,7 +234,10 @@ impl Expander<'_> {
             self.defined = self.defined.saturating_sub(before.len());
         }
         if self.defined > MAX_CHARS {
-            self.stop(at, &format!("the definitions hold more than {MAX_CHARS} characters"));
+            self.stop(
+                at,
+                &format!("the definitions have more than {MAX_CHARS} characters in total"),
+            );
         }
     }
 
@@ -234,8 +247,8 @@ impl Expander<'_> {
         let Some((last, rest)) = line.split_last().filter(|_| backslashes % 2 == 1) else {
             return line;
         };
-        let message = "a `\\` at the end of a line means nothing outside a definition";
-        self.report.warn(last.at, message, "write the statement in one line");
+        let message = "a `\\` at the end of a line is ignored outside a definition";
+        self.report.warn(last.at, message, "write the statement on one line");
         trimmed(rest)
     }
 
@@ -245,9 +258,9 @@ impl Expander<'_> {
         }
         for (name, text) in include::files(line, named, self.includes, self.report) {
             if depth >= MAX_DEPTH {
-                let hint = "does a file include itself?";
+                let hint = "check for a file that includes itself";
                 self.full = true;
-                return self.report.error(line[0].at, "includes are nested too deep", hint);
+                return self.report.error(line[0].at, "includes are nested too deeply", hint);
             }
             self.file(&name, &text, line[0].at, depth + 1);
             if self.full {
@@ -268,18 +281,19 @@ impl Expander<'_> {
         let Some(id) = self.id else {
             self.report.error(
                 line[0].at,
-                format!("`@{word}` depends on the node, and no node was named"),
-                &format!("leasehold import {wanted}=FILE ..."),
+                format!("`@{word}` depends on the node name, but no node name was given"),
+                &format!("name the node: leasehold import {wanted}=FILE ..."),
             );
             return None;
         };
         if !self.nodes.contains(wanted) {
-            let counts = if negative { "counts for all of them" } else { "is for none of them" };
+            let counts =
+                if negative { "applies to all of them" } else { "applies to none of them" };
             let nodes: Vec<&str> = self.nodes.iter().copied().collect();
             self.report.warn(
                 line[0].at,
                 format!(
-                    "`@{word}` names no node that is imported ({}): the line {counts}",
+                    "`@{word}` does not name any of the imported nodes ({}): the line {counts}",
                     nodes.join(", ")
                 ),
                 &format!("correct the name, or import that node too: {wanted}=FILE"),
@@ -335,15 +349,18 @@ impl Expander<'_> {
             "_BANG" => Some(chars("!", at)),
             "_INSTANCE" => Some(self.id.map_or_else(
                 || {
-                    let message = "${_INSTANCE} depends on the node, and no node was named";
-                    self.report.error(at, message, "leasehold import NODE=FILE ...");
+                    let message =
+                        "${_INSTANCE} depends on the node name, but no node name was given";
+                    self.report.error(at, message, "name the node: leasehold import NODE=FILE ...");
                     Vec::new()
                 },
                 |id| chars(id, at),
             )),
             "_RANDOM" | "_ENV" => {
-                let message = format!("${{{name}}} is another value on every machine");
-                self.report.error(at, message, "write the value");
+                let message = format!(
+                    "${{{name}}} is not supported, because its value differs between machines"
+                );
+                self.report.error(at, message, "replace it with a fixed value");
                 Some(Vec::new())
             }
             _ => None,
@@ -359,7 +376,11 @@ impl Expander<'_> {
         };
         let open = position('(', 0);
         let Some((open, close)) = open.and_then(|open| Some((open, position(')', open)?))) else {
-            return self.report.error(at, "a generator without (...)", "~SEQ(NAME, 1, 10) text");
+            return self.report.error(
+                at,
+                "the generator has no arguments in parentheses",
+                "for example ~SEQ(NAME, 1, 10) text",
+            );
         };
         let mut header = line[open..=close].to_vec();
         for _ in 0..MAX_SUBSTITUTIONS {
@@ -374,8 +395,8 @@ impl Expander<'_> {
         let rounds = match generator::rounds(kind.trim(), &text) {
             Ok(rounds) => rounds,
             Err(why) => {
-                let message = format!("`{kind}({text})` is no generator: {why}");
-                let hint = "~SEQ(NAME, start, step, end) or ~LST(NAME, a, b, ...)";
+                let message = format!("`{kind}({text})` is not a valid generator: {why}");
+                let hint = "write ~SEQ(NAME, start, step, end) or ~LST(NAME, a, b, ...)";
                 return self.report.error(at, message, hint);
             }
         };

@@ -16,33 +16,35 @@ pub(super) fn rounds(kind: &str, text: &str) -> Result<Vec<Round>, String> {
         "~SEQ" => sequence(text, false),
         "~SEQx" => sequence(text, true),
         "~LST" => list(text),
-        _ => Err("there is ~SEQ, ~SEQx and ~LST".to_owned()),
+        _ => Err("only ~SEQ, ~SEQx and ~LST exist".to_owned()),
     }
 }
 
 /// Parses `NAME, end`, `NAME, start, end` or `NAME, start, step, end`.
 fn sequence(text: &str, hex: bool) -> Result<Vec<Round>, String> {
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
-    let usage = || "~SEQ(NAME, start, step, end)".to_owned();
+    let usage = || "expected ~SEQ(NAME, start, step, end)".to_owned();
     let (name, numbers) =
         parts.split_first().filter(|(name, _)| !name.is_empty()).ok_or_else(usage)?;
     let numbers: Option<Vec<i64>> = numbers.iter().map(|one| number(one)).collect();
-    let (start, step, end) =
-        match numbers.ok_or("each of its numbers is decimal, 0x... or 0...")?.as_slice() {
-            [end] => (if *end < 0 { -1 } else { 1 }, if *end < 1 { -1 } else { 1 }, *end),
-            [start, end] => (*start, if end < start { -1 } else { 1 }, *end),
-            [start, step, end] => (*start, *step, *end),
-            _ => return Err(usage()),
-        };
+    let (start, step, end) = match numbers
+        .ok_or("its numbers must be decimal, hexadecimal (0x...) or octal (0...)")?
+        .as_slice()
+    {
+        [end] => (if *end < 0 { -1 } else { 1 }, if *end < 1 { -1 } else { 1 }, *end),
+        [start, end] => (*start, if end < start { -1 } else { 1 }, *end),
+        [start, step, end] => (*start, *step, *end),
+        _ => return Err(usage()),
+    };
     if step == 0 || (start < end && step < 0) || (start > end && step > 0) {
         return Err(format!("steps of {step} do not lead from {start} to {end}"));
     }
     if hex && (start < 0 || end < 0) {
-        return Err("~SEQx has no negative numbers".to_owned());
+        return Err("~SEQx does not allow negative numbers".to_owned());
     }
     let rounds = (end - start) / step;
     if !usize::try_from(rounds).is_ok_and(|rounds| rounds < MAX_GENERATED) {
-        return Err(format!("it has more than {MAX_GENERATED} rounds"));
+        return Err(format!("it has more than {MAX_GENERATED} iterations"));
     }
     let text = |round: i64| {
         let value = start + round * step;
@@ -71,13 +73,13 @@ fn number(text: &str) -> Option<i64> {
 /// Parses `NAME, a, b` or `{A, B}, {1, 2}, {3, 4}`. Missing values are empty.
 fn list(text: &str) -> Result<Vec<Round>, String> {
     let items = split_list(text).ok_or("a brace is missing")?;
-    let usage = "~LST(NAME, a, b, ...) or ~LST({A, B}, {1, 2}, ...)";
+    let usage = "expected ~LST(NAME, a, b, ...) or ~LST({A, B}, {1, 2}, ...)";
     let (names, values) = items.split_first().ok_or(usage)?;
     if values.is_empty() || names.iter().any(String::is_empty) {
         return Err(usage.to_owned());
     }
     if names.len() > MAX_NAMES || values.len() > MAX_GENERATED {
-        return Err(format!("it has more than {MAX_NAMES} names or {MAX_GENERATED} rounds"));
+        return Err(format!("it has more than {MAX_NAMES} names or {MAX_GENERATED} iterations"));
     }
     let round = |value: &Vec<String>| {
         if value.len() > names.len() {

@@ -32,7 +32,7 @@ pub struct NoIncludes;
 
 impl Includes for NoIncludes {
     fn include(&self, _from: &str, _pattern: &str) -> Result<Included, String> {
-        Err("no other file came with this text".to_owned())
+        Err("includes are not available, because this text was not read from a file".to_owned())
     }
 }
 
@@ -66,8 +66,8 @@ pub(super) fn files(
     let from = report.name(at.file).to_owned();
     let patterns = braces(pattern);
     let Some(patterns) = patterns.filter(|all| all.len() <= MAX_PATTERNS) else {
-        let message = format!("`{keyword} {pattern}` stands for more than {MAX_PATTERNS} files");
-        report.error(at, message, "fewer alternatives in braces");
+        let message = format!("`{keyword} {pattern}` expands to more than {MAX_PATTERNS} patterns");
+        report.error(at, message, "use fewer alternatives in braces");
         return Vec::new();
     };
     let several = patterns.len() > 1;
@@ -76,12 +76,16 @@ pub(super) fn files(
         let wild = one.contains(['*', '?', '[']);
         match includes.include(&from, &one) {
             Ok(Included { files, skipped }) if files.is_empty() && skipped.is_empty() => {
-                let message = format!("nothing matches `{keyword} {one}`");
+                let message = format!("no file matches `{keyword} {one}`");
                 // An alternative in braces may be missing, except with `includeb` and `includea`.
                 let may_miss = if wild { !STRICT.contains(&keyword.as_str()) } else { several };
                 let checked = ["includeb", "includea"].contains(&keyword.as_str());
                 if may_miss && !(several && checked) {
-                    report.warn(at, message, "keepalived says nothing of it, and goes on");
+                    report.warn(
+                        at,
+                        message,
+                        "check the path; keepalived ignores this without a message",
+                    );
                 } else {
                     report.error(at, message, "correct the path, or remove the line");
                 }
@@ -92,7 +96,7 @@ pub(super) fn files(
                     let message = format!(
                         "the files of `{keyword} {pattern}` have more than {MAX_BYTES} bytes"
                     );
-                    report.error(at, message, "fewer or smaller files");
+                    report.error(at, message, "include fewer or smaller files");
                     return Vec::new();
                 }
                 all.extend(files);
@@ -101,14 +105,15 @@ pub(super) fn files(
                     if keyword == "include" && (wild || several) {
                         report.warn(at, message, "keepalived skips it too");
                     } else {
-                        let hint = "a file to include is a regular one and not executable";
+                        let hint =
+                            "an included file must be a regular file, and must not be executable";
                         report.error(at, message, hint);
                     }
                 }
             }
             Err(why) => {
                 let message = format!("`{keyword} {one}` can't be read: {why}");
-                report.error(at, message, "paste the file in, or remove the line");
+                report.error(at, message, "replace the line with the file's content, or remove it");
             }
         }
     }

@@ -34,8 +34,12 @@ pub(super) enum Token {
 
 fn report_non_text(one: Char, report: &mut Report) {
     match one.c {
-        '\0' => report.error(one.at, "a NUL byte", "the file is damaged, or no text"),
-        _ => report.error(one.at, "this is no UTF-8 text", "save the file as UTF-8"),
+        '\0' => report.error(
+            one.at,
+            "the file contains a NUL byte",
+            "check that the file is an undamaged text file",
+        ),
+        _ => report.error(one.at, "the text is not valid UTF-8", "save the file as UTF-8"),
     }
 }
 
@@ -61,8 +65,9 @@ impl<'a> Lines<'a> {
         let at = Pos { file, line: 1, column: 1 };
         let unmarked = text.strip_prefix('\u{feff}');
         if unmarked.is_some() {
-            let hint = "save it without: keepalived takes it for a part of the first keyword";
-            report.warn(at, "a byte order mark begins the file", hint);
+            let hint = "save the file without it; keepalived reads the mark as a part of the first \
+                 keyword";
+            report.warn(at, "the file begins with a byte order mark", hint);
         }
         Self { rest: unmarked.unwrap_or(text).split('\n'), at, warned: BTreeSet::new() }
     }
@@ -88,9 +93,16 @@ fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Cha
         match one.c {
             '#' | '!' if escaped && !quoted => {
                 kept.pop();
-                let message =
-                    format!("`\\{}` is a `{}` here: keepalived 2.2 cuts the line", one.c, one.c);
-                report.warn(one.at, message, "write it without the backslash, in double quotes");
+                let message = format!(
+                    "`\\{}` is read as `{}`, but keepalived 2.2 treats it as the start of a \
+                     comment",
+                    one.c, one.c
+                );
+                report.warn(
+                    one.at,
+                    message,
+                    "remove the backslash, and put the value in double quotes",
+                );
             }
             _ if escaped => {}
             '#' | '!' if !quoted => break,
@@ -118,8 +130,8 @@ pub(super) fn tokens(chars: &[Char], report: &mut Report) -> Vec<Token> {
     let mut is_command = false;
     while let Some((first, after)) = rest.split_first() {
         if tokens.len() >= MAX_TOKENS {
-            let message = format!("there are more than {MAX_TOKENS} words and braces up to here");
-            report.error(first.at, message, "a smaller configuration");
+            let message = format!("the configuration has more than {MAX_TOKENS} words and braces");
+            report.error(first.at, message, "make the configuration smaller");
             return Vec::new();
         }
         match first.c {
@@ -203,15 +215,15 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
         index += 1;
     }
     if quote.is_some() {
-        report.error(at, "the quote is not closed", "a quoted string ends on its line");
+        report.error(at, "the quote is not closed", "close the quote on the same line");
     }
     let written = &chars[..index];
     let escaped = written.iter().any(|one| one.c == '\\');
     let escaped = escaped.then(|| written.iter().map(|one| one.c).collect());
     let quoted = chars[0].c == '"' || (single_quotes && chars[0].c == '\'');
     if !quoted && chars[0].c == '\'' {
-        let message = "this ' is a part of the word, as in keepalived";
-        report.warn(at, message, "if it is meant as a quote, write \"");
+        let message = "this ' is read as a part of the word, not as a quote, as in keepalived";
+        report.warn(at, message, "to quote the value, write \" instead");
     }
     (Word { text, at, escaped, quoted }, index)
 }
@@ -273,11 +285,14 @@ mod tests {
 
     #[test]
     fn malformed_text_is_reported() {
-        assert_eq!(words("\u{feff}a").1, ["a byte order mark begins the file"]);
+        assert_eq!(words("\u{feff}a").1, ["the file begins with a byte order mark"]);
         assert_eq!(words(r"a\#b").0, ["a#b"]);
-        assert_eq!(words(r"a\#b").1, [r"`\#` is a `#` here: keepalived 2.2 cuts the line"]);
-        assert_eq!(words("a\0b").1, ["a NUL byte"]);
-        assert_eq!(words("gr\u{fffd}\u{fffd}n").1, ["this is no UTF-8 text"]);
+        assert_eq!(
+            words(r"a\#b").1,
+            [r"`\#` is read as `#`, but keepalived 2.2 treats it as the start of a comment"]
+        );
+        assert_eq!(words("a\0b").1, ["the file contains a NUL byte"]);
+        assert_eq!(words("gr\u{fffd}\u{fffd}n").1, ["the text is not valid UTF-8"]);
         assert_eq!(words("# gr\u{fffd}n").1, Vec::<String>::new());
         assert_eq!(words("a \"b").1, ["the quote is not closed"]);
         assert_eq!(words("script 'b # c'").1, ["the quote is not closed"]);

@@ -54,13 +54,13 @@ impl Parser<'_> {
                 Token::Newline => {}
                 Token::Close(at) => {
                     if opened.is_none() {
-                        let hint = "remove it, or look above for the `{` that is missing";
-                        self.report.error(at, "this `}` closes nothing", hint);
+                        let hint = "remove it, or check for a missing `{` above";
+                        self.report.error(at, "this `}` has no matching `{`", hint);
                     }
                     return statements;
                 }
                 Token::Open(at) => {
-                    self.report.error(at, "this `{` follows no keyword", "");
+                    self.report.error(at, "this `{` does not follow a keyword", "");
                     self.block(at, "", depth);
                 }
                 Token::Word(keyword) => statements.push(self.statement(keyword, depth)),
@@ -70,7 +70,7 @@ impl Parser<'_> {
             && !self.too_deep
         {
             let message = format!("the block of `{keyword}` is not closed");
-            self.report.error(at, message, "its `}` is missing");
+            self.report.error(at, message, "add the missing `}`");
         }
         statements
     }
@@ -106,8 +106,8 @@ impl Parser<'_> {
         if depth >= MAX_DEPTH {
             self.report.error(
                 at,
-                "blocks are nested too deep",
-                &format!("{MAX_DEPTH} levels are the limit"),
+                "blocks are nested too deeply",
+                &format!("the limit is {MAX_DEPTH} levels"),
             );
             self.too_deep = true;
             self.next = self.tokens.len();

@@ -41,8 +41,12 @@ pub(super) fn mended(
             // With a plain quote in its place, the rest of the line causes no further errors.
             one.c = odd.meant.unwrap_or(one.c);
         } else if (is_first || is_bare || !odd.is_visible()) && warned.insert(one.c) {
-            let message = format!("{odd}: keepalived takes it for a part of the word");
-            report.warn(one.at, message, &format!("{}, in the whole file", odd.hint()));
+            let message = format!("{odd}, which keepalived reads as a part of the word");
+            report.warn(
+                one.at,
+                message,
+                &format!("{}, here and elsewhere in the file", odd.hint()),
+            );
         }
         odd.meant.is_some() || !is_bare
     });

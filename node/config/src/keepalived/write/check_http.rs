@@ -19,7 +19,7 @@ impl Writer<'_> {
             HttpVersion::Http10 => {}
             HttpVersion::Http10Close => self.line("http_protocol 1.0C"),
             HttpVersion::Http11 => self.line("http_protocol 1.1"),
-            HttpVersion::Http2 => self.leave_out("version", "keepalived speaks HTTP 1 alone"),
+            HttpVersion::Http2 => self.leave_out("version", "keepalived supports only HTTP/1"),
         }
         if let Some(tls) = tls {
             self.at("tls", |writer| writer.tls(tls));
@@ -37,13 +37,16 @@ impl Writer<'_> {
             Sni::Off => {}
             Sni::Virtualhost => self.line("enable_sni"),
             Sni::Name(_) => {
-                self.leave_out("sni", "keepalived 2.4.3 can send a page's virtualhost alone");
+                self.leave_out(
+                    "sni",
+                    "keepalived 2.4.3 can send only the url's virtualhost as the server name",
+                );
             }
         }
         match trust {
             Trust::Any => {}
             Trust::System | Trust::File(_) => {
-                self.leave_out("trust", "keepalived takes any certificate, also an expired one");
+                self.leave_out("trust", "keepalived accepts any certificate, even an expired one");
             }
         }
     }
@@ -63,7 +66,7 @@ impl Writer<'_> {
         self.text("virtualhost", virtualhost.as_deref());
         match digest {
             Some(Digest::Md5(bytes)) => self.line(&format!("digest {}", hex::write_bytes(bytes))),
-            Some(Digest::Sha256(_)) => self.leave_out("digest", "keepalived has MD5 alone"),
+            Some(Digest::Sha256(_)) => self.leave_out("digest", "keepalived supports only MD5"),
             None => {}
         }
         if let Some(pattern) = regex {

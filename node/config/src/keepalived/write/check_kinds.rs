@@ -72,7 +72,7 @@ impl Writer<'_> {
         if timeout != every {
             let whole = timeout.div_ceil(1000).min(MAX_SECONDS);
             if whole * 1000 != timeout {
-                let why = format!("keepalived counts whole seconds: {whole} is written");
+                let why = format!("keepalived supports only whole seconds, so {whole} is written");
                 self.leave_out("timeout_ms", why);
             }
             self.line(&format!("misc_timeout {whole}"));
@@ -90,7 +90,7 @@ impl Writer<'_> {
         match weight.weight {
             Some(weight) => self.line(&format!("weight {weight}{reverse}")),
             None if weight.reverse => {
-                self.leave_out("reverse", "keepalived says it with a weight alone");
+                self.leave_out("reverse", "keepalived accepts reverse only together with a weight");
             }
             None => {}
         }

@@ -45,7 +45,10 @@ impl Writer<'_> {
         self.optional("vrrp_mcast_group4", *vrrp_mcast_group4);
         match vrrp_mcast_group6 {
             Some(group) if !is_link_local(*group) => {
-                self.leave_out("vrrp_mcast_group6", "keepalived takes link-local multicast alone");
+                self.leave_out(
+                    "vrrp_mcast_group6",
+                    "keepalived accepts only link-local multicast groups",
+                );
             }
             Some(_) | None => self.optional("vrrp_mcast_group6", *vrrp_mcast_group6),
         }
@@ -63,12 +66,12 @@ impl Writer<'_> {
         match dataplane {
             Dataplane::Auto => {}
             Dataplane::Ipvs | Dataplane::Nftables => {
-                self.leave_out("dataplane", "keepalived always forwards by IPVS");
+                self.leave_out("dataplane", "keepalived always forwards with IPVS");
             }
         }
         if drain_timeout_ms.is_some() {
-            let why = "keepalived forgets the connections of a removed real server at once, or \
-                       never: as the kernel is set";
+            let why = "keepalived does not drain a removed real server; kernel settings decide \
+                       whether its connections are dropped at once or kept";
             self.leave_out("drain_timeout_ms", why);
         }
     }
@@ -112,8 +115,8 @@ impl Writer<'_> {
         self.flag("no_email_faults", *no_email_faults);
         let mut script_user = script_user.as_deref();
         if script_user.is_none() && self.needs_user {
-            let why = "nobody is written, as keepalived's default may be root; write keepalived_script \
-                       if that user exists";
+            let why = "the user `nobody` is written, because keepalived's default may be root; \
+                       change it to keepalived_script if that user exists";
             self.leave_out("script_user", why);
             script_user = Some("nobody");
         }
@@ -123,7 +126,8 @@ impl Writer<'_> {
                 let who: Option<Vec<String>> = who.map(words::word).collect();
                 self.value("script_user", "script_user", who.map(|who| who.join(" ")));
             }
-            (None, Some(_)) => self.leave_out("script_group", "keepalived takes it after a user"),
+            (None, Some(_)) => self
+                .leave_out("script_group", "keepalived accepts a group only together with a user"),
             (None, None) => {}
         }
         for (name, pipe, reader) in [
@@ -136,7 +140,10 @@ impl Writer<'_> {
             self.script(&script, reader.as_ref());
         }
         if !webhook.is_empty() {
-            self.leave_out("webhook", "keepalived has none; a script can call one");
+            self.leave_out(
+                "webhook",
+                "keepalived has no webhooks; call the URL from a notify script",
+            );
         }
     }
 
@@ -169,7 +176,7 @@ impl Writer<'_> {
         for (key, value) in all {
             let is_long = key.ends_with("delay_s") && value.is_some_and(|s| s > MAX_SECONDS);
             if is_long {
-                let why = format!("keepalived's longest is {MAX_SECONDS} seconds");
+                let why = format!("keepalived allows at most {MAX_SECONDS} seconds");
                 self.at("garp", |writer| writer.leave_out(key, why));
             } else {
                 self.optional(&format!("{prefix}_{}", key.trim_end_matches("_s")), *value);

@@ -29,7 +29,10 @@ impl Writer<'_> {
         let interface = self.name(instance.interface_at(self.director));
         self.line(&format!("interface {interface}"));
         if interface == "lo" {
-            self.leave_out("interface", "keepalived runs no instance on lo: name a real interface");
+            self.leave_out(
+                "interface",
+                "keepalived can't run an instance on lo; use a real interface",
+            );
         }
         self.flag("dont_track_primary", instance.dont_track_primary);
         if let Some(vmac) = &instance.use_vmac {
@@ -50,7 +53,10 @@ impl Writer<'_> {
             self.leave_out("shared", "keepalived gives a VIP to one director at a time");
         }
         if !instance.track_gateway.is_empty() {
-            self.leave_out("track_gateway", "keepalived asks no gateway: a vrrp_script can");
+            self.leave_out(
+                "track_gateway",
+                "keepalived can't track a gateway; use a vrrp_script instead",
+            );
         }
         self.vips(instance, "virtual_ipaddress", &instance.virtual_ipaddress);
         // keepalived 2.2.7 does not know this keyword, and only VRRPv3 needs it.
@@ -70,7 +76,8 @@ impl Writer<'_> {
     fn priority(&mut self, instance: &Instance) {
         let priority = match instance.priority_of(self.director) {
             0 => {
-                let (director, why) = (self.director, "keepalived has no spare: 1 is written");
+                let (director, why) =
+                    (self.director, "keepalived has no spare directors, so priority 1 is written");
                 self.at_named("director", director, |writer| writer.leave_out("priority", why));
                 SPARE
             }
@@ -82,7 +89,7 @@ impl Writer<'_> {
     fn preemption(&mut self, instance: &Instance) {
         let owned = instance.directors.values().any(|one| one.priority == Some(OWNER));
         if !instance.preempt && owned {
-            let why = "keepalived's owner of the addresses, priority 255, always takes them back";
+            let why = "in keepalived, the address owner (priority 255) always preempts";
             self.leave_out("preempt", why);
         } else if !instance.preempt {
             self.line("nopreempt");
@@ -118,10 +125,13 @@ impl Writer<'_> {
         self.optional(word, source);
         match mcast_dst_ip {
             Some(_) if !unicast_peer.is_empty() => {
-                self.leave_out("mcast_dst_ip", "it has no effect beside unicast_peer");
+                self.leave_out("mcast_dst_ip", "it has no effect together with unicast_peer");
             }
             Some(IpAddr::V6(group)) if !global::is_link_local(*group) => {
-                self.leave_out("mcast_dst_ip", "keepalived takes link-local multicast alone");
+                self.leave_out(
+                    "mcast_dst_ip",
+                    "keepalived accepts only link-local multicast groups",
+                );
             }
             group => self.optional("mcast_dst_ip", *group),
         }
@@ -138,7 +148,7 @@ impl Writer<'_> {
             ForeignMaster::Yield => {
                 self.leave_out(
                     "foreign_master",
-                    "keepalived always yields, and has no word for it",
+                    "keepalived has no such setting, and always yields",
                 );
             }
         }
@@ -156,12 +166,15 @@ impl Writer<'_> {
             others.extend(all);
         }
         if let Some(source) = source.filter(|source| !all.contains(source)) {
-            let why = format!("{source}, which is src_ip, is not among it: here it is not sent to");
+            let why = format!(
+                "the list lacks this director's src_ip {source}, so Leasehold sends it no adverts"
+            );
             self.leave_out("unicast_peer", why);
         }
         if instance.family() == Family::Inet6 && source.is_none() {
             let director = self.director;
-            let why = "adverts over IPv6 come from the interface's link-local address without it";
+            let why =
+                "it is not set, so IPv6 adverts are sent from the interface's link-local address";
             self.at_named("director", director, |writer| writer.leave_out("src_ip", why));
         }
         self.list("unicast_peer", &others);
@@ -187,7 +200,7 @@ impl Writer<'_> {
     fn authentication(&mut self, instance: &Instance, auth: &Auth) {
         let Auth { auth_type, auth_pass } = auth;
         if instance.version(&self.config.global) == VrrpVersion::V3 {
-            return self.leave_out("authentication", "VRRPv3 has none");
+            return self.leave_out("authentication", "VRRPv3 has no authentication");
         }
         let Some(auth_pass) = words::word(auth_pass).filter(|pass| self.fits(pass)) else {
             return self.leave_out("authentication", UNWRITABLE_TEXT);
@@ -202,7 +215,8 @@ impl Writer<'_> {
         let lines: Vec<String> = vips.iter().map(|vip| self.vip(instance, vip)).collect();
         for (index, vip) in vips.iter().enumerate() {
             if vip.address.is_ipv6() && vip.scope != Scope::Global {
-                let why = "keepalived takes none for IPv6: the kernel knows it by the address";
+                let why = "keepalived accepts no scope for an IPv6 address; the kernel derives it \
+                           from the address";
                 self.at_named(word, &index.to_string(), |writer| writer.leave_out("scope", why));
             }
         }

@@ -25,7 +25,7 @@ use leasehold_model::{Config, Notify, Script};
 const MAX_LINE: usize = 1000;
 const INDENT: &str = "    ";
 /// The reason given for a value that can't be quoted or is too long.
-const UNWRITABLE_TEXT: &str = "a keepalived.conf can't hold this text";
+const UNWRITABLE_TEXT: &str = "this value can't be written in a keepalived.conf";
 
 /// A setting that the exported text omits or only approximates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,8 @@ pub struct Written {
 /// Names that can't be written in a keepalived.conf.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "there is no keepalived.conf of it, as keepalived can't read these names: {}; rename them",
+    "the configuration can't be exported, because keepalived can't read these names: {}; rename \
+     them",
     .0.join(", ")
 )]
 pub struct UnwritableNames(pub Vec<String>);

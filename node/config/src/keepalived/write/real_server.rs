@@ -45,7 +45,10 @@ impl Writer<'_> {
 
     fn check(&mut self, check: &Check, target: SocketAddr, every: u32) {
         if check.rise != 1 {
-            self.leave_out("rise", "in keepalived one success brings a real server back");
+            self.leave_out(
+                "rise",
+                "keepalived always marks a real server up after one successful check",
+            );
         }
         let word = match &check.kind {
             CheckKind::Tcp => "TCP_CHECK",

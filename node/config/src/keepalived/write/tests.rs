@@ -92,9 +92,10 @@ vrrp_instance VI_1 {";
 fn what_is_left_out_is_told_with_its_place() {
     let told: Vec<String> = written(TWO, "ds3").left_out.iter().map(ToString::to_string).collect();
     let expected = [
-        "instance.VI_1.director.ds3.priority: keepalived has no spare: 1 is written",
-        "virtual_server 10.0.0.1:80, real_server 10.0.0.9:80, check.0.rise: in keepalived one \
-         success brings a real server back",
+        "instance.VI_1.director.ds3.priority: keepalived has no spare directors, so priority 1 is \
+         written",
+        "virtual_server 10.0.0.1:80, real_server 10.0.0.9:80, check.0.rise: keepalived always \
+         marks a real server up after one successful check",
     ];
     assert_eq!(told, expected);
 }
@@ -104,7 +105,10 @@ fn an_instance_on_lo_is_told_of() {
     let text = "[instance.A]\nvirtual_router_id = 1\ninterface = \"lo\"\npriority = 100\n\
                 virtual_ipaddress = [\"192.0.2.1/32\"]\n";
     let told = written(text, "ds1").left_out[0].to_string();
-    assert!(told.starts_with("instance.A.interface: keepalived runs no instance on lo"), "{told}");
+    assert!(
+        told.starts_with("instance.A.interface: keepalived can't run an instance on lo"),
+        "{told}"
+    );
 }
 
 #[test]

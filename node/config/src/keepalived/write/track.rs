@@ -57,7 +57,7 @@ impl Writer<'_> {
         let Some(ms) = ms else { return };
         let most = MAX_SECONDS * 1000;
         if ms > most {
-            let why = format!("keepalived's longest is {MAX_SECONDS} seconds");
+            let why = format!("keepalived allows at most {MAX_SECONDS} seconds");
             self.leave_out(keywords::toml_key(word), why);
         }
         self.line(&format!("{word} {}", words::seconds(ms.min(most))));
@@ -109,14 +109,14 @@ impl Writer<'_> {
         match (quorum, quorum_max) {
             // 1 is the default, and `quorum_max 0` implies a quorum of 0.
             (1, _) | (0, Some(0)) => {}
-            (0, _) => self.leave_out("quorum", "keepalived's least is 1"),
+            (0, _) => self.leave_out("quorum", "keepalived requires at least 1"),
             (quorum, _) => self.line(&format!("quorum {quorum}")),
         }
         self.optional("quorum_max", *quorum_max);
         for (word, ms) in [("fork_delay", *fork_delay_ms), ("terminate_delay", *terminate_delay_ms)]
         {
             if ms > MAX_PROCESS_DELAY_MS {
-                self.leave_out(keywords::toml_key(word), "keepalived's longest is an hour");
+                self.leave_out(keywords::toml_key(word), "keepalived allows at most one hour");
             }
             let ms = Some(ms.min(MAX_PROCESS_DELAY_MS)).filter(|ms| *ms != 0);
             self.optional(word, ms.map(words::seconds));
@@ -160,7 +160,10 @@ impl Writer<'_> {
             ("notify_master_rx_lower_pri", notify_master_rx_lower_pri),
         ];
         for (key, _) in missing.iter().filter(|(_, script)| script.is_some()) {
-            self.leave_out(key, "keepalived's sync groups have none: instances have");
+            self.leave_out(
+                key,
+                "keepalived has this script only for instances, not for sync groups",
+            );
         }
         let known = Notify {
             notify_deleted: None,
@@ -204,8 +207,10 @@ impl Writer<'_> {
             return self.line(&word);
         }
         if one.weight.is_none() && kind != Tracked::Interface {
-            let why =
-                format!("keepalived says reverse with a weight alone: {otherwise} is written");
+            let why = format!(
+                "keepalived accepts reverse only together with a weight, so weight {otherwise} is \
+                 written"
+            );
             self.leave_out(name, why);
         }
         let weight = one.weight.unwrap_or(otherwise);

@@ -39,7 +39,11 @@ impl Writer<'_> {
 
     fn server(&mut self, server: &VirtualServer) {
         if server.instance.is_some() {
-            self.leave_out("instance", "keepalived serves it on every node, whoever has the VIP");
+            self.leave_out(
+                "instance",
+                "keepalived serves a virtual server on every node, regardless of which holds the \
+                 VIP",
+            );
         }
         if let Service::Fwmark(one) = &server.service {
             self.line(&format!("ip_family {}", one.family.word()));
@@ -51,7 +55,10 @@ impl Writer<'_> {
         self.scheduling(server);
         match &server.service {
             Service::Fwmark(_) if server.ha_suspend => {
-                self.leave_out("ha_suspend", "keepalived has it for addresses only");
+                self.leave_out(
+                    "ha_suspend",
+                    "keepalived supports it only for addresses, not for firewall marks",
+                );
             }
             Service::Fwmark(_) | Service::Address(_) | Service::Group(_) => {
                 self.flag("ha_suspend", server.ha_suspend);
@@ -67,7 +74,10 @@ impl Writer<'_> {
         self.script("quorum_down", server.quorum_down.as_ref());
         self.switch("smtp_alert", server.smtp_alert);
         if server.damping.is_some() {
-            self.leave_out("damping", "keepalived takes a real server back as soon as it is up");
+            self.leave_out(
+                "damping",
+                "keepalived has no damping, and uses a real server again as soon as it is up",
+            );
         }
         self.sorry_server(server);
         for (index, real) in server.real_servers.iter().enumerate() {
@@ -139,7 +149,9 @@ impl Writer<'_> {
         let refused = match (kind, checksum) {
             (_, TunnelChecksum::Nocsum) | (TunnelKind::Gue { .. }, _) => None,
             (TunnelKind::Gre, TunnelChecksum::Csum) => None,
-            (TunnelKind::Gre, TunnelChecksum::Remcsum) => Some("keepalived's GRE has no remcsum"),
+            (TunnelKind::Gre, TunnelChecksum::Remcsum) => {
+                Some("keepalived does not support remcsum with GRE")
+            }
             (TunnelKind::Ipip, TunnelChecksum::Csum | TunnelChecksum::Remcsum) => {
                 Some("IPIP has no checksum")
             }
