@@ -71,13 +71,13 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_starts_now_and_then_is_no_problem() {
+    fn occasional_displacements_are_no_problem() {
         assert!(!is_contested(&[(0, "ingress of eth0"), (1, "egress of eth0")], 1));
         assert!(!is_contested(&[(0, "ingress of eth0"), (60, "ingress of eth0")], 60));
     }
 
     #[test]
-    fn an_agent_that_insists_is_a_problem_until_it_has_stopped_for_a_minute() {
+    fn repeated_displacements_are_a_problem_until_a_minute_after_the_last() {
         let insisting = [(0, "ingress of eth0"), (30, "ingress of eth0"), (60, "ingress of eth0")];
         assert!(is_contested(&insisting[..2], 30));
         assert!(is_contested(&insisting, 119));

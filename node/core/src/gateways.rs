@@ -19,10 +19,10 @@ pub struct Gateways(BTreeMap<(String, IpAddr), Steady>);
 impl Gateways {
     /// Loads the gateways of `director` from `config`. Unchanged gateways keep their results.
     pub fn follow(&mut self, config: &Config, director: &str) {
-        let tracked = config.instances.values().flat_map(|one| tracked(one, director));
+        let tracked = config.instances.values().flat_map(|instance| tracked(instance, director));
         let before = std::mem::take(&mut self.0);
-        let known = |one: &_| before.get(one).copied().unwrap_or(Steady::new(true));
-        self.0 = tracked.map(|one| (one.clone(), known(&one))).collect();
+        let known = |gateway: &_| before.get(gateway).copied().unwrap_or(Steady::new(true));
+        self.0 = tracked.map(|gateway| (gateway.clone(), known(&gateway))).collect();
     }
 
     /// The gateways to probe, each with its interface.
@@ -32,9 +32,9 @@ impl Gateways {
 
     /// Ends a round. The callback returns `None` for a gateway that was not probed.
     pub fn handle_round(&mut self, answered: impl Fn(&str, IpAddr) -> Option<bool>) {
-        for ((interface, address), one) in &mut self.0 {
+        for ((interface, address), state) in &mut self.0 {
             if let Some(answered) = answered(interface, *address) {
-                one.handle_round(answered);
+                state.handle_round(answered);
             }
         }
     }
@@ -44,21 +44,21 @@ impl Gateways {
     pub fn lacks(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
         let mut lacks: Vec<ConnectivityFault> = Vec::new();
         for instance in config.instances.values() {
-            let is_silent = |one| self.0.get(&one).is_some_and(|one| !one.is);
+            let is_down = |gateway| self.0.get(&gateway).is_some_and(|state| !state.is);
             let mut all = tracked(instance, director).peekable();
-            if all.peek().is_none() || !all.all(is_silent) {
+            if all.peek().is_none() || !all.all(is_down) {
                 continue;
             }
             let interface = instance.interface_at(director);
             let names: Vec<String> =
                 instance.track_gateway.iter().map(ToString::to_string).collect();
             let (names, answer) = match names.as_slice() {
-                [one] => (format!("the gateway {one}"), "does not answer"),
+                [gateway] => (format!("the gateway {gateway}"), "does not answer"),
                 some => (format!("the gateways {}", some.join(" and ")), "do not answer"),
             };
             let here = networks(instance, director).filter(|(name, ..)| *name == interface);
             for (_, network, _) in here {
-                let lack = ConnectivityFault::new(
+                let fault = ConnectivityFault::new(
                     interface,
                     network,
                     true,
@@ -66,8 +66,8 @@ impl Gateways {
                         "{names} {answer} on {interface}; check the cable, switch port and VLAN"
                     ),
                 );
-                if !lacks.contains(&lack) {
-                    lacks.push(lack);
+                if !lacks.contains(&fault) {
+                    lacks.push(fault);
                 }
             }
         }
@@ -95,16 +95,18 @@ mod tests {
     }
 
     #[test]
-    fn a_director_lacks_its_clients_when_no_gateway_has_answered_for_a_while() {
+    fn a_fault_is_reported_when_no_gateway_replies_for_several_rounds() {
         let (config, mut gateways) = (config(), Gateways::default());
         gateways.follow(&config, "ds2");
         assert_eq!(gateways.all().map(|(name, _)| name).collect::<Vec<_>>(), ["lan0"; 2]);
         let mut rounds = |count, first: bool, second: bool| {
             for _ in 0..count {
                 let first_is = |address: IpAddr| address.to_string() == "192.0.2.1";
-                gateways.handle_round(|_, one| Some(if first_is(one) { first } else { second }));
+                gateways.handle_round(|_, gateway| {
+                    Some(if first_is(gateway) { first } else { second })
+                });
             }
-            gateways.lacks(&config, "ds2").into_iter().map(|one| one.why).collect::<Vec<_>>()
+            gateways.lacks(&config, "ds2").into_iter().map(|fault| fault.why).collect::<Vec<_>>()
         };
         assert_eq!(rounds(ROUNDS, true, false), [""; 0], "one of them is enough");
         assert_eq!(rounds(ROUNDS - 1, false, false), [""; 0]);
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_not_asked_is_not_held_to_be_silent() {
+    fn a_gateway_that_was_not_probed_is_not_down() {
         let (config, mut gateways) = (config(), Gateways::default());
         gateways.follow(&config, "ds1");
         (0..ROUNDS * 2).for_each(|_| gateways.handle_round(|_, _| None));

@@ -62,11 +62,11 @@ impl HelloMonitor {
     /// reachable at once.
     pub fn handle_greeting(&mut self, from: NodeId, start: u32) {
         let fresh = Neighbour { start, spoke: true, heard: Steady::new(true) };
-        let voice = self.voices.entry(from).or_insert(fresh);
-        if voice.start != start {
-            *voice = fresh;
+        let neighbour = self.voices.entry(from).or_insert(fresh);
+        if neighbour.start != start {
+            *neighbour = fresh;
         }
-        voice.spoke = true;
+        neighbour.spoke = true;
         self.has_heard = true;
     }
 
@@ -80,18 +80,18 @@ impl HelloMonitor {
     /// rounds have passed.
     pub fn handle_round(&mut self, members: impl Fn(NodeId) -> bool) -> Option<HelloResults> {
         self.voices.retain(|node, _| members(*node));
-        let mut hearing = HelloResults { never: !self.has_heard(), ..HelloResults::default() };
-        for (node, voice) in &mut self.voices {
-            voice.heard.handle_round(std::mem::take(&mut voice.spoke));
-            let Steady { is: heard, contrary } = voice.heard;
+        let mut results = HelloResults { never: !self.has_heard(), ..HelloResults::default() };
+        for (node, neighbour) in &mut self.voices {
+            neighbour.heard.handle_round(std::mem::take(&mut neighbour.spoke));
+            let Steady { is: heard, contrary } = neighbour.heard;
             if heard && contrary < DOUBTED {
-                hearing.directors.insert(*node);
+                results.directors.insert(*node);
             } else if !heard && contrary == 0 {
-                hearing.lost.insert(*node);
+                results.lost.insert(*node);
             }
         }
         self.rounds = self.rounds.saturating_add(1);
-        (self.rounds >= ROUNDS).then_some(hearing)
+        (self.rounds >= ROUNDS).then_some(results)
     }
 }
 
@@ -103,17 +103,17 @@ mod tests {
 
     /// Runs `rounds` rounds in which the directors in `who` send hellos. Returns the last result.
     fn rounds(
-        ear: &mut HelloMonitor,
+        monitor: &mut HelloMonitor,
         start: u32,
         rounds: u32,
-        who: &[NodeId],
+        senders: &[NodeId],
     ) -> Option<HelloResults> {
-        let mut said = None;
+        let mut last = None;
         for _ in 0..rounds {
-            who.iter().for_each(|one| ear.handle_greeting(*one, start));
-            said = ear.handle_round(|_| true);
+            senders.iter().for_each(|node| monitor.handle_greeting(*node, start));
+            last = monitor.handle_round(|_| true);
         }
-        said
+        last
     }
 
     fn hears(some: &[NodeId], lost: &[NodeId]) -> Option<HelloResults> {
@@ -122,31 +122,31 @@ mod tests {
     }
 
     #[test]
-    fn who_greets_is_heard_and_nothing_is_said_before_others_can_have_heard_this_one() {
-        let mut ear = HelloMonitor::default();
-        assert_eq!(rounds(&mut ear, 7, ROUNDS - 1, &PEERS), None);
-        assert_eq!(rounds(&mut ear, 7, 1, &PEERS), hears(&PEERS, &[]));
+    fn senders_of_hellos_are_reported_only_after_the_first_rounds() {
+        let mut monitor = HelloMonitor::default();
+        assert_eq!(rounds(&mut monitor, 7, ROUNDS - 1, &PEERS), None);
+        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), hears(&PEERS, &[]));
     }
 
     #[test]
-    fn silence_and_its_end_are_believed_after_a_while() {
-        let mut ear = HelloMonitor::default();
-        rounds(&mut ear, 7, ROUNDS, &PEERS);
-        assert_eq!(rounds(&mut ear, 7, DOUBTED - 1, &PEERS[..1]), hears(&PEERS, &[]));
+    fn loss_and_recovery_are_reported_after_several_rounds() {
+        let mut monitor = HelloMonitor::default();
+        rounds(&mut monitor, 7, ROUNDS, &PEERS);
+        assert_eq!(rounds(&mut monitor, 7, DOUBTED - 1, &PEERS[..1]), hears(&PEERS, &[]));
         let doubt = hears(&PEERS[..1], &[]);
         let left = ROUNDS - DOUBTED;
-        assert_eq!(rounds(&mut ear, 7, left, &PEERS[..1]), doubt);
-        assert_eq!(rounds(&mut ear, 7, 1, &PEERS[..1]), hears(&PEERS[..1], &PEERS[1..]));
-        assert_eq!(rounds(&mut ear, 7, ROUNDS - 1, &PEERS), doubt);
-        assert_eq!(rounds(&mut ear, 7, 1, &PEERS), hears(&PEERS, &[]));
+        assert_eq!(rounds(&mut monitor, 7, left, &PEERS[..1]), doubt);
+        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS[..1]), hears(&PEERS[..1], &PEERS[1..]));
+        assert_eq!(rounds(&mut monitor, 7, ROUNDS - 1, &PEERS), doubt);
+        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), hears(&PEERS, &[]));
     }
 
     #[test]
-    fn one_that_started_again_is_heard_at_once_and_one_that_left_is_not_missed() {
-        let mut ear = HelloMonitor::default();
-        rounds(&mut ear, 7, ROUNDS, &PEERS);
-        assert_eq!(rounds(&mut ear, 7, ROUNDS, &[]), hears(&[], &PEERS));
-        assert_eq!(rounds(&mut ear, 8, 1, &PEERS[..1]), hears(&PEERS[..1], &PEERS[1..]));
-        assert_eq!(ear.handle_round(|_| false), hears(&[], &[]));
+    fn a_restarted_director_is_reachable_at_once_and_a_removed_director_is_forgotten() {
+        let mut monitor = HelloMonitor::default();
+        rounds(&mut monitor, 7, ROUNDS, &PEERS);
+        assert_eq!(rounds(&mut monitor, 7, ROUNDS, &[]), hears(&[], &PEERS));
+        assert_eq!(rounds(&mut monitor, 8, 1, &PEERS[..1]), hears(&PEERS[..1], &PEERS[1..]));
+        assert_eq!(monitor.handle_round(|_| false), hears(&[], &[]));
     }
 }

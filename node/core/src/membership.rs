@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_never_ran_holds_up_nobody() {
+    fn a_member_that_never_ran_blocks_no_other_promotion() {
         let now = standing(&[1], &[2, 3], &[1, 3]);
         let steps = now.steps(&wanted(1..=3));
         assert_eq!(steps.ready, [Step::Promote(NodeId(3))]);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_leaves_whom_the_majority_needs() {
+    fn a_voter_that_the_majority_needs_is_not_removed() {
         let now = standing(&[1, 2, 3], &[], &[1, 2]);
         assert_eq!(now.misses(NodeId(2)), Some(nodes([3])));
         assert_eq!(now.misses(NodeId(3)), None);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_that_would_break_the_majority_is_not_given() {
+    fn a_promotion_that_keeps_the_majority_is_ready() {
         let now = standing(&[1, 2, 3], &[4], &[1, 2, 4]);
         assert_eq!(now.steps(&wanted(1..=4)).ready, [Step::Promote(NodeId(4))]);
         let now = standing(&[1, 2, 3, 4, 5], &[6, 7], &[1, 2, 3, 6]);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_half_done_is_finished_first() {
+    fn an_interrupted_change_is_finished_first() {
         let mut now = standing(&[1, 2], &[3], &[1, 2, 3]);
         now.voter_sets.push(nodes([1, 2, 3]));
         assert_eq!(now.steps(&wanted([1, 2, 4])).ready, [Step::Settle]);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_joined_learn_and_those_who_are_to_listen_only_do() {
+    fn new_members_become_learners_and_non_voters_are_demoted() {
         let now = standing(&[1, 2, 3], &[], &[1, 2, 3]);
         let mut wanted = wanted(1..=4);
         wanted.insert(NodeId(3), false);

@@ -126,7 +126,7 @@ struct Target {
 /// Compares each snapshot with the last reported states and queues the differences.
 #[derive(Debug, Default)]
 pub struct Notifier {
-    told: BTreeMap<(Kind, String), Told>,
+    notified: BTreeMap<(Kind, String), Told>,
     /// The instances and groups that were reported as STOP, which is final.
     stopped: BTreeSet<(Kind, String)>,
     queue: VecDeque<Transition>,
@@ -144,12 +144,12 @@ impl Notifier {
     /// Handles an advert from outside the cluster whose priority is lower than this director's.
     pub fn handle_lower_advert(&mut self, instance: &str) {
         let key = (Kind::Instance, instance.to_owned());
-        let Some(told) = self.told.get(&key) else { return };
-        match told.standing {
+        let Some(notified) = self.notified.get(&key) else { return };
+        match notified.standing {
             Some(Standing::Master) => {
                 let cause = "an advert of lower priority came from outside the cluster";
-                let told = told.clone();
-                self.push(&key, State::MasterRxLowerPri, &told, cause);
+                let notified = notified.clone();
+                self.push(&key, State::MasterRxLowerPri, &notified, cause);
             }
             // This director lost the lease before the advert was handled.
             Some(Standing::Backup | Standing::Fault) | None => {}
@@ -164,7 +164,7 @@ impl Notifier {
     /// Whether every instance and group has stopped or been deleted, and the queue is empty.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.told.is_empty() && self.queue.is_empty()
+        self.notified.is_empty() && self.queue.is_empty()
     }
 
     fn tell_deletions(&mut self, facts: &Facts) {
@@ -172,14 +172,14 @@ impl Notifier {
             facts.units.iter().flat_map(UnitFacts::keys).collect();
         let is_gone = |key: &(Kind, String)| !present.contains(&(key.0, key.1.as_str()));
         self.stopped.retain(|key| !is_gone(key));
-        let gone: Vec<_> = self.told.extract_if(.., |key, _| is_gone(key)).collect();
-        for (key, told) in gone {
-            if !told.tells_deletion && told.standing == Some(Standing::Fault) {
+        let gone: Vec<_> = self.notified.extract_if(.., |key, _| is_gone(key)).collect();
+        for (key, notified) in gone {
+            if !notified.tells_deletion && notified.standing == Some(Standing::Fault) {
                 // FAULT was reported already.
                 continue;
             }
-            let state = if told.tells_deletion { State::Deleted } else { State::Fault };
-            self.push(&key, state, &told, "removed from the configuration");
+            let state = if notified.tells_deletion { State::Deleted } else { State::Fault };
+            self.push(&key, state, &notified, "removed from the configuration");
         }
     }
 
@@ -187,9 +187,9 @@ impl Notifier {
         let keys = unit.described();
         if stopping && unit.held.is_none() {
             for (key, member) in keys {
-                if let Some(mut told) = self.told.remove(&key) {
-                    told.priority = member.priority;
-                    self.push(&key, State::Stop, &told, "the daemon is stopping");
+                if let Some(mut notified) = self.notified.remove(&key) {
+                    notified.priority = member.priority;
+                    self.push(&key, State::Stop, &notified, "the daemon is stopping");
                 }
                 self.stopped.insert(key);
             }
@@ -217,16 +217,17 @@ impl Notifier {
             if self.stopped.contains(key) {
                 continue;
             }
-            let told = self.told.entry(key.clone()).or_insert(Told {
+            let notified = self.notified.entry(key.clone()).or_insert(Told {
                 standing: None,
                 epoch: Epoch(0),
                 priority: member.priority,
                 tells_deletion: false,
             });
-            told.tells_deletion = member.tells_deletion;
-            let changed = std::mem::replace(&mut told.priority, member.priority) != member.priority;
-            let stays = told.standing == Some(target.standing)
-                && (target.standing != Standing::Master || told.epoch == target.epoch);
+            notified.tells_deletion = member.tells_deletion;
+            let changed =
+                std::mem::replace(&mut notified.priority, member.priority) != member.priority;
+            let stays = notified.standing == Some(target.standing)
+                && (target.standing != Standing::Master || notified.epoch == target.epoch);
             if !(changed && stays && member.tells_priority) {
                 continue;
             }
@@ -235,39 +236,39 @@ impl Notifier {
                 Standing::Backup => State::BackupPriority,
                 Standing::Fault => continue,
             };
-            let told = told.clone();
-            self.push(key, state, &told, "the priority changed");
+            let notified = notified.clone();
+            self.push(key, state, &notified, "the priority changed");
         }
     }
 
     fn step(&mut self, key: &(Kind, String), step: Standing, target: &Target) {
-        let Some(told) = self.told.get_mut(key) else { return };
-        let is_there = told.standing == Some(target.standing)
-            && (target.standing != Standing::Master || told.epoch == target.epoch);
-        if is_there || told.standing == Some(step) && step != Standing::Master {
+        let Some(notified) = self.notified.get_mut(key) else { return };
+        let is_there = notified.standing == Some(target.standing)
+            && (target.standing != Standing::Master || notified.epoch == target.epoch);
+        if is_there || notified.standing == Some(step) && step != Standing::Master {
             return;
         }
-        let first = told.standing.is_none();
-        told.standing = Some(step);
+        let first = notified.standing.is_none();
+        notified.standing = Some(step);
         if step == Standing::Master {
-            told.epoch = target.epoch;
+            notified.epoch = target.epoch;
         }
         let cause = match step {
             Standing::Backup if first => "initial state on this director",
             Standing::Backup => "this director does not hold the lease",
             Standing::Master | Standing::Fault => &target.cause,
         };
-        let told = told.clone();
-        self.push(key, step.state(), &told, cause);
+        let notified = notified.clone();
+        self.push(key, step.state(), &notified, cause);
     }
 
-    fn push(&mut self, key: &(Kind, String), state: State, told: &Told, cause: &str) {
+    fn push(&mut self, key: &(Kind, String), state: State, notified: &Told, cause: &str) {
         self.queue.push_back(Transition {
             kind: key.0,
             name: key.1.clone(),
             state,
-            priority: told.priority,
-            epoch: told.epoch,
+            priority: notified.priority,
+            epoch: notified.epoch,
             cause: cause.to_owned(),
         });
     }

@@ -36,21 +36,21 @@ mod tests {
     const NEW: &str = "192.0.2.33:7400";
 
     #[test]
-    fn a_member_that_stayed_and_is_looked_for_there_rests() {
+    fn equal_addresses_need_no_action() {
         assert_eq!(next(OLD, Some(OLD), OLD), Step::Rest);
         assert_eq!(next(NEW, Some(OLD), NEW), Step::Rest);
         assert_eq!(next(OLD, None, OLD), Step::Rest);
     }
 
     #[test]
-    fn a_member_that_moved_tells_the_cluster() {
+    fn a_changed_listen_address_is_recorded() {
         assert_eq!(next(NEW, Some(OLD), OLD), Step::Tell);
         // Moved between its join and its first start.
         assert_eq!(next(NEW, None, OLD), Step::Tell);
     }
 
     #[test]
-    fn a_member_that_another_moved_follows() {
+    fn a_changed_record_moves_the_listener() {
         assert_eq!(next(OLD, Some(OLD), NEW), Step::Follow(NEW.to_owned()));
     }
 }

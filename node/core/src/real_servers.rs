@@ -59,19 +59,19 @@ pub struct Doubter {
 #[must_use]
 pub fn disagreements(
     config: &Config,
-    witnesses: &[Witness<'_>],
+    reports: &[Witness<'_>],
     holder: Option<&str>,
     served: impl Fn(&str) -> bool,
 ) -> Vec<Disagreement> {
     let homes = config.homes();
-    let mut disputed: Vec<&RealName> = witnesses
+    let mut disputed: Vec<&RealName> = reports
         .iter()
-        .filter_map(|one| one.down.as_ref())
-        .flat_map(|it| it.named.keys())
+        .filter_map(|report| report.down.as_ref())
+        .flat_map(|down| down.named.keys())
         .collect();
     disputed.sort_unstable();
     disputed.dedup();
-    let one = |name: &&RealName| {
+    let disagreement = |name: &&RealName| {
         let (server, _) = config.real_server(name)?;
         // With `ha_suspend` only the holder runs checks, so there is nothing to compare.
         let here = homes.of_server(server).iter().any(|(_, home)| home.is_some_and(&served));
@@ -79,22 +79,22 @@ pub fn disagreements(
             return None;
         }
         let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
-        for witness in witnesses {
-            match sight(witness.down.as_ref(), name) {
-                Sight::Up => up_for.push(witness.name.to_owned()),
+        for report in reports {
+            match sight(report.down.as_ref(), name) {
+                Sight::Up => up_for.push(report.name.to_owned()),
                 Sight::Down(why) => down_for.push(Doubter {
-                    director: witness.name.to_owned(),
-                    holds: holder == Some(witness.name),
+                    director: report.name.to_owned(),
+                    holds: holder == Some(report.name),
                     why: why.to_owned(),
                 }),
                 Sight::Unknown => {}
             }
         }
         let (virtual_server, real_server) = (name.virtual_server(), name.address.to_string());
-        let told = Disagreement { virtual_server, real_server, down_for, up_for };
-        (!told.up_for.is_empty()).then_some(told)
+        let found = Disagreement { virtual_server, real_server, down_for, up_for };
+        (!found.up_for.is_empty()).then_some(found)
     };
-    disputed.iter().filter_map(one).collect()
+    disputed.iter().filter_map(disagreement).collect()
 }
 
 /// The maximum number of disagreements that `explain` prints. A director that is cut off from all
@@ -105,8 +105,8 @@ const LINES_MAX: usize = 10;
 #[must_use]
 pub fn text(disagreements: &[Disagreement]) -> String {
     let mut text = String::new();
-    for one in disagreements.iter().take(LINES_MAX) {
-        text += &format!("  {}: {one}\n", one.virtual_server);
+    for disagreement in disagreements.iter().take(LINES_MAX) {
+        text += &format!("  {}: {disagreement}\n", disagreement.virtual_server);
     }
     if let Some(more) = disagreements.len().checked_sub(LINES_MAX).filter(|more| *more > 0) {
         text += &format!("  and {more} more that the directors disagree on; --json lists all\n");
@@ -117,7 +117,8 @@ pub fn text(disagreements: &[Disagreement]) -> String {
 impl fmt::Display for Disagreement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let down: Vec<String> = self.down_for.iter().map(Doubter::to_string).collect();
-        let from: Vec<String> = self.down_for.iter().map(|one| one.director.clone()).collect();
+        let from: Vec<String> =
+            self.down_for.iter().map(|report| report.director.clone()).collect();
         write!(
             f,
             "real server {} is down for {} and up for {}; check the path from {}",
@@ -144,7 +145,7 @@ impl fmt::Display for Doubter {
 fn listed(names: &[String]) -> String {
     match names {
         [] => String::new(),
-        [one] => one.clone(),
+        [only] => only.clone(),
         [all @ .., last] => format!("{} and {last}", all.join(", ")),
     }
 }

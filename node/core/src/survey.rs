@@ -44,9 +44,14 @@ impl Survey {
     #[must_use]
     pub fn worst(&self) -> [Duration; 3] {
         let all = || self.members.values().flatten();
-        let round_trip = all().flat_map(|one| one.round_trips_us.values().flatten().copied()).max();
-        [round_trip, all().map(|one| one.sync_us).max(), all().map(|one| one.late_us).max()]
-            .map(|micros| Duration::from_micros(micros.unwrap_or(0)))
+        let round_trip =
+            all().flat_map(|member| member.round_trips_us.values().flatten().copied()).max();
+        [
+            round_trip,
+            all().map(|member| member.sync_us).max(),
+            all().map(|member| member.late_us).max(),
+        ]
+        .map(|micros| Duration::from_micros(micros.unwrap_or(0)))
     }
 
     /// The [`Timing::slack`] that is needed for all leases to survive the loss of a leader.
@@ -65,20 +70,20 @@ impl Survey {
         let fit = || {
             Profile::ALL
                 .into_iter()
-                .filter(|one| *one != Profile::Fastest && self.unfit(*one).is_none())
+                .filter(|profile| *profile != Profile::Fastest && self.unfit(*profile).is_none())
         };
-        let enough = fit().find(|one| slack(one) >= self.slack_needed());
+        let enough = fit().find(|profile| slack(profile) >= self.slack_needed());
         enough.or_else(|| fit().max_by_key(slack)).unwrap_or(Profile::Lifetime)
     }
 
     /// Describes the first member or connection that could not be measured, if any.
     #[must_use]
     pub fn gap(&self) -> Option<String> {
-        let silent = self.members.iter().find(|(_, one)| one.is_none());
-        let silent = silent.map(|(name, _)| format!("{name} did not answer"));
-        silent.or_else(|| {
-            self.answers().find_map(|(from, one)| {
-                let (to, _) = one.round_trips_us.iter().find(|(_, time)| time.is_none())?;
+        let unreachable = self.members.iter().find(|(_, member)| member.is_none());
+        let unreachable = unreachable.map(|(name, _)| format!("{name} did not answer"));
+        unreachable.or_else(|| {
+            self.answers().find_map(|(from, member)| {
+                let (to, _) = member.round_trips_us.iter().find(|(_, time)| time.is_none())?;
                 Some(format!("{from} can't reach {to}"))
             })
         })
@@ -97,11 +102,12 @@ impl Survey {
     }
 
     fn unfit(&self, profile: Profile) -> Option<String> {
-        self.answers().find_map(|(name, one)| Some(format!("{name} {}", one.unfit.get(&profile)?)))
+        self.answers()
+            .find_map(|(name, member)| Some(format!("{name} {}", member.unfit.get(&profile)?)))
     }
 
     fn answers(&self) -> impl Iterator<Item = (&String, &Conditions)> {
-        self.members.iter().filter_map(|(name, one)| Some((name, one.as_ref()?)))
+        self.members.iter().filter_map(|(name, member)| Some((name, member.as_ref()?)))
     }
 }
 
@@ -115,27 +121,27 @@ pub struct Tuner {
 
 impl Tuner {
     /// Records a measurement. Returns the profile to change to, if any.
-    pub fn handle_survey(&mut self, survey: &Survey, current: &Timing) -> Option<Profile> {
+    pub fn handle_survey(&mut self, measurement: &Survey, current: &Timing) -> Option<Profile> {
         let ttl = |profile: &Profile| Timing::profile(*profile).ttl;
-        let bears = survey.bears();
+        let recommended = measurement.bears();
         // Change nothing while a disk is stalled: VIPs survive that only while the log is idle, and
         // a timing change is a log entry.
-        let [_, sync, _] = survey.worst();
+        let [_, sync, _] = measurement.worst();
         if sync >= STALLED {
             self.recent.clear();
             return None;
         }
-        if survey.gap().is_some() {
+        if measurement.gap().is_some() {
             self.recent.clear();
         } else {
-            self.recent.push_back(bears);
+            self.recent.push_back(recommended);
             self.recent.drain(..self.recent.len().saturating_sub(CALM_SURVEYS));
         }
-        if ttl(&bears) > current.ttl {
-            return Some(bears);
+        if ttl(&recommended) > current.ttl {
+            return Some(recommended);
         }
         let longest = self.recent.iter().copied().max_by_key(ttl);
-        longest.filter(|one| self.recent.len() == CALM_SURVEYS && ttl(one) < current.ttl)
+        longest.filter(|profile| self.recent.len() == CALM_SURVEYS && ttl(profile) < current.ttl)
     }
 }
 
@@ -144,7 +150,7 @@ mod tests {
     use super::*;
 
     /// A measurement of two members, in which ds2 has these times in milliseconds.
-    fn survey(round_trip: u64, sync: u64, late: u64) -> Survey {
+    fn measurement(round_trip: u64, sync: u64, late: u64) -> Survey {
         let conditions = Conditions {
             round_trips_us: [("ds1".to_owned(), Some(round_trip * 1000))].into(),
             sync_us: sync * 1000,
@@ -152,54 +158,55 @@ mod tests {
             unfit: BTreeMap::new(),
         };
         let members = [("ds1", Conditions::default()), ("ds2", conditions)];
-        Survey { members: members.map(|(name, one)| (name.to_owned(), Some(one))).into() }
+        Survey { members: members.map(|(name, member)| (name.to_owned(), Some(member))).into() }
     }
 
-    fn without_ds1(mut survey: Survey) -> Survey {
-        survey.members.insert("ds1".to_owned(), None);
-        survey
+    fn without_ds1(mut measurement: Survey) -> Survey {
+        measurement.members.insert("ds1".to_owned(), None);
+        measurement
     }
 
     #[test]
     fn the_worst_member_decides_by_network_disk_or_lateness() {
-        for (survey, bears) in [
-            (survey(0, 0, 0), Profile::Fast),
-            (survey(1, 14, 3), Profile::Fast),
-            (survey(1, 14, 4), Profile::Default),
-            (survey(1, 20, 1), Profile::Default),
-            (survey(1, 1, 100), Profile::Relaxed),
-            (survey(40, 1, 1), Profile::Wan),
-            (survey(900, 1, 1), Profile::Wan),
+        for (measurement, recommended) in [
+            (measurement(0, 0, 0), Profile::Fast),
+            (measurement(1, 14, 3), Profile::Fast),
+            (measurement(1, 14, 4), Profile::Default),
+            (measurement(1, 20, 1), Profile::Default),
+            (measurement(1, 1, 100), Profile::Relaxed),
+            (measurement(40, 1, 1), Profile::Wan),
+            (measurement(900, 1, 1), Profile::Wan),
         ] {
-            assert_eq!(survey.bears(), bears, "{survey:?}");
+            assert_eq!(measurement.bears(), recommended, "{measurement:?}");
         }
     }
 
     #[test]
-    fn a_profile_that_a_member_cannot_run_is_neither_named_nor_allowed() {
-        let mut survey = survey(1, 1, 1);
-        let conditions = survey.members.get_mut("ds2").unwrap().as_mut().unwrap();
+    fn a_profile_that_a_member_cannot_run_is_neither_recommended_nor_allowed() {
+        let mut measurement = measurement(1, 1, 1);
+        let conditions = measurement.members.get_mut("ds2").unwrap().as_mut().unwrap();
         conditions.unfit.insert(Profile::Fast, "has a slow watchdog".to_owned());
-        assert_eq!(survey.bears(), Profile::Default);
-        let objection = survey.objection(&Timing::profile(Profile::Wan), Profile::Fast);
+        assert_eq!(measurement.bears(), Profile::Default);
+        let objection = measurement.objection(&Timing::profile(Profile::Wan), Profile::Fast);
         assert_eq!(objection.as_deref(), Some("ds2 has a slow watchdog"));
     }
 
     #[test]
     fn without_a_member_the_ttl_may_only_grow() {
-        let (survey, current) = (without_ds1(survey(1, 1, 1)), Timing::profile(Profile::Default));
-        assert_eq!(survey.objection(&current, Profile::Relaxed), None);
-        assert!(survey.objection(&current, Profile::Fast).unwrap().starts_with("ds1 did not"));
-        assert!(survey.objection(&Timing::profile(Profile::Lifetime), Profile::Wan).is_some());
+        let (measurement, current) =
+            (without_ds1(measurement(1, 1, 1)), Timing::profile(Profile::Default));
+        assert_eq!(measurement.objection(&current, Profile::Relaxed), None);
+        assert!(measurement.objection(&current, Profile::Fast).unwrap().starts_with("ds1 did not"));
+        assert!(measurement.objection(&Timing::profile(Profile::Lifetime), Profile::Wan).is_some());
     }
 
     #[test]
-    fn the_tuner_lengthens_at_once_and_shortens_after_a_calm_spell() {
-        let (mut tuner, calm) = (Tuner::default(), survey(1, 1, 1));
+    fn the_tuner_lengthens_at_once_and_shortens_after_stable_measurements() {
+        let (mut tuner, calm) = (Tuner::default(), measurement(1, 1, 1));
         let (default, wan) = (Timing::profile(Profile::Default), Timing::profile(Profile::Wan));
-        assert_eq!(tuner.handle_survey(&survey(1, 2000, 1), &default), None, "a stalled disk");
-        assert_eq!(tuner.handle_survey(&survey(40, 1, 1), &default), Some(Profile::Wan));
-        assert_eq!(tuner.handle_survey(&survey(1, 20, 1), &wan), None);
+        assert_eq!(tuner.handle_survey(&measurement(1, 2000, 1), &default), None, "a stalled disk");
+        assert_eq!(tuner.handle_survey(&measurement(40, 1, 1), &default), Some(Profile::Wan));
+        assert_eq!(tuner.handle_survey(&measurement(1, 20, 1), &wan), None);
         for _ in 2..CALM_SURVEYS {
             assert_eq!(tuner.handle_survey(&calm, &wan), None);
         }

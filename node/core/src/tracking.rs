@@ -45,13 +45,13 @@ pub struct Facts {
 impl Facts {
     /// Whether every script, process and file in `tracked` has a result.
     #[must_use]
-    pub fn are_complete(&self, followed: &Tracking) -> bool {
+    pub fn are_complete(&self, tracked: &Tracking) -> bool {
         let known = |of: &BTreeMap<String, Condition>, name| {
-            of.get(name).is_some_and(|one| *one != Condition::Unknown)
+            of.get(name).is_some_and(|condition| *condition != Condition::Unknown)
         };
-        followed.scripts.keys().all(|name| known(&self.scripts, name))
-            && followed.processes.keys().all(|name| known(&self.processes, name))
-            && followed.files.keys().all(|name| self.files.contains_key(name))
+        tracked.scripts.keys().all(|name| known(&self.scripts, name))
+            && tracked.processes.keys().all(|name| known(&self.processes, name))
+            && tracked.files.keys().all(|name| self.files.contains_key(name))
     }
 }
 
@@ -135,7 +135,7 @@ fn judge_part(
         for (name, instance) in unit.members {
             let tracking = part(combined(config, &instance.tracking, group));
             let owner = instance.priority_of(director) == OWNER;
-            let was_fit = before.get(name).is_some_and(|one| one.fault.is_none());
+            let was_fit = before.get(name).is_some_and(|verdict| verdict.fault.is_none());
             let judge = Judge { config, facts, instance, director, owner, was_fit };
             verdicts.insert(name.to_owned(), judge.verdict(&tracking));
         }
@@ -150,14 +150,14 @@ pub fn followed(config: &Config) -> Tracking {
     let mut all = Tracking::default();
     let of = |instance: &Instance| instance.tracking.clone();
     let groups = config.units().into_iter().filter_map(|unit| unit.sync_group);
-    let each = config.instances.values().map(of).chain(groups.map(|one| one.tracking.clone()));
-    for mut one in each {
-        all.interfaces.append(&mut one.interfaces);
-        all.scripts.append(&mut one.scripts);
-        all.processes.append(&mut one.processes);
-        all.files.append(&mut one.files);
+    let each = config.instances.values().map(of).chain(groups.map(|group| group.tracking.clone()));
+    for mut tracking in each {
+        all.interfaces.append(&mut tracking.interfaces);
+        all.scripts.append(&mut tracking.scripts);
+        all.processes.append(&mut tracking.processes);
+        all.files.append(&mut tracking.files);
     }
-    all.files.extend(config.file_checks().map(|one| (one.track_file.clone(), one.weight)));
+    all.files.extend(config.file_checks().map(|check| (check.track_file.clone(), check.weight)));
     all.scripts.retain(|name, _| config.scripts.contains_key(name));
     all.processes.retain(|name, _| config.processes.contains_key(name));
     all.files.retain(|name, _| config.files.contains_key(name));
@@ -169,18 +169,20 @@ pub fn followed(config: &Config) -> Tracking {
 fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracking {
     type Tracked = BTreeMap<String, Weight>;
     let Some(group) = group else { return own.clone() };
-    let of = |own: &Tracked, group: &Tracked, followed: &dyn Fn(&str) -> Weight, default: i16| {
+    let of = |own: &Tracked, group: &Tracked, definition: &dyn Fn(&str) -> Weight, default: i16| {
         let mut all = group.clone();
-        let stays = own.iter().filter(|(name, one)| {
-            !group.contains_key(*name) || weight(**one, followed(name), default).0 == 0
+        let stays = own.iter().filter(|(name, entry)| {
+            !group.contains_key(*name) || weight(**entry, definition(name), default).0 == 0
         });
-        all.extend(stays.map(|(name, one)| (name.clone(), *one)));
+        all.extend(stays.map(|(name, entry)| (name.clone(), *entry)));
         all
     };
     let none = |_: &str| Weight::default();
-    let script = |name: &str| config.scripts.get(name).map(|one| one.weight).unwrap_or_default();
-    let process = |name: &str| config.processes.get(name).map(|one| one.weight).unwrap_or_default();
-    let file = |name: &str| config.files.get(name).map(|one| one.weight).unwrap_or_default();
+    let script =
+        |name: &str| config.scripts.get(name).map(|script| script.weight).unwrap_or_default();
+    let process =
+        |name: &str| config.processes.get(name).map(|process| process.weight).unwrap_or_default();
+    let file = |name: &str| config.files.get(name).map(|file| file.weight).unwrap_or_default();
     Tracking {
         interfaces: of(&own.interfaces, &group.interfaces, &none, 0),
         scripts: of(&own.scripts, &group.scripts, &script, 0),
@@ -209,7 +211,7 @@ enum Objection {
 
 impl Judge<'_> {
     fn verdict(&self, tracking: &Tracking) -> Verdict {
-        let interfaces = tracking.interfaces.iter().map(|(name, one)| {
+        let interfaces = tracking.interfaces.iter().map(|(name, entry)| {
             // This director may have its own name for the instance's interface.
             let own = *name == self.instance.interface;
             let name = if own { self.instance.interface_at(self.director) } else { name };
@@ -219,10 +221,10 @@ impl Judge<'_> {
             } else {
                 Condition::NotWell("is down or missing".to_owned())
             };
-            let weight = weight(*one, Weight::default(), 0);
+            let weight = weight(*entry, Weight::default(), 0);
             self.effect(&format!("tracked interface {name}"), &condition, weight)
         });
-        let scripts = tracking.scripts.iter().filter_map(|(name, one)| {
+        let scripts = tracking.scripts.iter().filter_map(|(name, entry)| {
             let script = self.config.scripts.get(name)?;
             let unrun = if script.init_fail {
                 Condition::NotWell("has not succeeded yet (init_fail)".to_owned())
@@ -233,23 +235,23 @@ impl Judge<'_> {
                 None | Some(Condition::Unknown) => &unrun,
                 Some(known) => known,
             };
-            Some(self.effect(&format!("script {name}"), found, weight(*one, script.weight, 0)))
+            Some(self.effect(&format!("script {name}"), found, weight(*entry, script.weight, 0)))
         });
-        let processes = tracking.processes.iter().filter_map(|(name, one)| {
+        let processes = tracking.processes.iter().filter_map(|(name, entry)| {
             let process = self.config.processes.get(name)?;
             let found = self.facts.processes.get(name).unwrap_or(&Condition::Unknown);
-            Some(self.effect(&format!("process {name}"), found, weight(*one, process.weight, 0)))
+            Some(self.effect(&format!("process {name}"), found, weight(*entry, process.weight, 0)))
         });
-        let files = tracking.files.iter().filter_map(|(name, one)| {
+        let files = tracking.files.iter().filter_map(|(name, entry)| {
             let file = self.config.files.get(name)?;
             // The address owner's priority is fixed, so its default weight is 0: a fault.
             let default = if self.owner { 0 } else { 1 };
             let number = self.facts.files.get(name).copied();
-            Some(self.file(name, number, weight(*one, file.weight, default)))
+            Some(self.file(name, number, weight(*entry, file.weight, default)))
         });
         let effects: Vec<Effect> =
             interfaces.chain(scripts).chain(processes).chain(files).collect();
-        let sum: i64 = effects.iter().filter_map(|one| one.as_ref().ok()).sum();
+        let sum: i64 = effects.iter().filter_map(|effect| effect.as_ref().ok()).sum();
         let (mut faults, mut pending) = (Vec::new(), Vec::new());
         for objection in effects.into_iter().filter_map(Result::err) {
             match objection {
@@ -269,8 +271,8 @@ impl Judge<'_> {
     }
 
     fn remark(&self, tracking: &Tracking) -> Option<String> {
-        let scripts = tracking.scripts.iter().filter_map(|(name, one)| {
-            let (weight, _) = weight(*one, self.config.scripts.get(name)?.weight, 0);
+        let scripts = tracking.scripts.iter().filter_map(|(name, entry)| {
+            let (weight, _) = weight(*entry, self.config.scripts.get(name)?.weight, 0);
             match self.facts.scripts.get(name)? {
                 Condition::Unusable(why) => Some(format!("script {name} is ignored: it {why}")),
                 Condition::NotWell(why) if weight != 0 => Some(format!("script {name} {why}")),
@@ -297,6 +299,7 @@ impl Judge<'_> {
                     Err(Objection::Pending(format!("{what} has no result yet")))
                 }
                 (Condition::NotWell(why), false) => fault(why),
+                // Keep this text: `predict_report` compares it with the faults of older members.
                 (Condition::Well, true) => fault("is well, and must not be"),
                 (Condition::Well, false)
                 | (Condition::NotWell(_), true)
@@ -343,7 +346,7 @@ impl Judge<'_> {
 
 /// The effective weight and `reverse`. The weight in the `track_*` entry (`own`) overrides the
 /// weight in `definition`. `reverse` applies if either sets it.
-fn weight(own: Weight, followed: Weight, default: i16) -> (i64, bool) {
-    let weight = own.weight.or(followed.weight).unwrap_or(default);
-    (i64::from(weight), own.reverse || followed.reverse)
+fn weight(own: Weight, definition: Weight, default: i16) -> (i64, bool) {
+    let weight = own.weight.or(definition.weight).unwrap_or(default);
+    (i64::from(weight), own.reverse || definition.reverse)
 }

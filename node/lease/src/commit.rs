@@ -21,21 +21,23 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 pub(crate) async fn commit(
-    group: RaftNode,
+    raft: RaftNode,
     term: u64,
     command: Command,
-    patience: Duration,
+    timeout: Duration,
 ) -> Settled {
     match command.changes() {
-        many if many.len() > LOGGED_EACH => tracing::info!(changes = many.len(), "proposing a batch"),
-        few => few.iter().for_each(|change| log(&group.state().borrow(), change)),
+        many if many.len() > LOGGED_EACH => {
+            tracing::info!(changes = many.len(), "proposing a batch")
+        }
+        few => few.iter().for_each(|change| log(&raft.state().borrow(), change)),
     }
-    let result = propose_in(&group, term, command, patience).await;
+    let result = propose_in(&raft, term, command, timeout).await;
     let mut definite = result.as_ref().err().is_none_or(ProposeError::is_definite);
     // Stop when the term ends: a later term starts with no group blocked.
-    while !definite && leads(&group, term) {
+    while !definite && leads(&raft, term) {
         // Once a later entry of this leader is applied, the proposal can't take effect any more.
-        definite = group.propose_in(term, Command::Retired { items: vec![] }).await.is_ok();
+        definite = raft.propose_in(term, Command::Retired { items: vec![] }).await.is_ok();
         if !definite {
             tokio::time::sleep(SETTLE_PAUSE).await;
         }
@@ -57,13 +59,13 @@ fn log(state: &State, change: &Command) {
         } else {
             return;
         };
-    for (instance, _) in state.all_groups().filter(|(_, one)| *one == group) {
+    for (instance, _) in state.all_groups().filter(|(_, id)| *id == group) {
         tracing::info!(%instance, replaces = epoch.0, "proposing {what}: {cause}");
     }
 }
 
-fn leads(group: &RaftNode, term: u64) -> bool {
-    group.leadership().borrow().own_term() == Some(term)
+fn leads(raft: &RaftNode, term: u64) -> bool {
+    raft.leadership().borrow().own_term() == Some(term)
 }
 
 /// Proposes `command`, and retries while this node leads in `term` but Raft rejects it. Raft does
@@ -71,16 +73,16 @@ fn leads(group: &RaftNode, term: u64) -> bool {
 /// because the decision stays valid while its group is blocked, and it avoids deciding again in a
 /// busy loop.
 async fn propose_in(
-    group: &RaftNode,
+    raft: &RaftNode,
     term: u64,
     command: Command,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Proposed, ProposeError> {
-    let until = Instant::now() + patience;
-    let mut leadership = group.leadership();
+    let until = Instant::now() + timeout;
+    let mut leadership = raft.leadership();
     let mut retries = 0;
     loop {
-        let result = group.propose_in(term, command.clone()).await;
+        let result = raft.propose_in(term, command.clone()).await;
         let leads = leadership.borrow_and_update().own_term() == Some(term);
         let refused = matches!(result, Err(ProposeError::NotLeader { .. }));
         if !refused || !leads || Instant::now() >= until {
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_a_quorum_asks_less_and_less_often() {
+    fn a_leader_without_a_quorum_retries_with_backoff() {
         let millis: Vec<_> = RETRY.delays().take(7).map(|pause| pause.as_millis()).collect();
         assert_eq!(millis, [2, 4, 8, 16, 32, 50, 50]);
     }

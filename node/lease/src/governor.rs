@@ -52,16 +52,16 @@ struct Takeover {
 
 /// Starts the governor. It idles while this node does not lead.
 #[must_use]
-pub fn spawn(group: RaftNode) -> Handle {
-    let timing = group.timing();
+pub fn spawn(raft: RaftNode) -> Handle {
+    let timing = raft.timing();
     let (events, queue) = mpsc::channel(QUEUE);
     let (published, reports) = watch::channel(Arc::default());
-    let leader = Leader::new(group.node(), timing, boot_now());
+    let leader = Leader::new(raft.node(), timing, boot_now());
     let news = broadcast::Sender::new(NEWS);
     let governor = Governor {
         leader,
         chronicler: EventRecorder::new(timing),
-        raft: group,
+        raft,
         published,
         news: news.clone(),
         waiting: BTreeMap::new(),
@@ -174,11 +174,11 @@ impl Governor {
     }
 
     fn carry_out(&mut self, command: LeaderCommand) {
-        let (group, timing) = (self.raft.clone(), self.raft.timing());
+        let (raft, timing) = (self.raft.clone(), self.raft.timing());
         match command {
             LeaderCommand::Confirm { round } => {
                 self.tasks
-                    .spawn(async move { Event::Confirmed(round, group.confirm().await.is_ok()) });
+                    .spawn(async move { Event::Confirmed(round, raft.confirm().await.is_ok()) });
             }
             LeaderCommand::Answer { request, reply } => {
                 if let Some((from, answer)) = self.waiting.remove(&request) {
@@ -190,20 +190,20 @@ impl Governor {
                 }
             }
             LeaderCommand::Propose { proposal, term, command } => {
-                let settled = commit(group, term, command, timing.ttl);
+                let settled = commit(raft, term, command, timing.ttl);
                 self.tasks.spawn(async move { Event::Settled(proposal, settled.await) });
             }
             LeaderCommand::AskVoters { term } => {
                 tracing::info!(term, "this node is the leader");
-                let bound = takeover_bound(group, timing);
+                let bound = takeover_bound(raft, timing);
                 self.tasks.spawn(async move { Event::TakeoverBound(bound.await) });
             }
             // Keep the leadership during joint consensus: this leader must finish the change.
-            LeaderCommand::Transfer { .. } if group.members().voter_sets.len() > 1 => {}
-            LeaderCommand::Transfer { to } => transfer(group, to, "it holds the fewest leases"),
+            LeaderCommand::Transfer { .. } if raft.members().voter_sets.len() > 1 => {}
+            LeaderCommand::Transfer { to } => transfer(raft, to, "it holds the fewest leases"),
             LeaderCommand::StepDown => {
-                if let Some(to) = group.successor() {
-                    transfer(group, to, "this node has stalled repeatedly");
+                if let Some(to) = raft.successor() {
+                    transfer(raft, to, "this node has stalled repeatedly");
                 }
             }
             LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),
@@ -215,25 +215,24 @@ impl Governor {
     }
 }
 
-fn transfer(group: RaftNode, to: NodeId, why: &'static str) {
-    tracing::info!(to = %group.state().borrow().name_of(to), why, "transferring the leadership");
+fn transfer(raft: RaftNode, to: NodeId, why: &'static str) {
+    tracing::info!(to = %raft.state().borrow().name_of(to), why, "transferring the leadership");
     tokio::spawn(async move {
-        if let Err(error) = group.transfer_leadership(to).await {
+        if let Err(error) = raft.transfer_leadership(to).await {
             tracing::info!(%error, "could not transfer the leadership");
         }
     });
 }
 
-async fn takeover_bound(group: RaftNode, timing: Timing) -> Option<Takeover> {
+async fn takeover_bound(raft: RaftNode, timing: Timing) -> Option<Takeover> {
     let begun = boot_now();
     loop {
-        let asked = group.ask_last_acknowledged().await.ok()?;
-        let answers = asked
-            .answers
-            .iter()
-            .map(|one| (one.node, LastAcknowledged { ago: one.ago, received_at: one.received_at }));
+        let asked = raft.ask_last_acknowledged().await.ok()?;
+        let answers = asked.answers.iter().map(|reply| {
+            (reply.node, LastAcknowledged { ago: reply.ago, received_at: reply.received_at })
+        });
         if let Some(latest) = takeover(&timing, &asked.voter_sets, &answers.collect()) {
-            let each = asked.answers.iter().map(|one| one.received_at.before(one.ago));
+            let each = asked.answers.iter().map(|reply| reply.received_at.before(reply.ago));
             return Some(Takeover {
                 term: asked.term,
                 latest,
@@ -241,7 +240,7 @@ async fn takeover_bound(group: RaftNode, timing: Timing) -> Option<Takeover> {
             });
         }
         // Give up after a ttl: the wait that the voters' replies could shorten is over.
-        if boot_now().since(begun) > group.timing().ttl {
+        if boot_now().since(begun) > raft.timing().ttl {
             return None;
         }
     }

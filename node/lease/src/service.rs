@@ -59,7 +59,9 @@ impl Lease for LeaseService {
         if matches!(&command, Command::Record { news } if !news.iter().all(News::is_presence))
             && self.governor.reports().has_full_disk()
         {
-            return Err(Status::invalid_argument("a member's disk is full, so events are not recorded"));
+            return Err(Status::invalid_argument(
+                "a member's disk is full, so events are not recorded",
+            ));
         }
         // Releases go through the governor, which must stop confirming the lease as soon as one
         // arrives.
@@ -113,15 +115,15 @@ impl Lease for LeaseService {
             return Err(Status::permission_denied("a guard may report only on its own daemon"));
         }
         let member = self.raft.state().borrow().name_of(from);
-        tracing::warn!(%member, leases = request.released.len(), "a guard reports that its daemon is dead");
+        tracing::warn!(%member, leases = request.released.len(), "a guard reported a dead daemon");
         let mut leadership = self.raft.leadership();
         let died = |leadership: &leasehold_raft::node::Leadership| {
             leadership.leader.is_some_and(|leader| leader != from)
         };
         if request.stand_for_election && !died(&leadership.borrow()) {
-            let group = self.raft.clone();
+            let raft = self.raft.clone();
             tokio::spawn(async move {
-                if let Err(error) = group.stand_for_election().await {
+                if let Err(error) = raft.stand_for_election().await {
                     tracing::info!(%error, "not elected to replace the dead leader");
                 }
             });
@@ -167,6 +169,7 @@ pub(crate) fn pair(name: &LeaseName) -> (GroupId, Epoch) {
 }
 
 fn parse<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
-    serde_json::from_slice(bytes)
-        .map_err(|error| Status::invalid_argument(format!("this version can't decode the request: {error}")))
+    serde_json::from_slice(bytes).map_err(|error| {
+        Status::invalid_argument(format!("this version can't decode the request: {error}"))
+    })
 }

@@ -29,13 +29,13 @@ pub struct ToLeader {
 }
 
 impl ToLeader {
-    pub fn new(governor: Handle, group: &RaftNode, channels: Arc<dyn Channels>) -> Self {
+    pub fn new(governor: Handle, raft: &RaftNode, channels: Arc<dyn Channels>) -> Self {
         Self {
-            node: group.node(),
+            node: raft.node(),
             governor,
             connections: Arc::new(Connections::new(channels, tuned_for_reports)),
-            leadership: group.leadership(),
-            raft: group.clone(),
+            leadership: raft.leadership(),
+            raft: raft.clone(),
         }
     }
 
@@ -104,9 +104,9 @@ impl ToLeader {
 
 /// Like [`tuned`], with the same total time to detect a hung connection, but a later first ping. In
 /// the default profile, a member without leases would otherwise send a ping for every report.
-fn tuned_for_reports(endpoint: Endpoint, silence: Duration) -> Endpoint {
-    let (ping_after, answer_within) = (silence * 9 / 8, silence * 5 / 8);
-    tuned(endpoint, silence).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)
+fn tuned_for_reports(endpoint: Endpoint, idle: Duration) -> Endpoint {
+    let (ping_after, answer_within) = (idle * 9 / 8, idle * 5 / 8);
+    tuned(endpoint, idle).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)
 }
 
 /// Converts a lease's group and epoch to the protobuf form.

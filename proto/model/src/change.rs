@@ -116,7 +116,8 @@ impl Config {
     /// under `before`.
     #[must_use]
     pub fn affected_since(&self, before: &Self) -> BTreeSet<ServerKey> {
-        let changed = self.virtual_servers.since(&before.virtual_servers).map(|one| one.key);
+        let changed =
+            self.virtual_servers.since(&before.virtual_servers).map(|difference| difference.key);
         if self.has_surroundings_of(before) {
             return changed.collect();
         }
@@ -130,7 +131,7 @@ impl Config {
         (&self.global, &self.groups, &self.files) == (&other.global, &other.groups, &other.files)
             && self.sync_groups == other.sync_groups
             && self.instances.keys().eq(other.instances.keys())
-            && pairs.all(|(one, other)| one.shared == other.shared && one.vips().eq(other.vips()))
+            && pairs.all(|(own, other)| own.shared == other.shared && own.vips().eq(other.vips()))
     }
 }
 
@@ -181,7 +182,7 @@ fn real_servers(
     after: &[RealServer],
     all: &mut Vec<Change>,
 ) {
-    let positions: BTreeMap<_, _> = before.iter().map(|one| one.address).zip(0..).collect();
+    let positions: BTreeMap<_, _> = before.iter().map(|real| real.address).zip(0..).collect();
     let mut splice = |at: usize, remove: usize, real: Option<&RealServer>| match all.last_mut() {
         _ if remove == 0 && real.is_none() => {}
         Some(Change::RealServers { of: same, at: from, remove: removed, insert })
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_real_server_is_an_item_of_its_own() {
+    fn a_changed_real_server_is_a_single_small_change() {
         let large = server(80, false, (0..1600).map(|port| (port, 1)));
         let before = Config { virtual_servers: vec![large].into(), ..Config::default() };
         assert_eq!(before.changes_since(&Config::default()).len(), 1600 / REAL_SERVERS);

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::track::Weight;
-use crate::virtual_server::{Script, is_not, is_one, is_zero, one};
+use crate::virtual_server::{Script, default_one, is_not, is_one, is_zero};
 
 /// One health check of one real server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub struct Check {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warmup_ms: Option<u32>,
     /// Successes in a row before a real server that is down counts as up; 1 or more.
-    #[serde(default = "one", skip_serializing_if = "is_one")]
+    #[serde(default = "default_one", skip_serializing_if = "is_one")]
     pub rise: u32,
     /// The check counts as failed until its first success.
     #[serde(default, skip_serializing_if = "is_not")]

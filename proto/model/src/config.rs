@@ -281,7 +281,7 @@ impl Instance {
     /// The interface of `vip` on the director called `director`.
     #[must_use]
     pub fn interface_of<'a>(&'a self, vip: &'a Vip, director: &str) -> &'a str {
-        let own = self.directors.get(director).and_then(|one| one.interface.as_deref());
+        let own = self.directors.get(director).and_then(|candidate| candidate.interface.as_deref());
         match (vip.dev.as_deref(), own) {
             // `dev` usually just repeats the instance's interface. The director's override of that
             // interface then applies to the VIP too.
@@ -323,14 +323,18 @@ impl Instance {
     /// The instance's interface on `director`, from which it sends adverts.
     #[must_use]
     pub fn interface_at<'a>(&'a self, director: &str) -> &'a str {
-        let own = self.directors.get(director).and_then(|one| one.interface.as_deref());
+        let own = self.directors.get(director).and_then(|candidate| candidate.interface.as_deref());
         own.unwrap_or(&self.interface)
     }
 
     /// The notify settings of `director`: its overrides, completed from the instance's.
     #[must_use]
     pub fn notify_at(&self, director: &str) -> Notify {
-        let own = self.directors.get(director).map(|one| one.notify.clone()).unwrap_or_default();
+        let own = self
+            .directors
+            .get(director)
+            .map(|candidate| candidate.notify.clone())
+            .unwrap_or_default();
         own.or(&self.notify)
     }
 
@@ -365,7 +369,7 @@ impl Instance {
     /// The configured priority of the director called `director`; 0 for a spare.
     #[must_use]
     pub fn priority_of(&self, director: &str) -> u8 {
-        let own = self.directors.get(director).and_then(|one| one.priority);
+        let own = self.directors.get(director).and_then(|candidate| candidate.priority);
         own.or(self.priority).unwrap_or(0)
     }
 }

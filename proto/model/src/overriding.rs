@@ -95,7 +95,7 @@ impl Config {
     #[must_use]
     pub fn real_server(&self, name: &RealName) -> Option<(&VirtualServer, &RealServer)> {
         let server = self.virtual_servers.get(&name.server())?;
-        let real = server.real_servers.iter().find(|one| one.address == name.address)?;
+        let real = server.real_servers.iter().find(|real| real.address == name.address)?;
         Some((server, real))
     }
 }

@@ -72,13 +72,13 @@ impl Network {
     #[must_use]
     pub fn of(address: IpAddr, prefix: u8) -> Self {
         let address = match address {
-            IpAddr::V4(one) => {
+            IpAddr::V4(v4) => {
                 let mask = u32::MAX.checked_shl(u32::from(32_u8.saturating_sub(prefix)));
-                Ipv4Addr::from_bits(one.to_bits() & mask.unwrap_or(0)).into()
+                Ipv4Addr::from_bits(v4.to_bits() & mask.unwrap_or(0)).into()
             }
-            IpAddr::V6(one) => {
+            IpAddr::V6(v6) => {
                 let mask = u128::MAX.checked_shl(u32::from(128_u8.saturating_sub(prefix)));
-                Ipv6Addr::from_bits(one.to_bits() & mask.unwrap_or(0)).into()
+                Ipv6Addr::from_bits(v6.to_bits() & mask.unwrap_or(0)).into()
             }
         };
         Self { address, prefix }

@@ -25,16 +25,16 @@ impl Config {
     /// `virtual_server_group`.
     #[must_use]
     pub fn entrances(&self, server: &VirtualServer) -> Vec<ServiceMatch> {
-        let fwmark = |one: Fwmark| ServiceMatch::Fwmark { mark: one.mark, family: one.family };
+        let fwmark = |mark: Fwmark| ServiceMatch::Fwmark { mark: mark.mark, family: mark.family };
         match &server.service {
-            Service::Address(one) => {
-                vec![ServiceMatch::Address { address: one.ip(), port: one.port() }]
+            Service::Address(socket) => {
+                vec![ServiceMatch::Address { address: socket.ip(), port: socket.port() }]
             }
-            Service::Fwmark(one) => vec![fwmark(*one)],
+            Service::Fwmark(mark) => vec![fwmark(*mark)],
             Service::Group(name) => {
                 let entries = self.groups.get(name).map_or(&[][..], |group| &group.entries);
                 let all = entries.iter().flat_map(|entry| match entry {
-                    GroupEntry::Fwmark(one) => vec![fwmark(*one)],
+                    GroupEntry::Fwmark(mark) => vec![fwmark(*mark)],
                     GroupEntry::Range { first, last, port } => addresses(*first, *last)
                         .map(|address| ServiceMatch::Address { address, port: *port })
                         .collect(),
@@ -47,10 +47,9 @@ impl Config {
     /// Builds the index from VIPs to instances.
     #[must_use]
     pub fn homes(&self) -> VipIndex<'_> {
-        let vips = self
-            .instances
-            .iter()
-            .flat_map(|(name, one)| one.vips().map(move |vip| (vip.address, name.as_str())));
+        let vips = self.instances.iter().flat_map(|(name, instance)| {
+            instance.vips().map(move |vip| (vip.address, name.as_str()))
+        });
         VipIndex { config: self, by_address: vips.collect() }
     }
 }
@@ -65,9 +64,9 @@ impl<'a> VipIndex<'a> {
     /// Every match of a virtual server, each with the instance whose holder serves it.
     #[must_use]
     pub fn of_server(&self, server: &VirtualServer) -> Vec<(ServiceMatch, Option<&'a str>)> {
-        let entrances = self.config.entrances(server);
-        let homes = self.of_entrances(server, &entrances);
-        entrances.into_iter().zip(homes).collect()
+        let matches = self.config.entrances(server);
+        let instances = self.of_entrances(server, &matches);
+        matches.into_iter().zip(instances).collect()
     }
 
     /// The instance whose holder serves each of the `matches`: the server's `instance` setting, or
@@ -76,27 +75,27 @@ impl<'a> VipIndex<'a> {
     pub fn of_entrances(
         &self,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
+        matches: &[ServiceMatch],
     ) -> Vec<Option<&'a str>> {
         let config = self.config;
         let named = server.instance.as_deref();
         let named = named.and_then(|name| config.instances.get_key_value(name));
-        let at_home = |at: &ServiceMatch| match at {
+        let instance_at = |at: &ServiceMatch| match at {
             ServiceMatch::Address { address, .. } => self.of(*address),
             ServiceMatch::Fwmark { .. } => None,
         };
         // A group's firewall marks belong to the instance of the group's first VIP.
-        let of_group = entrances.iter().find_map(at_home);
+        let of_group = matches.iter().find_map(instance_at);
         let only = match config.instances.len() {
             1 => config.instances.keys().next().map(String::as_str),
             _ => None,
         };
-        let home = |at: &ServiceMatch| match at {
+        let instance_of = |at: &ServiceMatch| match at {
             ServiceMatch::Address { address, .. } => self.of(*address),
             ServiceMatch::Fwmark { .. } => of_group,
         };
         let named = named.map(|(name, _)| name.as_str());
-        entrances.iter().map(|at| named.or_else(|| home(at)).or(only)).collect()
+        matches.iter().map(|at| named.or_else(|| instance_of(at)).or(only)).collect()
     }
 }
 

@@ -294,7 +294,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_behaves_like_a_map_and_leaves_its_copies_alone(
+        fn the_list_behaves_like_a_map_and_does_not_change_its_copies(
             length in 0..300_u16,
             steps in prop::collection::vec((0..900_u16, 0..4_u8), 0..900),
         ) {
@@ -312,7 +312,7 @@ mod tests {
                 prop_assert_eq!(list.get(&key).map(|item| &item.1), map.get(&key));
             }
             let differing = (0..900).filter(|key| first.get(key) != map.get(key));
-            prop_assert!(list.since(&before).map(|one| one.key).eq(differing));
+            prop_assert!(list.since(&before).map(|difference| difference.key).eq(differing));
             prop_assert!((0..list.len()).map(|position| list[position]).eq(map));
             prop_assert!(before.iter().copied().eq(first));
         }

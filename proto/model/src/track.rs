@@ -61,10 +61,10 @@ pub struct TrackScript {
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
     /// The consecutive successes needed to become healthy.
-    #[serde(default = "one")]
+    #[serde(default = "default_one")]
     pub rise: u32,
     /// The consecutive failures needed to become unhealthy.
-    #[serde(default = "one")]
+    #[serde(default = "default_one")]
     pub fall: u32,
     /// The script counts as failed before its first result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -81,8 +81,8 @@ impl TrackScript {
             interval_ms: second(),
             timeout_ms: None,
             weight: Weight::default(),
-            rise: one(),
-            fall: one(),
+            rise: default_one(),
+            fall: default_one(),
             init_fail: false,
         }
     }
@@ -109,7 +109,7 @@ pub struct TrackProcess {
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
     /// The fewest matching processes that count as healthy.
-    #[serde(default = "one")]
+    #[serde(default = "default_one")]
     pub quorum: u32,
     /// The most matching processes that count as healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -131,7 +131,7 @@ impl TrackProcess {
             param_match: ParamMatch::default(),
             full_command: false,
             weight: Weight::default(),
-            quorum: one(),
+            quorum: default_one(),
             quorum_max: None,
             fork_delay_ms: 0,
             terminate_delay_ms: 0,
@@ -186,7 +186,7 @@ pub struct SyncGroup {
 fn second() -> u32 {
     1000
 }
-fn one() -> u32 {
+fn default_one() -> u32 {
     1
 }
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

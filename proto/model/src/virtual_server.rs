@@ -48,7 +48,7 @@ pub struct VirtualServer {
     #[serde(default, skip_serializing_if = "is_not")]
     pub inhibit_on_failure: bool,
     /// The total weight of healthy real servers that the service needs; 1 or more.
-    #[serde(default = "one", skip_serializing_if = "is_one")]
+    #[serde(default = "default_one", skip_serializing_if = "is_one")]
     pub quorum: u32,
     /// The quorum is gained at `quorum + hysteresis` and lost below `quorum - hysteresis`.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -446,7 +446,7 @@ fn exact<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<
     Box::<[T]>::deserialize(from).map(Vec::from)
 }
 
-pub(crate) fn one() -> u32 {
+pub(crate) fn default_one() -> u32 {
     1
 }
 fn weight_one() -> u16 {

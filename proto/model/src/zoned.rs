@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Zoned {
     pub address: IpAddr,
-    #[serde(default, skip_serializing_if = "is_everywhere")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub zone: u32,
 }
 
@@ -46,7 +46,7 @@ pub fn zone_of(interface: &str) -> u32 {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it")]
-fn is_everywhere(zone: &u32) -> bool {
+fn is_zero(zone: &u32) -> bool {
     *zone == 0
 }
 
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_link_has_its_own_router_address_and_all_share_the_others() {
+    fn only_link_local_addresses_have_a_zone() {
         let at = |address: &str, interface| Zoned::new(address.parse().unwrap(), interface);
         assert_ne!(at("fe80::1", "eth0"), at("fe80::1", "eth0.7"));
         assert_eq!(at("fe80::1", "eth0"), at("fe80::1", "eth0"));

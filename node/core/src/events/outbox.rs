@@ -24,7 +24,7 @@ pub struct Outbox {
 impl Outbox {
     pub fn push(&mut self, news: News) {
         if matches!(&news, News::Event(event) if event.what.is_routine())
-            && self.events().filter(|one| one.what.is_routine()).count() >= ROUTINE_WAITING
+            && self.events().filter(|queued| queued.what.is_routine()).count() >= ROUTINE_WAITING
         {
             self.omitted += 1;
             return;

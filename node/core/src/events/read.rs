@@ -25,8 +25,12 @@ pub fn known(state: &State, outbox: &Outbox, after: Revision) -> Vec<Arc<Event>>
 /// The `events` that are not in `seen`. Details that the leader added later are not compared.
 #[must_use]
 pub fn unseen(events: &[Arc<Event>], seen: &[Arc<Event>]) -> Vec<Arc<Event>> {
-    let seen: BTreeSet<_> = seen.iter().map(|one| (one.at_unix_ms, &one.what)).collect();
-    events.iter().filter(|one| !seen.contains(&(one.at_unix_ms, &one.what))).cloned().collect()
+    let seen: BTreeSet<_> = seen.iter().map(|event| (event.at_unix_ms, &event.what)).collect();
+    events
+        .iter()
+        .filter(|event| !seen.contains(&(event.at_unix_ms, &event.what)))
+        .cloned()
+        .collect()
 }
 
 fn revisions(state: &State, after: Revision) -> Vec<Arc<Event>> {
@@ -35,15 +39,15 @@ fn revisions(state: &State, after: Revision) -> Vec<Arc<Event>> {
     // configuration.
     let mut previous = (state.dropped() == Revision(0)).then_some(&empty);
     let mut events = Vec::new();
-    for one in state.revisions() {
-        let before = previous.replace(one.config);
-        let Some(origin) = one.origin.filter(|_| one.revision > after) else { continue };
+    for stored in state.revisions() {
+        let before = previous.replace(stored.config);
+        let Some(origin) = stored.origin.filter(|_| stored.revision > after) else { continue };
         let what = What::Revised {
-            revision: one.revision,
+            revision: stored.revision,
             author: Some(origin.note.author.clone()).filter(|author| !author.is_empty()),
             message: origin.note.message.clone(),
-            summary: before.map(|before| summary(before, one.config)).unwrap_or_default(),
-            instances: before.map(|before| changed(before, one.config)).unwrap_or_default(),
+            summary: before.map(|before| summary(before, stored.config)).unwrap_or_default(),
+            instances: before.map(|before| changed(before, stored.config)).unwrap_or_default(),
         };
         events.push(Arc::new(Event::new(origin.at_unix_ms, what)));
     }
@@ -69,11 +73,11 @@ impl Filter {
     #[must_use]
     pub fn new(state: &State, name: &str) -> Option<Self> {
         let group = state.group_named(name);
-        let members = state.all_groups().filter(|(_, one)| Some(**one) == group);
+        let members = state.all_groups().filter(|(_, id)| Some(**id) == group);
         let mut instances: BTreeSet<String> = members.map(|(name, _)| name.clone()).collect();
         if instances.is_empty() {
             let mut named = state.journal.events().flat_map(|event| event.what.instances());
-            instances.insert(named.find(|one| *one == name)?.clone());
+            instances.insert(named.find(|instance| *instance == name)?.clone());
         }
         let homes = state.config.homes();
         let served = state.config.virtual_servers.iter().filter(|server| {

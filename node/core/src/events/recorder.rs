@@ -82,7 +82,7 @@ impl EventRecorder {
         now: BootNanos,
         unix_ms: u64,
     ) {
-        if term == self.term.as_ref().map(|one| one.number) {
+        if term == self.term.as_ref().map(|own| own.number) {
             return;
         }
         self.account(|_| true, reports, now, unix_ms);
@@ -115,7 +115,7 @@ impl EventRecorder {
             let mut groups = groups(state, moved).peekable();
             let Some(&first) = groups.peek() else { continue };
             let since = match (&moved.from, before.leases.get(&first)) {
-                (Some(from), _) => term.last_served(state.node_named(from).map(|one| one.0)),
+                (Some(from), _) => term.last_served(state.node_named(from).map(|found| found.0)),
                 (None, Some(free)) => {
                     let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
                     Since::At(now.before(Duration::from_millis(free_ms)))
@@ -143,7 +143,7 @@ impl EventRecorder {
             Since::At(served) if now.since(served) < self.timing.ttl => Since::At(now),
             earlier @ (Since::At(_) | Since::BeforeTerm) => earlier,
         };
-        for (group, _) in leases.iter().filter(|one| self.state.is_held(one.0, one.1, from)) {
+        for (group, _) in leases.iter().filter(|lease| self.state.is_held(lease.0, lease.1, from)) {
             term.quiet.entry(*group).or_insert(since);
         }
     }
@@ -172,7 +172,8 @@ impl EventRecorder {
         }
         for (group, epoch) in good {
             let open = term.open.get_mut(group);
-            if let Some(open) = open.filter(|one| one.moved.epoch == *epoch && one.served.is_none())
+            if let Some(open) =
+                open.filter(|open| open.moved.epoch == *epoch && open.served.is_none())
             {
                 open.served = Some(now);
                 for group in groups(&self.state, &open.moved) {
@@ -211,8 +212,8 @@ impl EventRecorder {
         // it.
         let (mut directors, mut slots) = (Vec::new(), Vec::new());
         if due.iter().any(|(_, open)| has_standing(open.moved.cause)) {
-            let situation = Situation::new(&self.state, reports, |_, _| false);
-            (directors, slots) = (situation.directors(), situation.slots());
+            let input = Situation::new(&self.state, reports, |_, _| false);
+            (directors, slots) = (input.directors(), input.slots());
         }
         let reach = Reach::of(&directors, &slots);
         for (group, Open { mut moved, since, served, .. }) in due {
@@ -223,7 +224,7 @@ impl EventRecorder {
                     Some(format!("{from} was last seen at {at}"))
                 }
                 Some(_) if has_standing(moved.cause) => {
-                    let slot = slots.iter().find(|one| one.group == group);
+                    let slot = slots.iter().find(|slot| slot.group == group);
                     slot.and_then(|slot| unfitness(&moved, &directors, &reach.standings(slot)))
                 }
                 Some(_) | None => None,
@@ -244,7 +245,7 @@ impl EventRecorder {
     /// report every member as lost.
     fn call_roll(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
         let state = self.state.clone();
-        for (node, member) in state.members.iter().filter(|(_, one)| one.incarnation > 0) {
+        for (node, member) in state.members.iter().filter(|(_, member)| member.incarnation > 0) {
             let Some(term) = &mut self.term else { return };
             let is_absent = state.journal.absent.contains_key(&member.name);
             // The journal has the last event. Forget it, as the same event may be due again at
@@ -312,7 +313,7 @@ fn has_standing(cause: Cause) -> bool {
 /// Why the old holder ranked below the new holder: a fault, an impairment or a lower priority.
 fn unfitness(moved: &Move, directors: &[Director<'_>], standings: &[Standing]) -> Option<String> {
     let of = |name: &Option<String>| {
-        let index = directors.iter().position(|one| Some(one.name) == name.as_deref())?;
+        let index = directors.iter().position(|director| Some(director.name) == name.as_deref())?;
         Some((directors[index].name, &standings[index]))
     };
     let (from, Standing { bars, impaired, effective, delta, remark, .. }) = of(&moved.from)?;

@@ -96,7 +96,7 @@ fn at(ms: u64) -> BootNanos {
 }
 
 #[test]
-fn an_expiry_is_silent_from_the_last_renewal_to_the_first() {
+fn an_expiry_outage_lasts_from_the_last_renewal_to_the_next_holders_first() {
     let mut bench = Bench::new();
     bench.renew(4000, DS1);
     bench.renew(1100, DS2);
@@ -107,7 +107,7 @@ fn an_expiry_is_silent_from_the_last_renewal_to_the_first() {
 }
 
 #[test]
-fn a_silence_reaches_back_through_the_time_without_a_leader() {
+fn an_outage_includes_the_time_without_a_leader() {
     let mut bench = Bench::new();
     bench.expire();
     bench.chronicler.handle_takeover(1, at(30_000));
@@ -116,7 +116,7 @@ fn a_silence_reaches_back_through_the_time_without_a_leader() {
 }
 
 #[test]
-fn a_handover_is_silent_from_the_release_even_if_the_leadership_moves() {
+fn a_handover_outage_starts_at_the_release_even_if_the_leadership_moves() {
     let mut bench = Bench::new();
     bench.renew(100, DS1);
     bench.ms += 100;
@@ -129,7 +129,7 @@ fn a_handover_is_silent_from_the_release_even_if_the_leadership_moves() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_misses_nobody() {
+fn a_leader_that_is_cut_off_reports_no_member_as_lost() {
     let mut bench = Bench::new();
     bench.renew(100, DS1);
     bench.renew(100, DS2);
@@ -138,7 +138,7 @@ fn a_leader_that_is_cut_off_misses_nobody() {
 }
 
 #[test]
-fn a_member_that_has_just_started_is_not_missed() {
+fn a_member_that_has_just_started_is_not_reported_as_lost() {
     let mut bench = Bench::new();
     bench.renew(5000, DS1);
     bench.commit(Command::Started { node: DS2, incarnation: 2, format: FORMAT });
@@ -166,7 +166,7 @@ fn only_a_lease_that_reopens_under_its_epoch_has_lapsed() {
 }
 
 #[test]
-fn a_quorum_is_lost_once_and_not_by_an_election_or_a_pause() {
+fn a_lost_quorum_is_reported_once_and_not_for_an_election_or_a_pause() {
     let mut watch = QuorumWatch::new("ds3".to_owned(), &timing(), at(0));
     let voters = || Voters { voters: 3, silent: vec!["ds1".to_owned(), "ds2".to_owned()] };
     for ms in [0, 30_000] {
@@ -175,16 +175,16 @@ fn a_quorum_is_lost_once_and_not_by_an_election_or_a_pause() {
     assert_eq!(watch.handle_no_leader(voters(), at(60_000), 60_000), None);
     assert_eq!(watch.handle_no_leader(voters(), at(61_000), 61_000), None);
     assert_eq!(watch.handle_leader(Duration::ZERO, at(62_000), 62_000), None);
-    let looks = (63..70).filter_map(|s| watch.handle_no_leader(voters(), at(s * 1000), s * 1000));
-    let told: Vec<_> = looks.map(|event| (event.at_unix_ms, tell(&event).text)).collect();
-    assert_eq!(told, [(62_000, "ds3 has no quorum: it reaches 1 of 3 voters".to_owned())]);
+    let events = (63..70).filter_map(|s| watch.handle_no_leader(voters(), at(s * 1000), s * 1000));
+    let texts: Vec<_> = events.map(|event| (event.at_unix_ms, tell(&event).text)).collect();
+    assert_eq!(texts, [(62_000, "ds3 has no quorum: it reaches 1 of 3 voters".to_owned())]);
     let back = watch.handle_leader(Duration::ZERO, at(70_000), 70_000).unwrap();
     assert_eq!(tell(&back).text, "ds3 has a quorum again, after 8.0 s");
     assert_eq!(watch.lost(), None);
 }
 
 #[test]
-fn a_flood_is_counted_and_leaves_room_for_what_matters() {
+fn excess_routine_events_are_counted_and_do_not_displace_other_events() {
     let mut outbox = Outbox::default();
     let node = || "ds1".to_owned();
     for at in 0..10_000 {

@@ -35,10 +35,15 @@ pub fn tell(event: &Event) -> Told<'_> {
         What::Moved(moved) => (level(moved), of_move(moved, &event.account)),
         What::Lapsed { instances, node, closed_ms } => {
             let (names, closed) = (names(instances), length(*closed_ms));
-            (Level::Error, format!("{names}: {node} resumed serving after {closed} without a lease"))
+            (
+                Level::Error,
+                format!("{names}: {node} resumed serving after {closed} without a lease"),
+            )
         }
         What::MemberLost { node, stopped: true } => (Level::Info, format!("{node} was stopped")),
-        What::MemberLost { node, stopped: false } => (Level::Warning, format!("{node} is unreachable")),
+        What::MemberLost { node, stopped: false } => {
+            (Level::Warning, format!("{node} is unreachable"))
+        }
         What::MemberBack { node } => (Level::Info, format!("{node} is back")),
         What::QuorumLost { node, reached, voters } => {
             (Level::Error, format!("{node} has no quorum: it reaches {reached} of {voters} voters"))
@@ -50,7 +55,9 @@ pub fn tell(event: &Event) -> Told<'_> {
             let subject = format!("real server {real_server} of {virtual_server}");
             match up {
                 true => (Level::Info, format!("{subject} is up as seen from {node}")),
-                false => (Level::Warning, format!("{subject} is down as seen from {node}: {reason}")),
+                false => {
+                    (Level::Warning, format!("{subject} is down as seen from {node}: {reason}"))
+                }
             }
         }
         What::VirtualServer { node, virtual_server, up: true } => {

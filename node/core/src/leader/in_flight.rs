@@ -106,7 +106,7 @@ impl InFlight {
     /// Drops all proposals at the end of a term. Returns the requests that still wait for a reply.
     pub(super) fn abandon(&mut self) -> Vec<u64> {
         let ended = std::mem::replace(self, Self { last: self.last, ..Self::default() });
-        ended.proposals.into_values().filter_map(|one| one.request).collect()
+        ended.proposals.into_values().filter_map(|proposal| proposal.request).collect()
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_under_way_until_it_is_settled_either_way() {
+    fn a_release_is_pending_until_its_proposal_returns() {
         for definite in [true, false] {
             let mut in_flight = InFlight::default();
             let number = in_flight.begin(&release(), None);

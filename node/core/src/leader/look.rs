@@ -58,25 +58,25 @@ mod tests {
     }
 
     #[test]
-    fn it_looks_when_something_changed_or_is_due() {
-        let mut look = Look::default();
-        assert!(look.is_due(at(10)));
-        look.made(Some(at(50)), at(10));
-        look.ended(at(10));
-        assert!(!look.is_due(at(49)) && look.is_due(at(50)));
-        look.now();
-        assert!(look.is_due(at(11)));
-        look.made(None, at(11));
-        look.ended(at(11));
-        assert!(!look.is_due(at(1_000_000)));
+    fn a_round_is_due_after_a_change_or_at_its_timer() {
+        let mut schedule = Look::default();
+        assert!(schedule.is_due(at(10)));
+        schedule.made(Some(at(50)), at(10));
+        schedule.ended(at(10));
+        assert!(!schedule.is_due(at(49)) && schedule.is_due(at(50)));
+        schedule.now();
+        assert!(schedule.is_due(at(11)));
+        schedule.made(None, at(11));
+        schedule.ended(at(11));
+        assert!(!schedule.is_due(at(1_000_000)));
     }
 
     #[test]
-    fn a_long_look_is_followed_by_a_longer_rest() {
-        let mut look = Look::default();
-        look.made(None, at(10));
-        look.ended(at(15));
-        look.now();
-        assert!(!look.is_due(at(29)) && look.is_due(at(30)));
+    fn a_long_round_is_followed_by_a_longer_pause() {
+        let mut schedule = Look::default();
+        schedule.made(None, at(10));
+        schedule.ended(at(15));
+        schedule.now();
+        assert!(!schedule.is_due(at(29)) && schedule.is_due(at(30)));
     }
 }

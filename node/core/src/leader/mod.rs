@@ -8,7 +8,8 @@
 //! 2. the `handle_*` method of the event, if there was one;
 //! 3. [`handle_timeout`](Leader::handle_timeout), which runs the timers and placement;
 //! 4. [`poll_command`](Leader::poll_command) until it is empty, executing each [`LeaderCommand`];
-//! 5. [`handle_idle`](Leader::handle_idle), then sleep until [`poll_timeout`](Leader::poll_timeout).
+//! 5. [`handle_idle`](Leader::handle_idle), then sleep until
+//!    [`poll_timeout`](Leader::poll_timeout).
 
 mod command;
 mod in_flight;
@@ -246,11 +247,11 @@ impl Leader {
     /// Computes the next wake-up. Call this after executing all commands, before sleeping.
     pub fn handle_idle(&mut self, now: BootNanos) {
         self.look.ended(now);
-        let look = self.term.map(|_| self.look.due());
+        let placement = self.term.map(|_| self.look.due());
         let grantor = self.grantor.poll_timeout().map(|(due, _)| due);
         // Use the start of this step, not `now`, so that a very slow step also counts as a stall.
         let begun = self.wake.before(self.timing.renew_interval);
-        self.wake = look.into_iter().chain(grantor).fold(self.wake, Ord::min).max(begun);
+        self.wake = placement.into_iter().chain(grantor).fold(self.wake, Ord::min).max(begun);
     }
 
     /// When the event loop must wake up if no event arrives before.
@@ -265,8 +266,8 @@ impl Leader {
     pub fn explain(&self, group: GroupId, now: BootNanos, unix_ms: u64) -> Option<Explanation> {
         self.term?;
         let is_over = |group, epoch| self.grantor.is_over(group, epoch, now);
-        let situation = Situation::new(&self.state, &self.reports, is_over).dated(unix_ms);
-        self.placer.explain(&situation.directors(), &situation.slots(), self.node, now, group)
+        let input = Situation::new(&self.state, &self.reports, is_over).dated(unix_ms);
+        self.placer.explain(&input.directors(), &input.slots(), self.node, now, group)
     }
 
     fn follow_state(&mut self, now: BootNanos) {
@@ -336,8 +337,8 @@ impl Leader {
         if state.leases.values().any(|lease| lease.handover.is_some()) {
             return;
         }
-        let load = |node| state.leases.values().filter(|one| one.holder == Some(node)).count();
-        let voters = state.members.iter().filter(|(_, one)| one.votes).map(|(node, _)| *node);
+        let load = |node| state.leases.values().filter(|lease| lease.holder == Some(node)).count();
+        let voters = state.members.iter().filter(|(_, member)| member.votes).map(|(node, _)| *node);
         let fit = voters.filter(|node| self.reports.can_lead(*node));
         if let Some(to) = fit.min_by_key(|node| (load(*node), *node))
             && load(to) < load(self.node)

@@ -32,7 +32,7 @@ impl Patience {
         let asks = |lease: &Lease| lease.handover.is_some() || behind(lease);
         let asked = state.leases.iter().filter(|(_, lease)| asks(lease));
         let asked = asked.map(|(group, lease)| (*group, lease.epoch));
-        let retiring = state.retiring.iter().map(|one| (one.group, one.epoch));
+        let retiring = state.retiring.iter().map(|item| (item.group, item.epoch));
         let owed: BTreeMap<_, _> = asked
             .chain(retiring)
             .map(|name| (name, self.0.get(&name).copied().unwrap_or(now)))
@@ -63,39 +63,39 @@ mod tests {
         State { leases: [(NAME.0, lease)].into(), ..State::default() }
     }
 
-    fn kept(patience: &Patience, now: BootNanos) -> bool {
-        patience.lasts(NAME, LIMIT, now)
+    fn kept(overdue: &Patience, now: BootNanos) -> bool {
+        overdue.lasts(NAME, LIMIT, now)
     }
 
     #[test]
     fn a_holder_that_ignores_a_handover_is_confirmed_for_a_while_only() {
         let mut state = held();
         let programmed = BTreeMap::from([(NodeId(1), 7)]);
-        let mut patience = Patience::default();
-        patience.follow(&state, &programmed, at(10));
-        assert!(kept(&patience, at(1000)), "nothing is asked of it");
+        let mut overdue = Patience::default();
+        overdue.follow(&state, &programmed, at(10));
+        assert!(kept(&overdue, at(1000)), "nothing is asked of it");
         state.leases.get_mut(&NAME.0).expect("inserted above").handover = Some(NodeId(2));
-        patience.follow(&state, &programmed, at(1000));
-        patience.follow(&state, &programmed, at(1003));
-        assert!(kept(&patience, at(1004)));
-        assert!(!kept(&patience, at(1005)));
+        overdue.follow(&state, &programmed, at(1000));
+        overdue.follow(&state, &programmed, at(1003));
+        assert!(kept(&overdue, at(1004)));
+        assert!(!kept(&overdue, at(1005)));
         state.leases.get_mut(&NAME.0).expect("inserted above").handover = None;
-        patience.follow(&state, &programmed, at(1006));
-        assert!(kept(&patience, at(1006)));
+        overdue.follow(&state, &programmed, at(1006));
+        assert!(kept(&overdue, at(1006)));
     }
 
     #[test]
     fn a_holder_whose_kernel_is_behind_its_grant_is_confirmed_for_a_while_only() {
         let state = held();
-        let mut patience = Patience::default();
-        patience.follow(&state, &BTreeMap::new(), at(10));
-        assert!(kept(&patience, at(1000)), "it was not heard of");
+        let mut overdue = Patience::default();
+        overdue.follow(&state, &BTreeMap::new(), at(10));
+        assert!(kept(&overdue, at(1000)), "it was not heard of");
         let behind = BTreeMap::from([(NodeId(1), 6), (NodeId(2), 9)]);
-        patience.follow(&state, &behind, at(1000));
-        patience.follow(&state, &behind, at(1003));
-        assert!(kept(&patience, at(1004)));
-        assert!(!kept(&patience, at(1005)));
-        patience.follow(&state, &BTreeMap::from([(NodeId(1), 7)]), at(1006));
-        assert!(kept(&patience, at(1006)));
+        overdue.follow(&state, &behind, at(1000));
+        overdue.follow(&state, &behind, at(1003));
+        assert!(kept(&overdue, at(1004)));
+        assert!(!kept(&overdue, at(1005)));
+        overdue.follow(&state, &BTreeMap::from([(NodeId(1), 7)]), at(1006));
+        assert!(kept(&overdue, at(1006)));
     }
 }

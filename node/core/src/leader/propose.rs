@@ -32,36 +32,42 @@ impl Leader {
     pub(super) fn decide(&mut self, now: BootNanos) -> Option<BootNanos> {
         let state = &self.state.clone();
         self.retire(state, now);
-        let situation = Situation::new(state, &self.reports, |group, epoch| {
+        let input = Situation::new(state, &self.reports, |group, epoch| {
             self.grantor.is_over(group, epoch, now)
         });
-        let (directors, slots) = (situation.directors(), situation.slots());
+        let (directors, slots) = (input.directors(), input.slots());
         let placement = self.placer.place(&directors, &slots, self.node, now);
-        let over = situation.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
+        let over = input.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
         let granted: BTreeSet<GroupId> = placement.decisions.iter().map(Decision::group).collect();
         let served: BTreeSet<&str> = slots
             .iter()
-            .filter(|one| one.owner.is_some() && !one.over)
-            .map(|one| one.name)
+            .filter(|slot| slot.owner.is_some() && !slot.over)
+            .map(|slot| slot.name)
             .collect();
         // No director takes over an expired share, so end it once other directors serve the
         // instance.
-        let is_lost = |one: &Slot<'_>| {
-            one.over && one.owner.and(one.holder).is_some() && served.contains(one.name)
+        let is_lost = |slot: &Slot<'_>| {
+            slot.over && slot.owner.and(slot.holder).is_some() && served.contains(slot.name)
         };
-        let orphans = slots.iter().filter(|one| is_orphaned(one, &directors) || is_lost(one));
+        let orphans = slots.iter().filter(|slot| is_orphaned(slot, &directors) || is_lost(slot));
         let orphans = orphans.map(|slot| slot.group);
         let orphans =
             orphans.filter(|group| !granted.contains(group) && !self.in_flight.is_about(*group));
         let ended =
             orphans.filter_map(|group| Some(expired((group, state.leases.get(&group)?.epoch))));
-        let new =
-            placement.decisions.into_iter().filter(|one| !self.in_flight.is_about(one.group()));
-        let (spared, needed): (Vec<_>, Vec<_>) = new.partition(|one| self.can_be_renewed(one, now));
+        let new = placement
+            .decisions
+            .into_iter()
+            .filter(|decision| !self.in_flight.is_about(decision.group()));
+        let (spared, needed): (Vec<_>, Vec<_>) =
+            new.partition(|decision| self.can_be_renewed(decision, now));
         let recheck = spared.first().map(|_| now.after(self.timing.renew_interval));
         let wake = over.filter(|due| *due > now).chain(placement.wake).chain(recheck).min();
-        let changes: Vec<Change> =
-            needed.into_iter().filter_map(|one| change(state, one)).chain(ended).collect();
+        let changes: Vec<Change> = needed
+            .into_iter()
+            .filter_map(|decision| change(state, decision))
+            .chain(ended)
+            .collect();
         self.propose(&changes, None);
         wake
     }
@@ -92,27 +98,27 @@ impl Leader {
         }
         let state = self.state.clone();
         let retiring: BTreeSet<_> =
-            state.retiring.iter().map(|one| (one.group, one.epoch, one.holder)).collect();
+            state.retiring.iter().map(|item| (item.group, item.epoch, item.holder)).collect();
         let held = |(group, epoch): &(GroupId, Epoch)| state.is_held(*group, *epoch, from);
         let next = if cause == Cause::Yielded {
             // No successor: any other director would yield to the same foreign master.
             [].into()
         } else {
-            let groups = leases.iter().filter(|one| held(one)).map(|one| one.0).collect();
-            let situation = Situation::new(&state, &self.reports, |_, _| false);
-            let (directors, slots) = (situation.directors(), situation.slots());
+            let groups = leases.iter().filter(|lease| held(lease)).map(|lease| lease.0).collect();
+            let input = Situation::new(&state, &self.reports, |_, _| false);
+            let (directors, slots) = (input.directors(), input.slots());
             placement::successors(&directors, &slots, self.node, &groups, from)
         };
         let change = |lease: &(GroupId, Epoch)| {
             let (group, epoch) = *lease;
-            let in_force = state.leases.get(&group).filter(|_| held(lease));
-            if in_force.is_none() && !retiring.contains(&(group, epoch, from)) {
+            let active = state.leases.get(&group).filter(|_| held(lease));
+            if active.is_none() && !retiring.contains(&(group, epoch, from)) {
                 return None;
             }
             // For a requested handover, record the cause of the handover instead of the holder's.
-            let asked = in_force.filter(|one| one.handover.is_some());
-            let cause = asked.map_or(cause, |one| one.cause);
-            let next = in_force.and_then(|_| next.get(&group).copied());
+            let asked = active.filter(|current| current.handover.is_some());
+            let cause = asked.map_or(cause, |current| current.cause);
+            let next = active.and_then(|_| next.get(&group).copied());
             let command = Command::Release { group, epoch, next, cause };
             Some(Change { subject: Subject::Ends(group), command })
         };
@@ -135,8 +141,8 @@ impl Leader {
         // not know that it lost an address. The epoch must therefore end before the address is
         // free.
         let mut over = BTreeSet::new();
-        for one in state.retiring.iter().filter(|one| !done.contains(one)) {
-            let (group, epoch) = (one.group, one.epoch);
+        for item in state.retiring.iter().filter(|item| !done.contains(item)) {
+            let (group, epoch) = (item.group, item.epoch);
             if self.grantor.is_over(group, epoch, now) && !self.in_flight.is_about(group) {
                 over.insert((group, epoch));
             }
@@ -162,7 +168,8 @@ impl Leader {
         while let Some(entry) = entries.next() {
             let proposal =
                 self.in_flight.begin(entry, request.filter(|_| entries.peek().is_none()));
-            let command = Command::batch(entry.iter().map(|one| one.command.clone()).collect());
+            let command =
+                Command::batch(entry.iter().map(|change| change.command.clone()).collect());
             self.commands.push_back(LeaderCommand::Propose { proposal, term, command });
         }
     }
@@ -195,9 +202,12 @@ fn expired((group, epoch): (GroupId, Epoch)) -> Change {
 /// Instances with `foreign_master = yield` are excluded: without a holder, their VIPs would be
 /// removed from the fence.
 fn is_orphaned(slot: &Slot<'_>, directors: &[Director<'_>]) -> bool {
-    let heard = || directors.iter().filter_map(|one| one.report);
+    let reports = || directors.iter().filter_map(|director| director.report);
     slot.over
         && slot.holder.is_some()
         && slot.members.iter().all(|(_, instance)| !yields(instance))
-        && slot.members.iter().any(|(name, _)| heard().any(|one| one.unable.contains_key(*name)))
+        && slot
+            .members
+            .iter()
+            .any(|(name, _)| reports().any(|report| report.unable.contains_key(*name)))
 }

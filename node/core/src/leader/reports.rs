@@ -33,13 +33,14 @@ impl Reports {
     ) -> bool {
         let known = self.0.get(&node);
         let is_news =
-            known.is_none_or(|one| one.eligibility != eligibility || one.contact != contact);
+            known.is_none_or(|last| last.eligibility != eligibility || last.contact != contact);
         // Renewals may arrive out of order: keep the highest index. Only a restart resets it to 0.
-        let earlier = known.filter(|_| !is_news && programmed > 0).map_or(0, |one| one.programmed);
+        let earlier =
+            known.filter(|_| !is_news && programmed > 0).map_or(0, |last| last.programmed);
         // A returning member often renews before it responds to heartbeats. Set its lag here, so
         // that no warning is logged.
         let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
-        let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |one| one.lag));
+        let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |last| last.lag));
         self.0.insert(node, Report { eligibility, programmed, heard: now, contact, lag });
         is_news
     }

@@ -17,7 +17,8 @@ impl Leader {
     /// run out.
     pub(super) fn shorten_timing(&mut self, now: BootNanos) {
         let Some(Retimed { index, longer: Some(longer), .. }) = self.state.retimed else { return };
-        let has_applied = |node| self.reports.get(node).is_some_and(|one| one.programmed >= index);
+        let has_applied =
+            |node| self.reports.get(node).is_some_and(|report| report.programmed >= index);
         let knows = |lease: &Lease| lease.epoch.0 > index || lease.holder.is_none_or(has_applied);
         match self.adopted.filter(|(adopted, _)| *adopted == index) {
             None if self.state.leases.values().all(knows) => self.adopted = Some((index, now)),

@@ -45,8 +45,8 @@ impl<'a> Situation<'a> {
                     name: &member.name,
                     role: member.role,
                     drained: member.drained,
-                    report: report.map(|one| &one.eligibility),
-                    lag: report.map_or(Lag::None, |one| one.lag),
+                    report: report.map(|report| &report.eligibility),
+                    lag: report.map_or(Lag::None, |report| report.lag),
                 }
             })
             .collect()
@@ -61,7 +61,7 @@ impl<'a> Situation<'a> {
                 group,
                 name: unit.name,
                 owner: self.state.shares.get(unit.name).and_then(|shares| {
-                    shares.iter().find(|(_, one)| **one == group).map(|(node, _)| *node)
+                    shares.iter().find(|(_, share)| **share == group).map(|(node, _)| *node)
                 }),
                 members: unit.members,
                 revision: self.state.revision,

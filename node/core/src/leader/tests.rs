@@ -20,7 +20,10 @@ impl Site {
     }
 
     fn server(&self) -> Option<NodeId> {
-        self.directors.iter().find(|(_, one)| !one.confirmed.is_empty()).map(|(node, _)| *node)
+        self.directors
+            .iter()
+            .find(|(_, director)| !director.confirmed.is_empty())
+            .map(|(node, _)| *node)
     }
 
     /// Runs `ticks` ticks, and counts the ticks in which no director had a confirmed lease.
@@ -46,15 +49,15 @@ fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
     assert!(site.silence_in(60 * TTL) <= TTL + 2);
     assert_eq!(site.server(), Some(DS3));
     assert_eq!(site.transfers, [], "nor is it offered the leadership");
-    let told = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
-    assert!(told.contains("not eligible: it has stopped applying the log"), "{told}");
+    let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
+    assert!(text.contains("not eligible: it has stopped applying the log"), "{text}");
     site.director(DS2).delay = Duration::ZERO;
     site.run(10 * TTL);
     assert_eq!(site.server(), Some(DS2));
 }
 
 #[test]
-fn a_slow_director_is_tried_ever_more_seldom() {
+fn a_slow_director_gets_grants_less_and_less_often() {
     let mut site = Site::new(1);
     site.impair(DS3);
     site.director(DS2).delay = TICK * TTL * 2;
@@ -120,7 +123,7 @@ fn a_pin_to_an_impaired_director_holds_until_it_is_undone() {
 }
 
 #[test]
-fn the_leadership_is_offered_to_neither_end_of_a_cut() {
+fn the_leadership_goes_to_neither_end_of_a_broken_link() {
     let mut site = Site::new(1);
     site.director(DS1).eligibility.silent_peers = [DS2].into();
     site.commit(Command::Pin { group: GROUP, node: DS3 });
@@ -133,7 +136,7 @@ fn the_leadership_is_offered_to_neither_end_of_a_cut() {
 }
 
 #[test]
-fn a_leader_that_slept_takes_no_lease_away() {
+fn a_leader_that_stalled_expires_no_lease() {
     let mut site = Site::new(1);
     let before = site.state.leases.clone();
     site.now = site.now.after(TICK * TTL * 5);
@@ -151,7 +154,10 @@ fn a_thousand_leases_move_in_two_entries() {
     let before = site.state.applied;
     site.kill(DS1);
     site.run(2);
-    assert_eq!(site.directors.values().map(|one| one.confirmed.len()).sum::<usize>(), 3000);
+    assert_eq!(
+        site.directors.values().map(|director| director.confirmed.len()).sum::<usize>(),
+        3000
+    );
     assert_eq!(site.state.applied - before, 2);
 }
 
@@ -167,14 +173,14 @@ fn a_move_during_a_handover_to_another_director_is_not_lost() {
 
 #[test]
 fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
-    for wish in
+    for command in
         [Command::Pin { group: GROUP, node: DS2 }, Command::Drain { node: DS1, drained: true }]
     {
         let mut site = Site::new(1);
         site.director(DS2).delay = Duration::MAX;
         site.commit(Command::Drain { node: DS3, drained: true });
         site.run(2 * TTL);
-        site.commit(wish);
+        site.commit(command);
         assert_eq!(site.silence_in(10 * TTL), 0);
     }
 }

@@ -24,7 +24,7 @@ pub struct Desired {
     pub owned: Arc<BTreeSet<Zoned>>,
     /// The groups whose leases are open, with their epochs.
     pub open: BTreeMap<GroupId, Epoch>,
-    /// The replicated state, [as this node sees it](State::seen_by). It defines the virtual servers.
+    /// The replicated state, [as this node sees it](State::seen_by), with the virtual servers.
     pub state: Arc<State>,
     /// The last serial that unbinds a VIP that left the configuration. The kernel thread must not
     /// skip the reconcile pass for this serial.
@@ -68,24 +68,24 @@ impl Desired {
         owned: &Arc<BTreeSet<Zoned>>,
         lingering: &Lingering,
     ) -> Desired {
-        let mut wishes =
+        let mut desired =
             Desired { state: state.clone(), owned: owned.clone(), ..Desired::default() };
         for held in state
             .held_by(node)
             .iter()
-            .filter(|one| leases.get(&one.group).is_some_and(|lease| lease.epoch == one.epoch))
+            .filter(|held| leases.get(&held.group).is_some_and(|lease| lease.epoch == held.epoch))
         {
-            wishes.open.insert(held.group, held.epoch);
+            desired.open.insert(held.group, held.epoch);
             let own = Routing::of(held.instance, name);
-            wishes.routing.entry(held.group).or_default().extend(own);
+            desired.routing.entry(held.group).or_default().extend(own);
             let macvlan = Macvlan::of(held.instance, name);
             let vips = held.vips.iter().copied();
             let bound = bindings(held.instance, macvlan.as_ref(), name, held.group, vips);
-            wishes.bindings.extend(bound);
-            wishes.macvlans.extend(macvlan);
+            desired.bindings.extend(bound);
+            desired.macvlans.extend(macvlan);
         }
-        wishes.awaited = lingering.0.values().copied().max().unwrap_or(0);
-        wishes
+        desired.awaited = lingering.0.values().copied().max().unwrap_or(0);
+        desired
     }
 
     /// Whether `other` has the same addresses, interfaces and routes, for the same leases.
@@ -118,15 +118,17 @@ pub fn yields(instance: &Instance) -> bool {
 pub fn places<'a>(instance: &'a Instance, name: &str) -> impl Iterator<Item = (&'a Vip, Zoned)> {
     let macvlan = Macvlan::of(instance, name);
     instance.vips().flat_map(move |vip| {
-        let on_it = macvlan.as_ref().map(|one| (vip, Zoned::new(vip.address, &one.name)));
-        [(vip, instance.zoned_at(vip, name))].into_iter().chain(on_it)
+        let on_macvlan =
+            macvlan.as_ref().map(|macvlan| (vip, Zoned::new(vip.address, &macvlan.name)));
+        [(vip, instance.zoned_at(vip, name))].into_iter().chain(on_macvlan)
     })
 }
 
 /// Maps each VIP, at each of its [`places`] on the director `name`, to its instance's name.
 pub fn instances_of<'a>(config: &'a Config, name: &str) -> BTreeMap<Zoned, &'a str> {
     let all = config.instances.iter();
-    all.flat_map(|(of, one)| places(one, name).map(|(_, vip)| (vip, of.as_str()))).collect()
+    all.flat_map(|(of, instance)| places(instance, name).map(|(_, vip)| (vip, of.as_str())))
+        .collect()
 }
 
 /// The bindings of these VIPs on the director `name`, using `macvlan` if one is given.
@@ -156,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_that_left_is_kept_until_it_is_known_to_be_unbound_and_no_longer() {
+    fn a_removed_address_lingers_until_it_is_unbound() {
         let vip = Zoned::new([192, 0, 2, 1].into(), "eth0");
         let (mut lingering, nothing) = (Lingering::default(), BTreeMap::<Zoned, ()>::new());
         let mut follow = |next, done| {
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_came_back_is_kept_by_nobody() {
+    fn an_address_that_is_configured_again_stops_lingering() {
         let vip = Zoned::new([192, 0, 2, 1].into(), "eth0");
         let mut lingering = Lingering::default();
         lingering.follow([vip].iter(), &BTreeMap::<Zoned, ()>::new(), 8, 7);
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_s_word_is_passed_on_as_a_configuration_is() {
+    fn an_override_changes_the_services_as_a_revision_does() {
         let desired = Desired::default();
         assert!(desired.serves_as(&State { applied: 9, ..State::default() }));
         assert!(!desired.serves_as(&State { revision: Revision(9), ..State::default() }));

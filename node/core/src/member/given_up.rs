@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_that_is_repeated_while_it_waits_is_said_once() {
+    fn a_release_that_is_repeated_while_it_waits_is_sent_once() {
         let mut given_up = GivenUp::default();
         let (group, epoch) = (GroupId(1), Epoch(7));
         given_up.add(group, epoch, 3);

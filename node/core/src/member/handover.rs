@@ -26,8 +26,8 @@ impl Handover {
     /// be overwritten.
     #[must_use]
     pub fn left(&self, done: u64, now: BootNanos) -> BTreeMap<GroupId, BootNanos> {
-        let left = self.groups.iter().filter(|(_, one)| !one.is_over(done, now));
-        left.map(|(group, one)| (*group, one.until)).collect()
+        let left = self.groups.iter().filter(|(_, wait)| !wait.is_over(done, now));
+        left.map(|(group, wait)| (*group, wait.until)).collect()
     }
 }
 
@@ -64,19 +64,19 @@ impl Handovers {
     /// before.
     pub(super) fn hold_back(
         &mut self,
-        silent: &mut Leases,
+        closed: &mut Leases,
         state: &Arc<State>,
     ) -> Option<Handover> {
         let (next, mut is_new) = (self.serial + 1, false);
-        silent.retain(|lease| {
+        closed.retain(|lease| {
             let Some(waiting) = self.waiting.get_mut(lease) else { return true };
             is_new |= *waiting.asked.get_or_insert(next) == next;
             false
         });
         is_new.then(|| {
             self.serial = next;
-            let asked = self.waiting.iter().filter(|(_, one)| one.asked.is_some());
-            let groups = asked.map(|((group, _), one)| (*group, *one)).collect();
+            let asked = self.waiting.iter().filter(|(_, wait)| wait.asked.is_some());
+            let groups = asked.map(|((group, _), wait)| (*group, *wait)).collect();
             Handover { serial: next, groups, state: state.clone() }
         })
     }
@@ -88,12 +88,12 @@ impl Handovers {
     /// Ends the wait of the leases whose connections were sent or whose deadline has passed.
     /// Returns the leases whose release was being delayed.
     pub(super) fn finish(&mut self, now: BootNanos) -> Leases {
-        let over = self.waiting.extract_if(.., |_, one| one.is_over(self.done, now));
-        over.filter(|(_, one)| one.asked.is_some()).map(|(lease, _)| lease).collect()
+        let over = self.waiting.extract_if(.., |_, wait| wait.is_over(self.done, now));
+        over.filter(|(_, wait)| wait.asked.is_some()).map(|(lease, _)| lease).collect()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<BootNanos> {
-        self.waiting.values().map(|one| one.until).min()
+        self.waiting.values().map(|wait| wait.until).min()
     }
 }
 

@@ -187,10 +187,10 @@ impl Member {
         }
         // Until this daemon's start is in the log, this node's leases belong to an earlier run.
         let held = if self.is_started() { self.state.held_by(self.settings.node) } else { vec![] };
-        let leases: Leases = held.iter().map(|one| (one.group, one.epoch)).collect();
+        let leases: Leases = held.iter().map(|lease| (lease.group, lease.epoch)).collect();
         self.holder.handle_applied(&leases, now);
-        for one in held.iter().filter(|one| one.handover.is_some()) {
-            self.holder.handle_surrender(one.group, now);
+        for lease in held.iter().filter(|lease| lease.handover.is_some()) {
+            self.holder.handle_surrender(lease.group, now);
         }
         if self.is_started() && !was_started {
             // This node can take leases from now on: renew at once, so that the leader knows.
@@ -396,8 +396,8 @@ impl Member {
         let next = Desired::of(&self.state, director, &self.open, &self.owned, &self.lingering);
         let same_addresses = self.desired.binds_as(&next) && self.desired.serial >= next.awaited;
         let same_servers = self.desired.serves_as(&self.state);
-        let rested = self.desired_at.after(REST);
-        self.postponed = (same_addresses && !same_servers && now < rested).then_some(rested);
+        let earliest = self.desired_at.after(REST);
+        self.postponed = (same_addresses && !same_servers && now < earliest).then_some(earliest);
         if !(same_addresses && same_servers) && self.postponed.is_none() {
             self.desired = Desired { serial: self.desired.serial + 1, ..next };
             self.desired_at = now;
@@ -413,17 +413,19 @@ impl Member {
             Fencing::Program | Fencing::Nothing => u64::MAX,
             Fencing::Lifetime => self.done,
         };
-        while let Some(oldest) = self.followed.first_entry().filter(|one| *one.key() <= in_effect) {
+        while let Some(oldest) =
+            self.followed.first_entry().filter(|entry| *entry.key() <= in_effect)
+        {
             self.reflected = oldest.remove();
             self.holder.handle_programmed(self.reflected);
         }
-        let mut silent = self.given_up.take(in_effect);
-        if let Some(handover) = self.handovers.hold_back(&mut silent, &self.state) {
+        let mut closed = self.given_up.take(in_effect);
+        if let Some(handover) = self.handovers.hold_back(&mut closed, &self.state) {
             self.kernel(KernelCommand::HandOver(handover));
         }
-        silent.extend(self.handovers.finish(now));
+        closed.extend(self.handovers.finish(now));
         let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
-        for lease in silent {
+        for lease in closed {
             by_cause.entry(self.cause_of_release(lease)).or_default().push(lease);
         }
         let together = if self.state.format_read() > 1 { usize::MAX } else { 1 };

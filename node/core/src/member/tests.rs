@@ -104,8 +104,8 @@ impl Bench {
     fn commands(&mut self) -> String {
         let word = |command| match command {
             MemberCommand::Kernel(KernelCommand::Fence(vips)) => format!("fence:{}", vips.len()),
-            MemberCommand::Kernel(KernelCommand::Bind(one)) => {
-                format!("bind:{}", one.bindings.len())
+            MemberCommand::Kernel(KernelCommand::Bind(desired)) => {
+                format!("bind:{}", desired.bindings.len())
             }
             MemberCommand::Kernel(KernelCommand::Open { .. }) => "open".to_owned(),
             MemberCommand::Kernel(KernelCommand::Close { .. }) => "close".to_owned(),
@@ -190,7 +190,7 @@ fn a_removed_address_leaves_the_fence_only_after_it_is_unbound() {
 
 /// The leader may get the release before it has applied the handover itself.
 #[test]
-fn a_release_names_the_cause_of_the_handover_that_it_obeys() {
+fn a_release_carries_the_cause_of_the_requested_handover() {
     let mut bench = Bench::holding(Fencing::Program);
     let lease = bench.state.leases.get_mut(&GROUP).unwrap();
     (lease.handover, lease.cause) = (Some(NodeId(2)), Cause::Drained);
@@ -212,7 +212,8 @@ fn the_cause_of_a_release_does_not_outlive_its_epoch() {
     bench.member.handle_applied(Arc::new(bench.state), bench.now);
     let mut commands = std::iter::from_fn(|| bench.member.poll_command());
     assert!(
-        commands.any(|one| matches!(one, MemberCommand::Release { cause: Cause::Stopped, .. }))
+        commands
+            .any(|command| matches!(command, MemberCommand::Release { cause: Cause::Stopped, .. }))
     );
 }
 

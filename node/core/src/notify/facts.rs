@@ -52,8 +52,8 @@ pub struct MemberFacts {
 
 impl UnitFacts {
     pub(super) fn keys(&self) -> impl Iterator<Item = (Kind, &str)> {
-        let members = self.members.iter().map(|one| (Kind::Instance, one.name.as_str()));
-        members.chain(self.group.iter().map(|one| (Kind::Group, one.name.as_str())))
+        let members = self.members.iter().map(|member| (Kind::Instance, member.name.as_str()));
+        members.chain(self.group.iter().map(|group| (Kind::Group, group.name.as_str())))
     }
 
     /// The key and facts of each instance, followed by those of the sync group.

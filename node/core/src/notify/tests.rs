@@ -37,8 +37,8 @@ impl World {
     /// The new transitions as FIFO lines, each with its epoch.
     fn look(&mut self) -> Vec<String> {
         self.notifier.handle_facts(&self.facts);
-        let told = std::iter::from_fn(|| self.notifier.poll_transition());
-        told.map(|one| format!("{one} {}", one.epoch.0)).collect()
+        let lines = std::iter::from_fn(|| self.notifier.poll_transition());
+        lines.map(|transition| format!("{transition} {}", transition.epoch.0)).collect()
     }
 
     fn web(&mut self) -> &mut UnitFacts {
@@ -57,7 +57,7 @@ fn fault(world: &mut World, why: &str) {
 }
 
 #[test]
-fn it_begins_as_backup_or_fault() {
+fn the_initial_state_is_backup_or_fault() {
     begun();
     let mut world = World::of(vec![unit(None, &["web"])]);
     fault(&mut world, "eth0 is down");
@@ -65,14 +65,14 @@ fn it_begins_as_backup_or_fault() {
 }
 
 #[test]
-fn also_one_that_is_held_at_the_first_look_begins_as_backup() {
+fn an_instance_held_from_the_start_is_backup_first() {
     let mut world = World::of(vec![unit(None, &["web"])]);
     world.web().held = held(7);
     assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP 100 0", "INSTANCE \"web\" MASTER 100 7"]);
 }
 
 #[test]
-fn nothing_is_told_twice() {
+fn no_state_is_notified_twice() {
     let mut world = begun();
     assert_eq!(world.look(), [""; 0]);
     world.web().held = held(7);
@@ -86,7 +86,7 @@ fn nothing_is_told_twice() {
 }
 
 #[test]
-fn a_fault_that_has_not_released_the_lease_yet_is_not_told_yet() {
+fn a_fault_is_notified_only_after_the_release() {
     let mut world = begun();
     world.web().held = held(7);
     world.look();
@@ -99,7 +99,7 @@ fn a_fault_that_has_not_released_the_lease_yet_is_not_told_yet() {
 }
 
 #[test]
-fn from_fault_the_way_to_master_leads_by_backup() {
+fn fault_changes_to_master_through_backup() {
     let mut world = World::of(vec![unit(None, &["web"])]);
     fault(&mut world, "eth0 is down");
     world.look();
@@ -109,7 +109,7 @@ fn from_fault_the_way_to_master_leads_by_backup() {
 }
 
 #[test]
-fn another_epoch_is_another_mastership() {
+fn a_new_epoch_is_notified_as_backup_then_master() {
     let mut world = begun();
     world.web().held = held(7);
     world.look();
@@ -118,7 +118,7 @@ fn another_epoch_is_another_mastership() {
 }
 
 #[test]
-fn a_group_is_told_of_after_its_members_at_every_step() {
+fn a_group_is_notified_after_its_members_at_every_step() {
     let mut world = World::of(vec![unit(Some("G"), &["out", "in"])]);
     let each = |state: &str, epoch: u64| {
         ["INSTANCE \"out\"", "INSTANCE \"in\"", "GROUP \"G\""]
@@ -157,22 +157,22 @@ fn stop_comes_once_the_lease_is_closed_and_nothing_comes_after_it() {
 }
 
 #[test]
-fn deletion_is_told_as_such_only_where_somebody_waits_for_it() {
+fn deleted_is_sent_only_with_notify_deleted() {
     let mut world = World::of(vec![unit(Some("G"), &["a", "b"]), unit(None, &["c"])]);
     world.web().members[0].tells_deletion = true;
     world.look();
     world.facts.units.remove(0);
-    let told =
+    let lines =
         ["INSTANCE \"a\" DELETED 100 0", "INSTANCE \"b\" FAULT 100 0", "GROUP \"G\" FAULT 0 0"];
-    assert_eq!(world.look(), told);
+    assert_eq!(world.look(), lines);
     assert_eq!(world.look(), [""; 0]);
 }
 
 #[test]
-fn deletion_is_told_after_a_fault_too_where_somebody_waits_for_it() {
+fn deleted_is_sent_after_a_fault_too() {
     let mut world = World::of(vec![unit(None, &["a"]), unit(None, &["b"])]);
-    for (unit, tells) in world.facts.units.iter_mut().zip([true, false]) {
-        unit.members[0].tells_deletion = tells;
+    for (unit, notifies) in world.facts.units.iter_mut().zip([true, false]) {
+        unit.members[0].tells_deletion = notifies;
         unit.members[0].fault = Some("a script failed".to_owned());
     }
     world.look();
@@ -181,7 +181,7 @@ fn deletion_is_told_after_a_fault_too_where_somebody_waits_for_it() {
 }
 
 #[test]
-fn one_that_comes_back_begins_anew() {
+fn an_instance_that_is_added_again_starts_as_backup() {
     let mut world = begun();
     let unit = world.facts.units.remove(0);
     world.look();
@@ -190,7 +190,7 @@ fn one_that_comes_back_begins_anew() {
 }
 
 #[test]
-fn an_instance_that_joins_a_group_is_told_of_only_where_its_state_changes() {
+fn joining_a_group_notifies_only_instances_whose_state_changes() {
     let mut world = World::of(vec![unit(None, &["a"]), unit(None, &["b"])]);
     world.facts.units[0].held = held(3);
     world.look();
@@ -199,7 +199,7 @@ fn an_instance_that_joins_a_group_is_told_of_only_where_its_state_changes() {
 }
 
 #[test]
-fn priorities_are_told_where_asked_for_and_no_state_says_them() {
+fn priority_changes_are_notified_if_enabled_and_the_state_is_unchanged() {
     let mut world = begun();
     world.web().members[0].priority = 90;
     assert_eq!(world.look(), [""; 0]);
@@ -219,7 +219,7 @@ fn priorities_are_told_where_asked_for_and_no_state_says_them() {
 }
 
 #[test]
-fn a_lower_advert_is_told_while_it_is_held() {
+fn a_lower_advert_is_notified_only_while_master() {
     let mut world = begun();
     world.notifier.handle_lower_advert("web");
     world.notifier.handle_lower_advert("unheard of");
@@ -231,7 +231,7 @@ fn a_lower_advert_is_told_while_it_is_held() {
 }
 
 #[test]
-fn every_transition_says_why() {
+fn every_transition_has_a_cause() {
     let mut world = World::of(vec![unit(None, &["web"])]);
     world.web().held = held(7);
     world.notifier.handle_facts(&world.facts);
@@ -240,7 +240,7 @@ fn every_transition_says_why() {
     fault(&mut world, "interface eth0 is down or missing");
     world.notifier.handle_facts(&world.facts);
     let causes: Vec<_> = std::iter::from_fn(|| world.notifier.poll_transition())
-        .map(|one| format!("{}: {}", one.state.word(), one.cause))
+        .map(|transition| format!("{}: {}", transition.state.word(), transition.cause))
         .collect();
     assert_eq!(
         causes,
@@ -270,7 +270,7 @@ fn synced() -> Config {
 }
 
 #[test]
-fn facts_are_those_of_the_configuration_and_of_this_director() {
+fn facts_combine_the_configuration_and_the_directors_report() {
     let mut report = Eligibility {
         interfaces_up: BTreeSet::from(["eth0".to_owned()]),
         ..Eligibility::default()
@@ -294,32 +294,32 @@ fn facts_are_those_of_the_configuration_and_of_this_director() {
 }
 
 #[test]
-fn what_a_director_has_of_its_own_counts_there() {
+fn a_directors_notify_overrides_apply_only_to_that_director() {
     let mut config = synced();
     let own = config.instances["out"].notify.clone();
     let inside = config.instances.get_mut("in").expect("it is there");
     inside.directors.entry("ds1".to_owned()).or_default().notify = own;
-    for (director, tells) in [("ds1", true), ("ds2", false)] {
+    for (director, notifies) in [("ds1", true), ("ds2", false)] {
         let facts = Facts::gather(&config, director, &Eligibility::default(), |_| None);
-        assert_eq!(facts.units[0].members[1].tells_deletion, tells, "{director}");
+        assert_eq!(facts.units[0].members[1].tells_deletion, notifies, "{director}");
     }
 }
 
 #[test]
-fn what_somebody_wishes_is_no_fault() {
+fn stopping_or_being_impaired_is_no_fault() {
     let mut report = Eligibility { stopping: true, ..Eligibility::default() };
     report.interfaces_up.extend(["eth0".to_owned(), "eth1".to_owned()]);
     report.impaired.insert("out".to_owned(), "no IPVS".to_owned());
     let facts = Facts::gather(&synced(), "ds1", &report, |_| None);
     assert!(facts.stopping);
-    assert!(facts.units[0].members.iter().all(|one| one.fault.is_none()));
+    assert!(facts.units[0].members.iter().all(|member| member.fault.is_none()));
     report.faults.insert("in".to_owned(), "script web failed".to_owned());
     let facts = Facts::gather(&synced(), "ds1", &report, |_| None);
     assert_eq!(facts.units[0].members[1].fault.as_deref(), Some("fault: script web failed"));
 }
 
 /// Random snapshots: the held epoch, a fault, whether the group exists, and the priority.
-fn looks() -> impl Strategy<Value = Vec<(Option<u64>, bool, bool, u8)>> {
+fn snapshots() -> impl Strategy<Value = Vec<(Option<u64>, bool, bool, u8)>> {
     prop::collection::vec(
         (prop::option::of(1..4_u64), any::<bool>(), any::<bool>(), 1..4_u8),
         1..40,
@@ -330,10 +330,10 @@ proptest! {
     /// The notifications end in the actual state, MASTER only follows BACKUP, no state is repeated,
     /// and a group is reported after its members.
     #[test]
-    fn the_stream_agrees_with_the_facts(looks in looks()) {
+    fn the_stream_agrees_with_the_facts(snapshots in snapshots()) {
         let mut world = World::of(vec![]);
         let mut last: BTreeMap<(Kind, String), State> = BTreeMap::new();
-        for (epoch, is_fault, exists, priority) in looks {
+        for (epoch, is_fault, exists, priority) in snapshots {
             let mut now = unit(Some("G"), &["a", "b"]);
             now.held = epoch.and_then(held);
             now.members[1].priority = priority;
@@ -341,26 +341,26 @@ proptest! {
             now.members[1].fault = is_fault.then(|| "broken".to_owned());
             world.facts.units = if exists { vec![now] } else { vec![] };
             world.notifier.handle_facts(&world.facts);
-            while let Some(one) = world.notifier.poll_transition() {
-                let key = (one.kind, one.name.clone());
+            while let Some(transition) = world.notifier.poll_transition() {
+                let key = (transition.kind, transition.name.clone());
                 let before = last.get(&key).copied();
-                match one.state {
+                match transition.state {
                     State::MasterPriority => prop_assert_eq!(before, Some(State::Master)),
                     State::BackupPriority => prop_assert_eq!(before, Some(State::Backup)),
                     State::Master => prop_assert_eq!(before, Some(State::Backup)),
                     State::Backup => prop_assert_ne!(before, Some(State::Backup)),
                     State::Fault => prop_assert_ne!(before, Some(State::Fault)),
                     State::Stop | State::Deleted | State::MasterRxLowerPri => {
-                        prop_assert!(false, "nothing asked for {one}");
+                        prop_assert!(false, "nothing asked for {transition}");
                     }
                 }
-                if !matches!(one.state, State::MasterPriority | State::BackupPriority) {
-                    last.insert(key, one.state);
+                if !matches!(transition.state, State::MasterPriority | State::BackupPriority) {
+                    last.insert(key, transition.state);
                 }
-                if one.kind == Kind::Group {
+                if transition.kind == Kind::Group {
                     for name in ["a", "b"] {
                         let of = last.get(&(Kind::Instance, name.to_owned()));
-                        prop_assert_eq!(of, Some(&one.state));
+                        prop_assert_eq!(of, Some(&transition.state));
                     }
                 }
             }

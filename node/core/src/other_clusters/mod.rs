@@ -161,13 +161,13 @@ impl Census {
     /// can carry hellos. `is_held` returns whether the log names a holder for an instance.
     pub fn handle_round(
         &mut self,
-        heard: &BTreeMap<String, Heard>,
+        received: &BTreeMap<String, Heard>,
         is_held: impl Fn(&str) -> bool,
     ) -> &[LinkedVip] {
         self.round += 1;
-        self.note_greeters(heard);
+        self.note_greeters(received);
         for vip in std::mem::take(&mut self.probed) {
-            let answers = heard.get(&vip.0).and_then(|heard| heard.answers.get(&vip.1));
+            let answers = received.get(&vip.0).and_then(|received| received.answers.get(&vip.1));
             self.note_answers(&vip, answers.unwrap_or(&BTreeSet::new()), &is_held);
         }
         self.decide(&is_held);
@@ -210,8 +210,11 @@ impl Census {
         }
         let mut report = OtherClusters { checked: self.checked, ..OtherClusters::default() };
         for (name, vips) in in_use {
-            let is_whole =
-                self.config.instances.get(name).is_some_and(|it| it.vips().count() == vips.len());
+            let is_whole = self
+                .config
+                .instances
+                .get(name)
+                .is_some_and(|instance| instance.vips().count() == vips.len());
             let list = if is_whole { &mut report.blocked } else { &mut report.partly_blocked };
             let ((interface, address), mac) = vips[0];
             let message = format!(
@@ -223,14 +226,14 @@ impl Census {
         Some(report)
     }
 
-    fn note_greeters(&mut self, heard: &BTreeMap<String, Heard>) {
+    fn note_greeters(&mut self, received: &BTreeMap<String, Heard>) {
         let mut before = std::mem::take(&mut self.links);
-        for (interface, heard) in heard {
+        for (interface, received) in received {
             let known = before.remove(interface);
             let known = known.map(|link| Link { rounds: link.rounds.saturating_add(1), ..link });
             let mut link = known.unwrap_or_default();
             link.greeters.retain(|_, (_, round)| self.round - *round < ROUNDS);
-            let greeters = heard.greeters.iter();
+            let greeters = received.greeters.iter();
             link.greeters.extend(greeters.map(|(mac, is_own)| (*mac, (*is_own, self.round))));
             self.links.insert(interface.clone(), link);
         }

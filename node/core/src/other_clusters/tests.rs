@@ -55,9 +55,9 @@ impl Site {
             let answers =
                 self.answerers.iter().map(|(number, mac)| (address(*number), [*mac].into()));
             let answers = answers.filter(|(vip, _)| self.probes.contains(&("eth0".into(), *vip)));
-            let heard = Heard { greeters: self.greeters.clone(), answers: answers.collect() };
-            let heard = [("eth0".to_owned(), heard)].into();
-            self.probes = self.census.handle_round(&heard, |_| self.is_held).to_vec();
+            let received = Heard { greeters: self.greeters.clone(), answers: answers.collect() };
+            let received = [("eth0".to_owned(), received)].into();
+            self.probes = self.census.handle_round(&received, |_| self.is_held).to_vec();
         }
     }
 
@@ -83,7 +83,7 @@ fn without_another_cluster_nothing_is_probed_and_no_new_vip_waits() {
 }
 
 #[test]
-fn a_vip_of_another_cluster_is_held_back_through_its_failovers_and_until_it_lets_go() {
+fn a_vip_of_another_cluster_stays_blocked_during_its_failovers_until_it_is_released() {
     let mut site = Site::beside_another_cluster(instance([1]));
     site.answerers.insert(1, OTHER);
     site.run(1);
@@ -99,7 +99,7 @@ fn a_vip_of_another_cluster_is_held_back_through_its_failovers_and_until_it_lets
 }
 
 #[test]
-fn a_cluster_that_is_gone_holds_nothing_back_and_gets_the_vip_if_it_returns() {
+fn a_cluster_that_is_gone_blocks_nothing_and_gets_the_vip_if_it_returns() {
     let mut site = Site::beside_another_cluster(instance([1]));
     site.answerers.insert(1, OTHER);
     site.run(5);
@@ -115,7 +115,7 @@ fn a_cluster_that_is_gone_holds_nothing_back_and_gets_the_vip_if_it_returns() {
 }
 
 #[test]
-fn a_proxy_holds_nothing_back_even_with_a_virtual_mac_address() {
+fn a_proxy_blocks_nothing_even_with_a_virtual_mac_address() {
     for proxy in [PROXY, VIRTUAL] {
         let mut site = Site::beside_another_cluster(instance([1]));
         site.answerers.insert(1, proxy);
@@ -136,7 +136,7 @@ fn a_free_vip_is_checked_until_it_is_held_and_never_after() {
 }
 
 #[test]
-fn a_vip_that_is_added_to_a_served_instance_is_held_back_alone() {
+fn only_the_new_vip_of_a_served_instance_is_blocked() {
     let mut site = Site { is_held: true, ..Site::beside_another_cluster(instance([1])) };
     site.answerers = [(1, OWN), (2, OTHER)].into();
     site.run(2);
@@ -159,7 +159,7 @@ fn a_virtual_mac_address_is_this_clusters_only_while_it_holds_the_instance() {
 }
 
 #[test]
-fn an_instance_that_yields_is_left_to_the_adverts() {
+fn an_instance_that_yields_is_not_checked() {
     let mut instance = instance([1]);
     instance.adverts.foreign_master = ForeignMaster::Yield;
     assert!(Site::beside_another_cluster(instance).allows(1));

@@ -46,16 +46,17 @@ impl Contest {
     ) -> bool {
         let report = |node| Director::find(directors, node)?.report;
         let mut both = [holder, self.rival].into_iter().filter_map(report);
-        now >= self.until || both.all(|one| has_checked(one, cause, self.revision))
+        now >= self.until || both.all(|report| has_checked(report, cause, self.revision))
     }
 }
 
 /// Whether the director has finished the checks relevant to `cause` for `revision`. Older versions
 /// do not report this, and count as finished.
 fn has_checked(report: &Eligibility, cause: Cause, revision: Revision) -> bool {
-    let is_current = |checked: Option<Revision>| checked.is_none_or(|one| one >= revision);
+    let is_current = |checked: Option<Revision>| checked.is_none_or(|checked| checked >= revision);
     if cause != Cause::Unserviceable {
         return is_current(report.tracked);
     }
-    is_current(report.services_checked) && is_current(report.ways.as_ref().map(|one| one.revision))
+    is_current(report.services_checked)
+        && is_current(report.ways.as_ref().map(|ways| ways.revision))
 }

@@ -94,8 +94,8 @@ impl Placer {
                 }
                 let key = (slot.group, director.node);
                 let fitness = standing.fitness();
-                let before = self.tenure.get(&key).filter(|one| fitness <= one.fitness);
-                let since = before.map_or(now, |one| one.since);
+                let before = self.tenure.get(&key).filter(|tenure| fitness <= tenure.fitness);
+                let since = before.map_or(now, |tenure| tenure.since);
                 tenure.insert(key, Tenure { fitness, since });
             }
         }
@@ -120,11 +120,11 @@ impl Placer {
 fn seen(
     before: &BTreeMap<GroupId, BootNanos>,
     slots: &[Slot<'_>],
-    so: impl Fn(&Slot<'_>) -> bool,
+    predicate: impl Fn(&Slot<'_>) -> bool,
     now: BootNanos,
 ) -> BTreeMap<GroupId, BootNanos> {
-    let those = slots.iter().filter(|slot| so(slot)).map(|slot| slot.group);
-    those.map(|group| (group, before.get(&group).copied().unwrap_or(now))).collect()
+    let matching = slots.iter().filter(|slot| predicate(slot)).map(|slot| slot.group);
+    matching.map(|group| (group, before.get(&group).copied().unwrap_or(now))).collect()
 }
 
 /// The next holder of each of `groups`, if their holder `not` releases them now. Shares, and groups
@@ -190,7 +190,7 @@ impl<'a> Board<'a> {
     }
 
     pub(super) fn standing(&self, slot: usize, node: NodeId) -> Option<&Standing> {
-        let director = self.directors.iter().position(|one| one.node == node)?;
+        let director = self.directors.iter().position(|director| director.node == node)?;
         Some(&self.standings(slot)[director])
     }
 
@@ -202,7 +202,7 @@ impl<'a> Board<'a> {
     /// a holder that still serves.
     fn is_ready(&self, slot: usize, node: NodeId) -> bool {
         self.standing(slot, node)
-            .is_some_and(|one| one.eligible() && one.soundness > Soundness::Behind)
+            .is_some_and(|standing| standing.eligible() && standing.soundness > Soundness::Behind)
     }
 
     /// The director's [`Condition`]. `None` while it has no report, or has not checked its routes.
@@ -222,7 +222,7 @@ impl<'a> Board<'a> {
     }
 
     fn candidates(&self, slot: usize) -> impl Iterator<Item = (NodeId, &Standing)> {
-        let all = self.directors.iter().map(|one| one.node).zip(self.standings(slot));
+        let all = self.directors.iter().map(|director| director.node).zip(self.standings(slot));
         all.filter(|(_, standing)| standing.eligible())
     }
 
@@ -307,7 +307,8 @@ impl Round<'_> {
     fn not_before(&self, slot: &Slot<'_>) -> Option<BootNanos> {
         // After a yield, wait: the foreign master is unknown here until a director reports it.
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
-        let is_awaited = |one: &Director<'_>| one.is_undecided(slot.revision) && !one.drained;
+        let is_awaited =
+            |director: &Director<'_>| director.is_undecided(slot.revision) && !director.drained;
         let probes = || slot.is_probed_by(self.board.directors);
         let undecided = || self.board.directors.iter().any(is_awaited) || probes();
         let fresh = self.placer.fresh.get(&slot.group).filter(|_| undecided());
@@ -371,7 +372,8 @@ impl Round<'_> {
         let has_worsened =
             |before: &_| self.board.condition(index, holder).is_some_and(|now| now < *before);
         if (pin.is_none() || pinned_as.is_some_and(has_worsened))
-            && let Some(sounder) = self.board.best(index, |_, one| one.soundness > own.soundness)
+            && let Some(sounder) =
+                self.board.best(index, |_, rival| rival.soundness > own.soundness)
         {
             return Some((sounder, Cause::Unserviceable));
         }
@@ -384,9 +386,9 @@ impl Round<'_> {
         let delay = preempt_delay(slot);
         let higher = |standing: &Standing| standing.fitness() > own.fitness();
         let due = |node| self.due(slot, node, delay);
-        let to = self.board.best(index, |node, one| higher(one) && due(node) <= self.now);
+        let to = self.board.best(index, |node, rival| higher(rival) && due(node) <= self.now);
         if to.is_none() {
-            let candidates = self.board.candidates(index).filter(|(_, one)| higher(one));
+            let candidates = self.board.candidates(index).filter(|(_, rival)| higher(rival));
             let next = candidates.map(|(node, _)| due(node)).min();
             self.wake_at(next);
         }

@@ -70,7 +70,7 @@ impl Placer {
         let slot = &slots[index];
         let mut after = self.clone();
         let placement = after.place(directors, slots, leader, now);
-        let decision = placement.decisions.iter().find(|one| one.group() == group);
+        let decision = placement.decisions.iter().find(|decision| decision.group() == group);
         let board = Board::new(directors, slots, leader);
         let teller = Teller { placer: self, board: &board, index, slot, now };
         let (holding, parts, next) = match slot.owner {
@@ -105,7 +105,7 @@ struct Teller<'a> {
 impl Teller<'_> {
     fn name(&self, node: NodeId) -> String {
         let known = Director::find(self.board.directors, node);
-        known.map_or_else(|| format!("node {node} (removed)"), |one| one.name.to_owned())
+        known.map_or_else(|| format!("node {node} (removed)"), |director| director.name.to_owned())
     }
 
     fn holding(&self) -> Holding {
@@ -137,20 +137,20 @@ impl Teller<'_> {
     /// for its own share.
     fn shared(&self) -> (Holding, Vec<Part>, Vec<String>) {
         let shares = self.board.shares(self.index);
-        let since = |one: &Share<'_>| {
-            self.placer.eligible_since(self.board.slots[one.slot].group, one.node)
+        let since = |share: &Share<'_>| {
+            self.placer.eligible_since(self.board.slots[share.slot].group, share.node)
         };
-        let part = |one: &Share<'_>| Part {
-            name: self.name(one.node),
-            holds: !self.board.slots[one.slot].over,
-            eligible_ms: since(one).map(|since| ms(self.now.since(since))),
-            standing: one.standing.clone(),
+        let part = |share: &Share<'_>| Part {
+            name: self.name(share.node),
+            holds: !self.board.slots[share.slot].over,
+            eligible_ms: since(share).map(|since| ms(self.now.since(since))),
+            standing: share.standing.clone(),
         };
         let parts: Vec<Part> = shares.iter().map(part).collect();
-        let next = |one: &Share<'_>| {
-            let name = self.name(one.node);
-            let left = since(one).unwrap_or(self.now).after(AGREES_WITHIN).since(self.now);
-            match (self.board.step(one.slot), one.serves, one.standing.eligible()) {
+        let next = |share: &Share<'_>| {
+            let name = self.name(share.node);
+            let left = since(share).unwrap_or(self.now).after(AGREES_WITHIN).since(self.now);
+            match (self.board.step(share.slot), share.serves, share.standing.eligible()) {
                 (Step::Join, ..) => Some(format!("{name} starts serving it")),
                 (Step::Disagrees, ..) => Some(format!(
                     "{name} starts serving it when its health checks match those of a serving \
@@ -158,13 +158,13 @@ impl Teller<'_> {
                     span(ms(left))
                 )),
                 (Step::Leave { .. }, ..) => Some(format!("{name} stops serving it")),
-                (Step::Stay, true, false) if !one.standing.bars.contains(&Bar::Unheard) => {
+                (Step::Stay, true, false) if !share.standing.bars.contains(&Bar::Unheard) => {
                     Some(format!("it stays with {name} until another director serves it"))
                 }
                 (Step::Stay, ..) => None,
             }
         };
-        let holders = parts.iter().filter(|one| one.holds).map(|one| one.name.clone());
+        let holders = parts.iter().filter(|part| part.holds).map(|part| part.name.clone());
         (Holding::Shared(holders.collect()), parts, shares.iter().filter_map(next).collect())
     }
 
@@ -172,7 +172,9 @@ impl Teller<'_> {
     /// may still be pending.
     fn next(&self, decision: Option<&Decision>, rival: Option<NodeId>) -> Vec<String> {
         match decision {
-            Some(Decision::Grant { to, .. }) => return vec![format!("{} takes over", self.name(*to))],
+            Some(Decision::Grant { to, .. }) => {
+                return vec![format!("{} takes over", self.name(*to))];
+            }
             Some(Decision::Handover { to, cause, .. }) => {
                 let why = match cause {
                     Cause::Moved => "an operator moved it there",
@@ -194,7 +196,11 @@ impl Teller<'_> {
         if let Some(to) = self.slot.handover
             && self.board.eligible(self.index, to)
         {
-            return vec![format!("{} takes over when {} releases it", self.name(to), self.name(holder))];
+            return vec![format!(
+                "{} takes over when {} releases it",
+                self.name(to),
+                self.name(holder)
+            )];
         }
         if let Some(rival) = rival.map(|rival| self.name(rival)) {
             return vec![format!(
@@ -235,9 +241,10 @@ impl Teller<'_> {
         let pinned = self.slot.pin == Some(holder);
         let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());
         let all = self.board.directors.iter().zip(self.board.standings(self.index));
-        let higher = all.filter(|(_, one)| one.eligible() && one.fitness() > held_with);
-        let tell = |(director, one): (&Director<'_>, &Standing)| {
-            let (name, priority) = (director.name, one.effective);
+        let higher =
+            all.filter(|(_, standing)| standing.eligible() && standing.fitness() > held_with);
+        let describe = |(director, standing): (&Director<'_>, &Standing)| {
+            let (name, priority) = (director.name, standing.effective);
             if pinned {
                 return format!("{name} has priority {priority}, but the instance is pinned");
             }
@@ -248,7 +255,7 @@ impl Teller<'_> {
             let left = since.unwrap_or(self.now).after(delay).since(self.now);
             format!("{name} has priority {priority} and takes over in {}", span(ms(left)))
         };
-        higher.map(tell).collect()
+        higher.map(describe).collect()
     }
 }
 

@@ -56,7 +56,7 @@ pub struct Director<'a> {
 
 impl Director<'_> {
     pub(crate) fn find(all: &[Self], node: NodeId) -> Option<&Self> {
-        all.iter().find(|one| one.node == node)
+        all.iter().find(|director| director.node == node)
     }
 
     /// Whether the member has yet to check scripts, addresses or routes for this revision.
@@ -70,7 +70,8 @@ impl Director<'_> {
 
     /// The name of `node`, or its number if it is not among `all`.
     pub(crate) fn name_of(all: &[Self], node: NodeId) -> String {
-        Self::find(all, node).map_or_else(|| format!("node {node}"), |one| one.name.to_owned())
+        Self::find(all, node)
+            .map_or_else(|| format!("node {node}"), |director| director.name.to_owned())
     }
 }
 
@@ -107,8 +108,10 @@ pub struct Slot<'a> {
 /// instances with `foreign_master = yield` count.
 #[must_use]
 pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Option<(u8, IpAddr)> {
-    let yields = |(_, one): &&(&str, &Instance)| one.adverts.foreign_master == ForeignMaster::Yield;
-    let reports = || directors.iter().filter_map(|one| one.report);
+    let yields = |(_, instance): &&(&str, &Instance)| {
+        instance.adverts.foreign_master == ForeignMaster::Yield
+    };
+    let reports = || directors.iter().filter_map(|director| director.report);
     let heard = members
         .iter()
         .filter(yields)
@@ -119,7 +122,7 @@ pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Opt
 impl Slot<'_> {
     /// A sync group may be preempted only if all its instances allow it.
     pub(super) fn preempt(&self) -> bool {
-        self.members.iter().all(|(_, one)| one.preempt)
+        self.members.iter().all(|(_, instance)| instance.preempt)
     }
 
     /// Whether the director's connectivity fault is on a network of this group's VIPs.
@@ -135,12 +138,12 @@ impl Slot<'_> {
     }
 
     pub(super) fn tracks(&self) -> bool {
-        self.members.iter().any(|(_, one)| !one.tracking.is_empty())
+        self.members.iter().any(|(_, instance)| !instance.tracking.is_empty())
     }
 
     /// The longest preempt delay of the group's instances.
     pub(super) fn preempt_delay_ms(&self) -> u32 {
-        self.members.iter().map(|(_, one)| one.preempt_delay_ms).max().unwrap_or(0)
+        self.members.iter().map(|(_, instance)| instance.preempt_delay_ms).max().unwrap_or(0)
     }
 }
 

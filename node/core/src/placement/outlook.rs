@@ -46,17 +46,19 @@ impl Outlook {
                 Some(next) => Prospect::Next(name(next)),
                 None => {
                     let others = directors.iter().zip(board.standings(index));
-                    let others =
-                        others.filter(|(one, _)| one.role == Role::Director && is_other(one.node));
-                    let bars = others.filter_map(|(one, standing)| {
-                        Some(format!("{}: {}", one.name, standing.bars.first()?))
+                    let others = others.filter(|(director, _)| {
+                        director.role == Role::Director && is_other(director.node)
+                    });
+                    let bars = others.filter_map(|(director, standing)| {
+                        Some(format!("{}: {}", director.name, standing.bars.first()?))
                     });
                     Prospect::Nobody(bars.collect::<Vec<_>>().join("; "))
                 }
             };
             prospects.entry(prospect).or_default().push(slot.group);
         }
-        let troubles = directors.iter().map(|one| (one.name.to_owned(), troubles(one, name)));
+        let troubles =
+            directors.iter().map(|director| (director.name.to_owned(), troubles(director, name)));
         let mut warnings = vips_in_use(directors.iter().filter_map(|director| director.report));
         warnings.extend(directors.iter().filter_map(|director| {
             Some(format!("{}: {}", director.name, director.report?.fence_displaced.as_ref()?))
@@ -67,7 +69,8 @@ impl Outlook {
     #[must_use]
     pub fn by_group(&self) -> BTreeMap<GroupId, &Prospect> {
         let all = self.prospects.iter();
-        all.flat_map(|(prospect, groups)| groups.iter().map(move |one| (*one, prospect))).collect()
+        all.flat_map(|(prospect, groups)| groups.iter().map(move |group| (*group, prospect)))
+            .collect()
     }
 }
 
@@ -87,7 +90,7 @@ fn troubles(director: &Director<'_>, name: impl Fn(NodeId) -> String) -> BTreeSe
     let lacks = report.ways.as_ref().map(|ways| complaints(ways, name)).unwrap_or_default();
     let of_instances = [&report.faults, &report.unable, &report.impaired, &report.remarks];
     let of_instances: BTreeSet<&String> =
-        of_instances.iter().flat_map(|one| one.values()).collect();
+        of_instances.iter().flat_map(|reasons| reasons.values()).collect();
     let in_use = report.other_clusters.iter().flat_map(OtherClusters::messages);
     let reported = report.fence_displaced.iter().chain(in_use).chain(of_instances).cloned();
     let all = lag.into_iter().chain(full).chain(lacks).chain(reported);

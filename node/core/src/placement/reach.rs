@@ -46,17 +46,19 @@ impl<'a> Reach<'a> {
     #[must_use]
     pub fn of(directors: &'a [Director<'a>], slots: &'a [Slot<'a>]) -> Self {
         let mut all = directors.iter().filter_map(ways);
-        let lost = |one: &Connectivity| {
-            one.hearing.values().any(|hearing| hearing.never || !hearing.lost.is_empty())
+        let lost = |ways: &Connectivity| {
+            ways.hearing.values().any(|hearing| hearing.never || !hearing.lost.is_empty())
         };
         let apart = all.clone().any(lost);
         let first = all.next();
-        let same = |one: &Connectivity| {
-            first.is_some_and(|first| (first.looking, &first.lacks) == (one.looking, &one.lacks))
+        let same = |ways: &Connectivity| {
+            first.is_some_and(|first| (first.looking, &first.lacks) == (ways.looking, &ways.lacks))
         };
         let mut reach = Self { directors, alike: !apart && all.all(same), links: BTreeMap::new() };
         let instances = slots.iter().flat_map(|slot| &slot.members).filter(|_| apart);
-        for names in instances.flat_map(|(_, one)| reach.links_of(one)).collect::<BTreeSet<_>>() {
+        for names in
+            instances.flat_map(|(_, instance)| reach.links_of(instance)).collect::<BTreeSet<_>>()
+        {
             let troubles = reach.apart(&names);
             reach.links.insert(names, troubles);
         }
@@ -66,22 +68,23 @@ impl<'a> Reach<'a> {
     /// Each director's eligibility and rank for `slot`, in the order of `directors`.
     #[must_use]
     pub fn standings(&self, slot: &Slot<'_>) -> Vec<Standing> {
-        let mut all: Vec<Standing> = self.directors.iter().map(|one| standing(one, slot)).collect();
+        let mut all: Vec<Standing> =
+            self.directors.iter().map(|director| standing(director, slot)).collect();
         if self.alike {
             return all;
         }
         let troubles = self.troubles(slot);
-        let grades = || troubles.iter().map(|one| one.as_ref().map(|(grade, _)| *grade));
+        let grades = || troubles.iter().map(|trouble| trouble.as_ref().map(|(grade, _)| *grade));
         let least = grades().flatten().min().unwrap_or_default();
-        let able = grades().zip(&all).filter(|(_, one)| one.eligible());
+        let able = grades().zip(&all).filter(|(_, standing)| standing.eligible());
         let best = able.filter_map(|(grade, _)| grade).min().unwrap_or(Grade::CutOff);
-        for (one, trouble) in all.iter_mut().zip(troubles) {
+        for (standing, trouble) in all.iter_mut().zip(troubles) {
             match trouble {
                 Some((Grade::CutOff, why)) if best < Grade::CutOff => {
-                    one.bars.push(Bar::NoWay(why))
+                    standing.bars.push(Bar::NoWay(why))
                 }
-                Some((Grade::Odd, why)) => drop(one.remark.get_or_insert(why)),
-                Some((grade, why)) if grade > least => one.impair(Soundness::Suspect, why),
+                Some((Grade::Odd, why)) => drop(standing.remark.get_or_insert(why)),
+                Some((grade, why)) if grade > least => standing.impair(Soundness::Suspect, why),
                 Some(_) | None => {}
             }
         }
@@ -92,16 +95,16 @@ impl<'a> Reach<'a> {
     /// that reports no [`Connectivity`].
     fn troubles(&self, slot: &Slot<'_>) -> Vec<Option<Trouble>> {
         let members = &slot.members;
-        let own = |one: &Director<'_>| {
-            let ways = ways(one)?;
+        let own = |director: &Director<'_>| {
+            let ways = ways(director)?;
             // A director that is still checking is ranked down, except for groups that it holds.
-            if ways.looking && slot.holder != Some(one.node) {
+            if ways.looking && slot.holder != Some(director.node) {
                 return Some((
                     Grade::Worse,
                     "it has not checked its routes and links yet".to_owned(),
                 ));
             }
-            let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, one.name);
+            let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, director.name);
             let grade =
                 |lack: &ConnectivityFault| if lack.cut_off { Grade::CutOff } else { Grade::Worse };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack));
@@ -110,7 +113,7 @@ impl<'a> Reach<'a> {
         let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
         if !self.links.is_empty() {
             let links: BTreeSet<_> =
-                members.iter().flat_map(|(_, one)| self.links_of(one)).collect();
+                members.iter().flat_map(|(_, instance)| self.links_of(instance)).collect();
             for trouble in links.iter().filter_map(|names| self.links.get(names)) {
                 for (worst, apart) in all.iter_mut().zip(trouble) {
                     *worst = worst.take().map(|worst| worst.max(apart.clone()));
@@ -126,16 +129,15 @@ impl<'a> Reach<'a> {
     fn all_have(&self, lack: &ConnectivityFault) -> bool {
         let is_alike =
             |other: &ConnectivityFault| other.is_like(lack) && other.cut_off >= lack.cut_off;
-        self.directors
-            .iter()
-            .filter_map(ways)
-            .all(|one| one.looking || one.revision < lack.since || one.lacks.iter().any(is_alike))
+        self.directors.iter().filter_map(ways).all(|report| {
+            report.looking || report.revision < lack.since || report.lacks.iter().any(is_alike)
+        })
     }
 
     /// The links that the instance needs, each as its interface name at every director.
     fn links_of<'b>(&self, instance: &'b Instance) -> BTreeSet<Vec<&'b str>> {
         let names = |name: &dyn Fn(&str) -> &'b str| -> Vec<&'b str> {
-            self.directors.iter().map(|one| name(one.name)).collect()
+            self.directors.iter().map(|director| name(director.name)).collect()
         };
         let elsewhere = instance.vips().filter(|vip| vip.dev.is_some());
         let mut links: BTreeSet<_> =
@@ -150,24 +152,26 @@ impl<'a> Reach<'a> {
     /// example, C is cut off if A and B receive each other's hellos, but hellos between them and C
     /// have stopped in either direction.
     fn apart(&self, names: &[&str]) -> Vec<Trouble> {
-        let hearing =
-            |(one, name): (&Director<'a>, &&str)| Some((one.node, ways(one)?.hearing.get(*name)));
+        let hearing = |(director, name): (&Director<'a>, &&str)| {
+            Some((director.node, ways(director)?.hearing.get(*name)))
+        };
         let heard: BTreeMap<NodeId, Option<&HelloResults>> =
             self.directors.iter().zip(names).filter_map(hearing).collect();
-        let says = |one: NodeId| heard.get(&one).copied().flatten();
+        let says = |node: NodeId| heard.get(&node).copied().flatten();
         let hears =
-            |one, other: NodeId| says(one).is_some_and(|own| own.directors.contains(&other));
-        let lost = |one, other: NodeId| says(one).is_some_and(|own| own.lost.contains(&other));
+            |node, other: NodeId| says(node).is_some_and(|own| own.directors.contains(&other));
+        let lost = |node, other: NodeId| says(node).is_some_and(|own| own.lost.contains(&other));
         let all = || heard.keys().copied();
-        let paired = |one: &NodeId| all().any(|other| hears(*one, other) && hears(other, *one));
+        let paired = |node: &NodeId| all().any(|other| hears(*node, other) && hears(other, *node));
         let together: BTreeSet<NodeId> = all().filter(paired).collect();
         let torn =
-            |one: &NodeId| together.iter().any(|other| lost(*one, *other) || lost(*other, *one));
-        let alone = all().filter(|one| !together.contains(one)).filter(torn);
+            |node: &NodeId| together.iter().any(|other| lost(*node, *other) || lost(*other, *node));
+        let alone = all().filter(|node| !together.contains(node)).filter(torn);
         let alone: BTreeSet<NodeId> = alone.collect();
-        let judge = |(one, name): (&Director<'_>, &&str)| {
-            let missed: BTreeSet<NodeId> = all().filter(|other| lost(one.node, *other)).collect();
-            if alone.contains(&one.node) {
+        let judge = |(director, name): (&Director<'_>, &&str)| {
+            let missed: BTreeSet<NodeId> =
+                all().filter(|other| lost(director.node, *other)).collect();
+            if alone.contains(&director.node) {
                 let how =
                     if missed.is_empty() { "they do not hear it" } else { "it does not hear them" };
                 let others = self.list(&together);
@@ -176,11 +180,14 @@ impl<'a> Reach<'a> {
                      and VLAN"
                 );
                 (Grade::CutOff, why)
-            } else if says(one.node).is_some_and(|own| own.never) && !together.is_empty() {
+            } else if says(director.node).is_some_and(|own| own.never) && !together.is_empty() {
                 // Not `CutOff`: the director may be on a separate network, to which the VIP is
                 // routed.
                 let others = self.list(&together);
-                (Grade::Worse, format!("it has never heard from {others} on {name}; check its VLAN"))
+                (
+                    Grade::Worse,
+                    format!("it has never heard from {others} on {name}; check its VLAN"),
+                )
             } else if missed.is_subset(&alone) {
                 Trouble::default()
             } else {
@@ -192,8 +199,8 @@ impl<'a> Reach<'a> {
     }
 
     fn list(&self, some: &BTreeSet<NodeId>) -> String {
-        let all = self.directors.iter().filter(|one| some.contains(&one.node));
-        all.map(|one| one.name).collect::<Vec<_>>().join(" and ")
+        let all = self.directors.iter().filter(|director| some.contains(&director.node));
+        all.map(|director| director.name).collect::<Vec<_>>().join(" and ")
     }
 }
 

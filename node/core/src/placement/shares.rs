@@ -57,11 +57,11 @@ impl Board<'_> {
     pub(super) fn shares(&self, slot: usize) -> Vec<Share<'_>> {
         let name = self.slots[slot].name;
         let is_alike =
-            |one: &usize| self.slots[*one].owner.is_some() && self.slots[*one].name == name;
+            |index: &usize| self.slots[*index].owner.is_some() && self.slots[*index].name == name;
         let first = (0..=slot).rev().take_while(is_alike).last().unwrap_or(slot);
         let share = |slot: usize| {
-            let one = &self.slots[slot];
-            let (node, serves) = (one.owner?, !one.over && one.handover.is_none());
+            let state = &self.slots[slot];
+            let (node, serves) = (state.owner?, !state.over && state.handover.is_none());
             let lag = Director::find(self.directors, node)?.lag;
             let follows = matches!(lag, Lag::None | Lag::Probation);
             Some(Share { slot, node, standing: self.standing(slot, node)?, serves, follows })
@@ -71,14 +71,14 @@ impl Board<'_> {
 
     pub(super) fn step(&self, slot: usize) -> Step {
         let all = self.shares(slot);
-        let Some(own) = all.iter().find(|one| one.slot == slot) else { return Step::Stay };
-        let reliable = || all.iter().filter(|one| one.follows && one.standing.eligible());
-        let serving = || reliable().filter(|one| one.serves);
+        let Some(own) = all.iter().find(|share| share.slot == slot) else { return Step::Stay };
+        let reliable = || all.iter().filter(|share| share.follows && share.standing.eligible());
+        let serving = || reliable().filter(|share| share.serves);
         if own.serves {
             let (to, cause) = match why_not(own.standing) {
                 Some(Unfit::Because(cause)) => (serving().next(), cause),
                 None if !own.is_sound() => {
-                    (serving().find(|one| one.is_sound()), Cause::Unserviceable)
+                    (serving().find(|share| share.is_sound()), Cause::Unserviceable)
                 }
                 // An unreachable holder can't be asked to leave. Its lease will expire.
                 Some(Unfit::Silent) | None => return Step::Stay,
@@ -89,8 +89,9 @@ impl Board<'_> {
         if !(self.slots[slot].over && own.standing.eligible() && is_needed) {
             return Step::Stay;
         }
-        let mut sound = serving().filter(|one| one.is_sound()).peekable();
-        let agrees = sound.peek().is_none() || sound.any(|one| self.down(one) == self.down(own));
+        let mut sound = serving().filter(|share| share.is_sound()).peekable();
+        let agrees =
+            sound.peek().is_none() || sound.any(|share| self.down(share) == self.down(own));
         if agrees { Step::Join } else { Step::Disagrees }
     }
 

@@ -140,12 +140,15 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
             if report.stopping {
                 bars.push(Bar::Stopping);
             }
-            let needed: BTreeSet<&str> =
-                slot.members.iter().flat_map(|(_, one)| interfaces(one, director.name)).collect();
+            let needed: BTreeSet<&str> = slot
+                .members
+                .iter()
+                .flat_map(|(_, instance)| interfaces(instance, director.name))
+                .collect();
             let down = needed.into_iter().filter(|name| !report.interfaces_up.contains(*name));
             bars.extend(down.map(|name| Bar::InterfaceDown(name.to_owned())));
-            let shared = slot.members.iter().find(|(_, one)| one.shared);
-            let wire = shared.and_then(|(_, one)| wire_of(one, director.name, report));
+            let shared = slot.members.iter().find(|(_, instance)| instance.shared);
+            let wire = shared.and_then(|(_, instance)| wire_of(instance, director.name, report));
             bars.extend(wire.map(|name| Bar::Neighbours(name.to_owned())));
             let of = |map: &BTreeMap<String, String>| -> Vec<String> {
                 slot.members.iter().filter_map(|(name, _)| map.get(*name).cloned()).collect()
@@ -154,12 +157,14 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
             bars.extend(faults.into_iter().map(Bar::Fault));
             // A director with no entry does not know the instance yet. It counts as still listening
             // for a foreign master.
-            let listens = |(name, one): &&(&str, &Instance)| {
-                one.adverts.foreign_master == ForeignMaster::Yield
-                    && report.foreigners.get(*name).is_none_or(|one| one.listens)
+            let listens = |(name, instance): &&(&str, &Instance)| {
+                instance.adverts.foreign_master == ForeignMaster::Yield
+                    && report.foreigners.get(*name).is_none_or(|router| router.listens)
             };
             let listening = slot.members.iter().find(listens);
-            bars.extend(listening.map(|_| Bar::Yields("still listening for their adverts".to_owned())));
+            bars.extend(
+                listening.map(|_| Bar::Yields("still listening for their adverts".to_owned())),
+            );
             bars.extend(unable.into_iter().map(Bar::Unable));
             let in_use = report.other_clusters.iter().flat_map(|others| of(&others.blocked));
             bars.extend(in_use.map(Bar::Unable));
@@ -266,7 +271,9 @@ impl fmt::Display for Lag {
             Self::Stuck => {
                 "it has stopped applying the log; check its disk and the MTU on the path to it"
             }
-            Self::Unreached => "the leader can't reach it; check that its firewall admits the other members",
+            Self::Unreached => {
+                "the leader can't reach it; check that its firewall admits the other members"
+            }
         })
     }
 }

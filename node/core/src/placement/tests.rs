@@ -84,7 +84,7 @@ fn hears(world: &mut World, node: u64, priority: u8) {
 }
 
 #[test]
-fn a_router_from_outside_that_one_director_hears_is_yielded_to_by_all() {
+fn all_directors_yield_to_a_foreign_master_that_one_reports() {
     let mut world = World::of(&[100, 90]);
     hears(&mut world, 2, 150);
     assert_eq!(world.decisions(), grant(1, Cause::Created), "not where it is only told of");
@@ -104,7 +104,7 @@ fn quiet(world: &mut World, node: u64) {
 }
 
 #[test]
-fn a_lower_router_from_outside_is_preempted_where_that_is_allowed() {
+fn a_foreign_master_of_lower_priority_is_preempted_if_preempt_is_on() {
     let mut world = World::of(&[100, 90]);
     world.groups[0].instance.adverts.foreign_master = ForeignMaster::Yield;
     hears(&mut world, 1, 95);
@@ -115,7 +115,7 @@ fn a_lower_router_from_outside_is_preempted_where_that_is_allowed() {
 }
 
 #[test]
-fn what_was_yielded_stays_free_until_everybody_has_heard() {
+fn a_yielded_group_stays_free_for_a_second() {
     let mut world = World::of(&[100, 90]);
     world.groups[0].cause = Cause::Yielded;
     assert_eq!(world.decisions(), vec![]);
@@ -138,7 +138,7 @@ fn a_sync_group_moves_when_one_of_its_instances_must() {
 }
 
 #[test]
-fn a_sync_group_is_as_fit_as_its_weakest_instance() {
+fn a_sync_group_has_the_priority_of_its_lowest_instance() {
     let mut world = synced();
     world.report(1).priority_delta.insert("inside".to_owned(), -20);
     assert_eq!(world.decisions(), handover(2, Cause::Preempted));
@@ -156,7 +156,7 @@ fn an_owner_keeps_its_priority_whatever_is_tracked() {
 }
 
 #[test]
-fn the_ineligible_get_nothing() {
+fn ineligible_directors_get_no_grant() {
     type Spoil = fn(&mut World);
     let spoils: [(&str, Spoil); 6] = [
         ("witness", |world| world.members[0].2 = Role::Witness),
@@ -198,7 +198,7 @@ fn a_directors_own_interface_counts_for_it() {
 }
 
 #[test]
-fn a_holder_that_fell_silent_is_waited_for_until_its_lease_is_over() {
+fn an_unreachable_holder_keeps_its_lease_until_it_expires() {
     let mut world = World::of(&[100, 90]);
     world.held_by(1);
     world.silence(1);
@@ -216,7 +216,7 @@ fn a_released_group_is_granted_for_the_reason_of_its_release() {
 }
 
 #[test]
-fn among_equals_a_holder_keeps_it() {
+fn the_holder_wins_among_equal_priorities() {
     let mut world = World::of(&[100, 100]);
     world.held_by(2);
     world.wait(Duration::from_secs(3600));
@@ -228,12 +228,12 @@ fn among_equals_a_holder_keeps_it() {
 }
 
 #[test]
-fn free_groups_of_equals_are_spread_and_the_leader_is_last() {
+fn free_groups_are_spread_over_equal_directors_with_the_leader_last() {
     let mut world = World::empty(3);
     for name in ["a", "b", "c", "d"] {
         world.add(name, &[100, 100, 100]);
     }
-    let to: Vec<u64> = world.decisions().iter().map(|one| one.to().0).collect();
+    let to: Vec<u64> = world.decisions().iter().map(|decision| decision.to().0).collect();
     assert_eq!(to, [2, 3, 1, 2]);
 }
 
@@ -255,7 +255,7 @@ fn without_preempt_a_healthy_holder_keeps_it() {
 }
 
 #[test]
-fn preemption_waits_for_its_delay_and_says_when_to_ask_again() {
+fn preemption_waits_for_its_delay_and_sets_a_wake_up() {
     let mut world = World::of(&[100, 90]);
     world.groups[0].instance.preempt_delay_ms = 5000;
     world.held_by(2);
@@ -311,7 +311,7 @@ fn a_pin_outranks_priority_while_its_node_is_eligible() {
 }
 
 #[test]
-fn a_holder_that_should_not_go_on_hands_over_to_whoever_can() {
+fn an_ineligible_holder_hands_over_to_any_eligible_director() {
     type Spoil = fn(&mut World);
     let spoils: [(Spoil, Cause); 4] = [
         (|world| world.drain(1), Cause::Drained),
@@ -349,7 +349,7 @@ fn a_handover_under_way_is_decided_again_only_when_its_target_is_lost() {
 }
 
 #[test]
-fn a_director_that_joined_takes_its_share_one_at_a_time_and_late() {
+fn balancing_moves_one_group_at_a_time_after_a_delay() {
     let mut world = World::empty(2);
     for name in ["a", "b", "c", "d"] {
         let group = world.add(name, &[100, 100]);
@@ -371,7 +371,7 @@ fn a_director_that_joined_takes_its_share_one_at_a_time_and_late() {
 }
 
 #[test]
-fn nothing_is_balanced_while_something_is_decided() {
+fn balancing_waits_for_other_decisions() {
     let mut world = World::empty(2);
     for name in ["a", "b", "c", "d"] {
         let group = world.add(name, &[100, 100]);
@@ -398,7 +398,7 @@ fn groups_without_preempt_are_not_balanced() {
 }
 
 #[test]
-fn the_successor_is_whoever_was_asked_for_else_the_best_other() {
+fn the_successor_is_the_handover_target_or_else_the_best_director() {
     let mut world = World::of(&[100, 90, 80]);
     world.held_by(1);
     assert_eq!(world.successor(1), Some(NodeId(2)));
@@ -411,7 +411,7 @@ fn the_successor_is_whoever_was_asked_for_else_the_best_other() {
 }
 
 #[test]
-fn one_that_can_not_serve_all_of_it_holds_it_only_where_nobody_does_better() {
+fn an_impaired_director_holds_only_if_no_other_is_better() {
     let mut world = World::of(&[100, 90, 80]);
     world.held_by(1);
     world.groups[0].instance.preempt = false;
@@ -433,7 +433,7 @@ fn one_that_can_not_serve_all_of_it_holds_it_only_where_nobody_does_better() {
 }
 
 #[test]
-fn one_that_has_not_tried_the_addresses_takes_them_from_nobody_and_keeps_what_it_holds() {
+fn before_its_bind_probe_a_director_does_not_preempt_but_keeps_its_leases() {
     let mut world = World::of(&[100, 90, 80]);
     world.held_by(2);
     world.report(1).untried.insert("web".to_owned());
@@ -472,7 +472,7 @@ web is held by ds2, for 3 min
 }
 
 #[test]
-fn an_explanation_says_that_nobody_can() {
+fn an_explanation_shows_that_no_director_can_take_over() {
     let mut world = World::of(&[100, 90]);
     world.held_by(1);
     world.silence(1);

@@ -37,26 +37,30 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
 /// configuration serializes little.
 fn differing(before: &Config, after: &Config) -> (Config, Config) {
     let servers = after.virtual_servers.since(&before.virtual_servers);
-    let servers: Vec<_> = servers.map(|one| one.key).collect();
-    let of = |one: &Config, other: &Config| Config {
-        global: if one.global == other.global { Global::default() } else { one.global.clone() },
-        instances: unlike(&one.instances, &other.instances),
-        sync_groups: unlike(&one.sync_groups, &other.sync_groups),
-        scripts: unlike(&one.scripts, &other.scripts),
-        processes: unlike(&one.processes, &other.processes),
-        files: unlike(&one.files, &other.files),
-        groups: unlike(&one.groups, &other.groups),
-        virtual_servers: one.virtual_servers.only(&servers),
+    let servers: Vec<_> = servers.map(|difference| difference.key).collect();
+    let of = |config: &Config, other: &Config| Config {
+        global: if config.global == other.global {
+            Global::default()
+        } else {
+            config.global.clone()
+        },
+        instances: unlike(&config.instances, &other.instances),
+        sync_groups: unlike(&config.sync_groups, &other.sync_groups),
+        scripts: unlike(&config.scripts, &other.scripts),
+        processes: unlike(&config.processes, &other.processes),
+        files: unlike(&config.files, &other.files),
+        groups: unlike(&config.groups, &other.groups),
+        virtual_servers: config.virtual_servers.only(&servers),
     };
     (of(before, after), of(after, before))
 }
 
 fn unlike<T: Clone + PartialEq>(
-    one: &BTreeMap<String, T>,
+    own: &BTreeMap<String, T>,
     other: &BTreeMap<String, T>,
 ) -> BTreeMap<String, T> {
     let differs = |(name, value): &(&String, &T)| other.get(*name) != Some(*value);
-    one.iter().filter(differs).map(|(name, value)| (name.clone(), value.clone())).collect()
+    own.iter().filter(differs).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 fn written(config: &Config) -> Table {
@@ -133,7 +137,7 @@ fn real<'a>(of: Option<&(&'a VirtualServer, &'a Table)>, none: &'a Table) -> Rea
     let tables = table.get("real_server").and_then(Value::as_array);
     let mut tables = tables.into_iter().flatten().filter_map(Value::as_table);
     let each = server.real_servers.iter();
-    each.map(|one| (one.address, (one, tables.next().unwrap_or(none)))).collect()
+    each.map(|real| (real.address, (real, tables.next().unwrap_or(none)))).collect()
 }
 
 fn real_servers(old: RealServers<'_>, new: RealServers<'_>) -> Vec<Change> {
@@ -190,17 +194,17 @@ fn collect(all: &mut Vec<Setting>, within: &str, old: &Table, new: &Table) {
 
 /// Reports each added and removed item, or the whole list if the remaining items were reordered.
 fn list(all: &mut Vec<Setting>, name: &str, was: &[Value], is: &[Value]) {
-    let gone = was.iter().filter(|one| !is.contains(one));
-    let came = is.iter().filter(|one| !was.contains(one));
-    let stayed = was.iter().filter(|one| is.contains(one));
+    let gone = was.iter().filter(|item| !is.contains(item));
+    let came = is.iter().filter(|item| !was.contains(item));
+    let stayed = was.iter().filter(|item| is.contains(item));
     let name = || name.to_owned();
-    if !stayed.eq(is.iter().filter(|one| was.contains(one))) {
+    if !stayed.eq(is.iter().filter(|item| was.contains(item))) {
         let whole = |of: &[Value]| Some(show(&Value::Array(of.to_vec())));
         all.push(Setting { name: name(), before: whole(was), after: whole(is) });
         return;
     }
-    all.extend(gone.map(|one| Setting { name: name(), before: Some(show(one)), after: None }));
-    all.extend(came.map(|one| Setting { name: name(), before: None, after: Some(show(one)) }));
+    all.extend(gone.map(|item| Setting { name: name(), before: Some(show(item)), after: None }));
+    all.extend(came.map(|item| Setting { name: name(), before: None, after: Some(show(item)) }));
 }
 
 /// Formats a value on one line; strings have no quotes.

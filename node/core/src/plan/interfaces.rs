@@ -23,9 +23,10 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
         for (name, instance) in unit.members {
             let of_group = unit.sync_group.iter().flat_map(|group| &group.tracking.interfaces);
             let tracked = instance.tracking.interfaces.iter().chain(of_group);
-            let tracked: Vec<_> = tracked.filter(|(one, _)| **one != instance.interface).collect();
+            let tracked: Vec<_> =
+                tracked.filter(|(interface, _)| **interface != instance.interface).collect();
             let each = directors.iter().map(|(director, up)| {
-                needed(instance, director, &tracked).find(|one| !up.contains(*one))
+                needed(instance, director, &tracked).find(|interface| !up.contains(*interface))
             });
             if let Some(interface) = each.reduce(Option::and).flatten() {
                 let effect = format!("no running director could hold {name}");
@@ -37,11 +38,14 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
                     &format!("{name}'s interface for {director}"),
                 );
             }
-            let tracked = tracked.iter().map(|(one, _)| (Some(*one), "track_interface"));
-            let vips = instance.vips().map(|one| (one.dev.as_ref(), "address"));
-            let routes = instance.virtual_routes.iter().map(|one| (one.dev.as_ref(), "route"));
+            let tracked =
+                tracked.iter().map(|(interface, _)| (Some(*interface), "track_interface"));
+            let vips = instance.vips().map(|vip| (vip.dev.as_ref(), "address"));
+            let routes = instance.virtual_routes.iter().map(|route| (route.dev.as_ref(), "route"));
             for (interface, what) in tracked.chain(vips).chain(routes) {
-                interface.into_iter().for_each(|one| named(one, &format!("{name}'s {what}")));
+                interface
+                    .into_iter()
+                    .for_each(|interface| named(interface, &format!("{name}'s {what}")));
             }
         }
     }
@@ -71,6 +75,7 @@ fn needed<'a>(
     director: &'a str,
     tracked: &'a [(&String, &Weight)],
 ) -> impl Iterator<Item = &'a str> {
-    let vital = tracked.iter().filter(|(_, one)| one.weight.unwrap_or(0) == 0 && !one.reverse);
+    let vital =
+        tracked.iter().filter(|(_, entry)| entry.weight.unwrap_or(0) == 0 && !entry.reverse);
     interfaces(instance, director).into_iter().chain(vital.map(|(name, _)| name.as_str()))
 }

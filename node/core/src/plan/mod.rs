@@ -84,7 +84,7 @@ pub enum Subject {
 
 /// Predicts the effect of replacing the configuration `before` with `after`.
 #[must_use]
-pub fn plan(before: &Config, after: &Config, outlook: &Outlook<'_>) -> Plan {
-    let (moves, more_moves) = moves(before, after, outlook);
+pub fn plan(before: &Config, after: &Config, cluster: &Outlook<'_>) -> Plan {
+    let (moves, more_moves) = moves(before, after, cluster);
     Plan { changes: changes(before, after), moves, more_moves }
 }

@@ -40,83 +40,85 @@ struct Rest {
 /// director because they move to another instance. The flag is true if the list is incomplete
 /// because placement did not settle within the round limit.
 #[must_use]
-pub fn moves(before: &Config, after: &Config, outlook: &Outlook<'_>) -> (Vec<Move>, bool) {
-    let report = |one: &Director<'_>| Some(foresee(before, after, one.name, one.report?));
-    let reports: Vec<_> = outlook.directors.iter().map(report).collect();
-    let directors: Vec<_> = std::iter::zip(outlook.directors, &reports)
-        .map(|(one, report)| Director { report: report.as_ref(), ..*one })
+pub fn moves(before: &Config, after: &Config, cluster: &Outlook<'_>) -> (Vec<Move>, bool) {
+    let report =
+        |director: &Director<'_>| Some(foresee(before, after, director.name, director.report?));
+    let reports: Vec<_> = cluster.directors.iter().map(report).collect();
+    let directors: Vec<_> = std::iter::zip(cluster.directors, &reports)
+        .map(|(director, report)| Director { report: report.as_ref(), ..*director })
         .collect();
-    let outlook = &Outlook { directors: &directors, ..*outlook };
-    let (rests, more) = settle(outlook);
-    let homes: BTreeMap<&str, (&Slot<'_>, Rest)> = outlook
+    let cluster = &Outlook { directors: &directors, ..*cluster };
+    let (settled, more) = settle(cluster);
+    let homes: BTreeMap<&str, (&Slot<'_>, Rest)> = cluster
         .slots
         .iter()
         .flat_map(|slot| {
-            let rest = rests.get(&slot.group).copied().unwrap_or_default();
-            slot.members.iter().map(move |(name, _)| (*name, (slot, rest)))
+            let lease = settled.get(&slot.group).copied().unwrap_or_default();
+            slot.members.iter().map(move |(name, _)| (*name, (slot, lease)))
         })
         .collect();
-    let name = |node: NodeId| Director::name_of(outlook.directors, node);
-    let was_shared = |name: &str| before.instances.get(name).is_some_and(|one| one.shared);
+    let name = |node: NodeId| Director::name_of(cluster.directors, node);
+    let was_shared =
+        |name: &str| before.instances.get(name).is_some_and(|instance| instance.shared);
     let mut all = Vec::new();
     for instance in after.instances.keys() {
-        let Some((slot, rest)) = homes.get(instance.as_str()) else { continue };
+        let Some((slot, lease)) = homes.get(instance.as_str()) else { continue };
         if slot.owner.is_some() || was_shared(instance) {
-            all.extend(shared(outlook, &rests, instance, was_shared(instance)));
+            all.extend(shared(cluster, &settled, instance, was_shared(instance)));
             continue;
         }
-        let from = outlook.held.get(instance).copied();
+        let from = cluster.held.get(instance).copied();
         let is_new = !before.instances.contains_key(instance);
-        if from == rest.holder && !(is_new && from.is_none()) {
+        if from == lease.holder && !(is_new && from.is_none()) {
             continue;
         }
-        let why = why(outlook.directors, slot, from, rest);
-        let (from, to) = (from.map(name), rest.holder.map(name));
+        let why = why(cluster.directors, slot, from, lease);
+        let (from, to) = (from.map(name), lease.holder.map(name));
         all.push(Move { subject: Subject::Instance, name: instance.clone(), from, to, why });
     }
-    for instance in before.instances.keys().filter(|one| !after.instances.contains_key(*one)) {
-        let from = outlook.held.get(instance).copied().map(name);
+    for instance in before.instances.keys().filter(|name| !after.instances.contains_key(*name)) {
+        let from = cluster.held.get(instance).copied().map(name);
         let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARERS.to_owned())) else {
             continue;
         };
         let (name, why) = (instance.clone(), "it is removed".to_owned());
         all.push(Move { subject: Subject::Instance, name, from: Some(from), to: None, why });
     }
-    all.sort_by(|one, other| one.name.cmp(&other.name));
-    all.extend(vips(before, after, outlook, |instance| homes.get(instance)?.1.holder));
+    all.sort_by(|left, other| left.name.cmp(&other.name));
+    all.extend(vips(before, after, cluster, |instance| homes.get(instance)?.1.holder));
     (all, more)
 }
 
 /// The change of holders for an instance that is shared before or after the change.
 fn shared(
-    outlook: &Outlook<'_>,
-    rests: &BTreeMap<GroupId, Rest>,
+    cluster: &Outlook<'_>,
+    settled: &BTreeMap<GroupId, Rest>,
     instance: &str,
     was_shared: bool,
 ) -> Option<Move> {
     let is_of_it = |slot: &&Slot<'_>| slot.members.iter().any(|(name, _)| *name == instance);
-    let slots: Vec<&Slot<'_>> = outlook.slots.iter().filter(is_of_it).collect();
+    let slots: Vec<&Slot<'_>> = cluster.slots.iter().filter(is_of_it).collect();
     let names = |holder: &dyn Fn(&Slot<'_>) -> Option<NodeId>| {
         let all = slots
             .iter()
-            .filter_map(|slot| Some(Director::name_of(outlook.directors, holder(slot)?)));
-        all.reduce(|all, one| format!("{all}, {one}"))
+            .filter_map(|slot| Some(Director::name_of(cluster.directors, holder(slot)?)));
+        all.reduce(|all, name| format!("{all}, {name}"))
     };
-    let to = names(&|slot| rests.get(&slot.group)?.holder);
-    let (from, told) = match (was_shared, slots.first()?.owner) {
+    let to = names(&|slot| settled.get(&slot.group)?.holder);
+    let (from, reason) = match (was_shared, slots.first()?.owner) {
         (true, Some(_)) => (names(&|slot| slot.holder), "every eligible director serves it"),
         (true, None) => (Some(SHARERS.to_owned()), "it is no longer shared"),
         (false, _) => {
-            let holder = outlook.held.get(instance);
-            (holder.map(|node| Director::name_of(outlook.directors, *node)), "it is shared")
+            let holder = cluster.held.get(instance);
+            (holder.map(|node| Director::name_of(cluster.directors, *node)), "it is shared")
         }
     };
     if was_shared && from == to {
         return None;
     }
     let why = match to {
-        Some(_) => told.to_owned(),
-        None => why(outlook.directors, slots[0], None, &Rest::default()),
+        Some(_) => reason.to_owned(),
+        None => why(cluster.directors, slots[0], None, &Rest::default()),
     };
     Some(Move { subject: Subject::Instance, name: instance.to_owned(), from, to, why })
 }
@@ -128,20 +130,21 @@ fn holder_after(slot: &Slot<'_>, to: NodeId) -> Option<NodeId> {
 
 /// Runs placement until it settles, applying each decision at once. The flag is true if the round
 /// limit was reached first.
-fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
-    let heard =
-        |node: NodeId| outlook.directors.iter().any(|one| one.node == node && one.report.is_some());
-    let mut slots = outlook.slots.to_vec();
+fn settle(cluster: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
+    let is_reachable = |node: NodeId| {
+        cluster.directors.iter().any(|director| director.node == node && director.report.is_some())
+    };
+    let mut slots = cluster.slots.to_vec();
     for slot in &mut slots {
         // Regardless of the change, pending handovers complete and unreachable holders lose their
         // leases.
         slot.holder = slot.handover.take().map_or(slot.holder, |to| holder_after(slot, to));
-        slot.over |= slot.holder.is_none_or(|holder| !heard(holder));
+        slot.over |= slot.holder.is_none_or(|holder| !is_reachable(holder));
     }
     let mut decided = BTreeMap::new();
     let (mut placer, mut now, mut rounds) = (Placer::new(), BootNanos(0), 0);
     let more = loop {
-        let placement = placer.place(outlook.directors, &slots, outlook.leader, now);
+        let placement = placer.place(cluster.directors, &slots, cluster.leader, now);
         let later = placement.wake.filter(|wake| *wake > now);
         if placement.decisions.is_empty() && later.is_none() {
             break false;
@@ -166,31 +169,32 @@ fn settle(outlook: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
     // Placement leaves an instance with an ineligible holder if no other director can take it, but
     // that holder releases the lease by itself.
     let serves = |slot: &Slot<'_>, node: NodeId| {
-        let director = Director::find(outlook.directors, node);
-        director.is_some_and(|one| standing(one, slot).eligible())
+        let director = Director::find(cluster.directors, node);
+        director.is_some_and(|director| standing(director, slot).eligible())
     };
-    let rest = |slot: &Slot<'_>| {
+    let lease = |slot: &Slot<'_>| {
         let holder = slot.holder.filter(|node| !slot.over && serves(slot, *node));
         (slot.group, Rest { holder, decided: decided.get(&slot.group).copied() })
     };
-    (slots.iter().map(rest).collect(), more)
+    (slots.iter().map(lease).collect(), more)
 }
 
-fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: &Rest) -> String {
+fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, lease: &Rest) -> String {
     let bars = |node: NodeId| {
         let director = Director::find(directors, node)?;
         let bar = standing(director, slot).bars.into_iter().next()?;
         Some(format!("{}: {bar}", director.name))
     };
-    let Some(to) = rest.holder else {
-        let all: Vec<String> = directors.iter().filter_map(|one| bars(one.node)).collect();
+    let Some(to) = lease.holder else {
+        let all: Vec<String> =
+            directors.iter().filter_map(|director| bars(director.node)).collect();
         return format!("no director can hold it: {}", all.join("; "));
     };
-    let Some((cause, at)) = rest.decided else {
+    let Some((cause, at)) = lease.decided else {
         return format!("it follows the lease of {}", slot.name);
     };
     let to = Director::name_of(directors, to);
-    let told = match cause {
+    let reason = match cause {
         Cause::Created => "it is new".to_owned(),
         Cause::Preempted => format!("{to} has the higher priority"),
         Cause::Balanced => "to balance the load between directors".to_owned(),
@@ -205,8 +209,8 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: 
             .unwrap_or_else(|| format!("it is free, and {to} is the best eligible director")),
     };
     match at.since(BootNanos(0)).as_millis() {
-        0 => told,
-        delay => format!("{told}; within {} s", delay.div_ceil(1000)),
+        0 => reason,
+        delay => format!("{reason}; within {} s", delay.div_ceil(1000)),
     }
 }
 
@@ -214,19 +218,19 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, rest: 
 fn vips(
     before: &Config,
     after: &Config,
-    outlook: &Outlook<'_>,
-    rests_at: impl Fn(&str) -> Option<NodeId>,
+    cluster: &Outlook<'_>,
+    new_holder: impl Fn(&str) -> Option<NodeId>,
 ) -> Vec<Move> {
     let (was, is) = (homes(before), homes(after));
     let mut all = Vec::new();
     for (address, new) in is {
         let Some(old) = was.get(&address).filter(|old| **old != new) else { continue };
-        let (from, to) = (outlook.held.get(*old).copied(), rests_at(new));
+        let (from, to) = (cluster.held.get(*old).copied(), new_holder(new));
         let (was_shared, is_shared) = (before.instances[*old].shared, after.instances[new].shared);
         let holder = match from {
             _ if was_shared && is_shared => continue,
             _ if was_shared => SHARERS.to_owned(),
-            Some(holder) if from != to || is_shared => Director::name_of(outlook.directors, holder),
+            Some(holder) if from != to || is_shared => Director::name_of(cluster.directors, holder),
             _ => continue,
         };
         let has = if was_shared { "have" } else { "has" };
@@ -236,7 +240,7 @@ fn vips(
             to: if is_shared {
                 Some(SHARERS.to_owned())
             } else {
-                to.map(|node| Director::name_of(outlook.directors, node))
+                to.map(|node| Director::name_of(cluster.directors, node))
             },
             why: format!("moves from instance {old} to {new} once {holder} {has} released it"),
             from: Some(holder),
@@ -247,5 +251,7 @@ fn vips(
 
 fn homes(config: &Config) -> BTreeMap<IpAddr, &str> {
     let instances = config.instances.iter();
-    instances.flat_map(|(name, one)| one.vips().map(|vip| (vip.address, name.as_str()))).collect()
+    instances
+        .flat_map(|(name, instance)| instance.vips().map(|vip| (vip.address, name.as_str())))
+        .collect()
 }

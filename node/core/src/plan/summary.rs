@@ -16,10 +16,10 @@ pub fn summary(before: &Config, after: &Config) -> String {
         ("processes", named(&before.processes, &after.processes)),
         ("files", named(&before.files, &after.files)),
         ("virtual server groups", named(&before.groups, &after.groups)),
-        ("virtual servers", counted(servers.map(|one| (one.before, one.after)))),
+        ("virtual servers", counted(servers.map(|server| (server.before, server.after)))),
     ];
-    let told = kinds.into_iter().filter_map(|(kind, counts)| Some(format!("{kind}: {}", counts?)));
-    told.collect::<Vec<_>>().join("; ")
+    let parts = kinds.into_iter().filter_map(|(kind, counts)| Some(format!("{kind}: {}", counts?)));
+    parts.collect::<Vec<_>>().join("; ")
 }
 
 fn named<T: PartialEq>(
@@ -41,5 +41,5 @@ fn counted<T>(differences: impl Iterator<Item = (Option<T>, Option<T>)>) -> Opti
         *counts.entry(what).or_insert(0) += 1;
     }
     let each = counts.into_iter().map(|(what, count)| format!("{count} {what}"));
-    each.reduce(|all, one| format!("{all}, {one}"))
+    each.reduce(|all, next| format!("{all}, {next}"))
 }

@@ -47,7 +47,7 @@ fn equal_documents_change_nothing() {
 }
 
 #[test]
-fn what_comes_and_what_goes_is_told_with_what_it_serves() {
+fn added_and_removed_sections_show_their_vips_or_real_servers() {
     assert_eq!(
         text(MAIL, &(MAIL.to_owned() + WEB)),
         "\
@@ -59,7 +59,7 @@ fn what_comes_and_what_goes_is_told_with_what_it_serves() {
 }
 
 #[test]
-fn a_setting_is_told_in_the_documents_own_words() {
+fn a_changed_setting_is_shown_with_its_document_key() {
     let after = WEB
         .replace("priority = 100", "priority = 150\npreempt = false")
         .replace("\"192.0.2.2/24\"", "{ address = \"192.0.2.4/24\", dev = \"eth1\" }")
@@ -171,14 +171,14 @@ impl Site {
             })
             .collect();
         let directors = self.directors();
-        let outlook =
+        let cluster =
             Outlook { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
-        plan(before, after, &outlook)
+        plan(before, after, &cluster)
     }
 }
 
 #[test]
-fn a_higher_priority_is_told_to_preempt_and_when() {
+fn a_preemption_is_predicted_with_its_delay() {
     let (site, before) = (Site::new(), read(WEB));
     let higher = "[instance.web.director.ds2]\npriority = 200\n";
     let moves = |text: &str| site.moves(&before, &read(text), &[("web", 1)], &[("web", 1)]);
@@ -205,7 +205,7 @@ fn a_director_that_still_checks_itself_is_expected_to_preempt() {
 }
 
 #[test]
-fn a_new_instance_goes_to_whom_placement_would_give_it_and_an_old_one_goes() {
+fn added_and_removed_instances_are_listed_as_moves() {
     let (site, before) = (Site::new(), read(WEB));
     let after = read(&(WEB.to_owned() + MAIL));
     let held = [("web", 1)];
@@ -216,15 +216,15 @@ fn a_new_instance_goes_to_whom_placement_would_give_it_and_an_old_one_goes() {
 }
 
 #[test]
-fn what_nobody_can_hold_is_told_with_the_reasons() {
+fn an_instance_without_an_eligible_director_is_listed_with_the_reasons() {
     let (site, before) = (Site::new(), read(WEB));
     let after = read(&WEB.replace("eth0", "eth9"));
-    let told = site.moves(&before, &after, &[("web", 1)], &[("web", 1)]);
+    let actual = site.moves(&before, &after, &[("web", 1)], &[("web", 1)]);
     let bars = "ds1: interface eth9 is down or missing; ds2: interface eth9 is down or missing";
-    assert_eq!(told, [format!("web: ds1 -> nobody (no director can hold it: {bars})")]);
+    assert_eq!(actual, [format!("web: ds1 -> nobody (no director can hold it: {bars})")]);
     let after = read(&(WEB.to_owned() + &MAIL.replace("eth0", "eth9")));
-    let told = site.moves(&before, &after, &[("web", 1)], &[("web", 1), ("mail", 2)]);
-    assert_eq!(told, [format!("mail: nobody -> nobody (no director can hold it: {bars})")]);
+    let actual = site.moves(&before, &after, &[("web", 1)], &[("web", 1), ("mail", 2)]);
+    assert_eq!(actual, [format!("mail: nobody -> nobody (no director can hold it: {bars})")]);
 }
 
 #[test]
@@ -234,9 +234,9 @@ fn a_vip_that_changes_its_instance_waits_for_its_old_holder() {
     let after = WEB.replace(", \"192.0.2.2/24\"", "")
         + &MAIL.replace("[\"192.0.2.3/24\"]", "[\"192.0.2.3/24\", \"192.0.2.2/24\"]");
     let held = [("web", 1), ("mail", 2)];
-    let told = site.moves(&before, &read(&after), &held, &[("web", 1), ("mail", 2)]);
+    let actual = site.moves(&before, &read(&after), &held, &[("web", 1), ("mail", 2)]);
     let why = "moves from instance web to mail once ds1 has released it";
-    assert_eq!(told, [format!("VIP 192.0.2.2: ds1 -> ds2 ({why})")]);
+    assert_eq!(actual, [format!("VIP 192.0.2.2: ds1 -> ds2 ({why})")]);
 }
 
 #[test]
@@ -246,12 +246,12 @@ fn an_instance_that_joins_a_sync_group_goes_where_the_group_is() {
     let group = "[sync_group.both]\nmembers = [\"mail\", \"web\"]\n";
     let after = read(&(WEB.to_owned() + MAIL + group));
     let held = [("web", 1), ("mail", 2)];
-    let told = site.moves(&before, &after, &held, &[("both", 2)]);
-    assert_eq!(told, ["web: ds1 -> ds2 (it follows the lease of both)"]);
+    let actual = site.moves(&before, &after, &held, &[("both", 2)]);
+    assert_eq!(actual, ["web: ds1 -> ds2 (it follows the lease of both)"]);
 }
 
 #[test]
-fn a_plan_is_the_same_after_it_was_sent() {
+fn a_plan_survives_a_json_round_trip() {
     let changes = changes(&read(WEB), &read(MAIL));
     let plan = Plan { changes, ..Plan::default() };
     let json = serde_json::to_string(&plan).unwrap();
@@ -279,7 +279,7 @@ fn crowd(count: u8) -> Plan {
 }
 
 #[test]
-fn what_is_not_foreseen_to_its_end_says_so() {
+fn a_truncated_prediction_is_marked() {
     let (few, many) = (crowd(20), crowd(200));
     assert_eq!((few.moves.len(), few.more_moves), (10, false));
     assert!(!few.to_string().contains("and more"));
@@ -309,17 +309,17 @@ fn a_mistyped_tracked_interface_takes_the_instance_away_and_its_removal_brings_i
 
 #[test]
 fn an_interface_that_no_director_has_gets_one_warning() {
-    let one = ["eth0".to_owned()].into();
-    let two = ["eth0".to_owned(), "eth1".to_owned()].into();
-    let told = |line| missing_interfaces(&web_with(line), &[("ds1", &one), ("ds2", &two)]);
-    assert!(told("track_interface.eth1 = {}").is_empty());
+    let ds1_up = ["eth0".to_owned()].into();
+    let ds2_up = ["eth0".to_owned(), "eth1".to_owned()].into();
+    let actual = |line| missing_interfaces(&web_with(line), &[("ds1", &ds1_up), ("ds2", &ds2_up)]);
+    assert!(actual("track_interface.eth1 = {}").is_empty());
     for (line, effect) in [
         ("track_interface.eth9 = {}", "could hold web"),
         ("track_interface.eth9 = { weight = -5 }", "web's track_interface"),
         ("director.ds2.interface = 'eth9'", "web's interface for ds2"),
         ("virtual_routes = ['10.8.0.0/16 dev eth9']", "web's route"),
     ] {
-        let (told, wanted) = (told(line), format!("{effect}: the interface eth9"));
-        assert!(told.len() == 1 && told[0].contains(&wanted), "{told:?}");
+        let (actual, wanted) = (actual(line), format!("{effect}: the interface eth9"));
+        assert!(actual.len() == 1 && actual[0].contains(&wanted), "{actual:?}");
     }
 }

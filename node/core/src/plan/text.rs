@@ -17,7 +17,7 @@ impl fmt::Display for Plan {
             return writeln!(f, "nothing would move, based on the directors' current state");
         }
         writeln!(f, "would move, based on the directors' current state:")?;
-        self.moves.iter().try_for_each(|one| writeln!(f, "  {one}"))?;
+        self.moves.iter().try_for_each(|moved| writeln!(f, "  {moved}"))?;
         if self.more_moves {
             writeln!(f, "  ... and more: the prediction stops after {ROUNDS} placement rounds")?;
         }
@@ -54,9 +54,10 @@ fn part(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
     match what {
         // Show only the VIPs or the number of real servers, not every setting.
         What::Added | What::Removed => {
-            let vips = settings.iter().filter(|one| one.name.starts_with("virtual_ipaddress"));
+            let vips =
+                settings.iter().filter(|setting| setting.name.starts_with("virtual_ipaddress"));
             let vips: Vec<_> = vips
-                .filter_map(|one| one.after.as_ref().or(one.before.as_ref()))
+                .filter_map(|vip| vip.after.as_ref().or(vip.before.as_ref()))
                 .cloned()
                 .collect();
             if !vips.is_empty() {
@@ -70,8 +71,8 @@ fn part(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
         }
         What::Changed => {
             writeln!(f)?;
-            settings.iter().try_for_each(|one| setting(f, "    ", one))?;
-            real_servers.iter().try_for_each(|one| real_server(f, one))
+            settings.iter().try_for_each(|changed| setting(f, "    ", changed))?;
+            real_servers.iter().try_for_each(|real| real_server(f, real))
         }
     }
 }
@@ -80,12 +81,14 @@ fn real_server(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
     writeln!(f, "    {} real server {}", sign(change.what), change.name)?;
     match change.what {
         What::Added | What::Removed => Ok(()),
-        What::Changed => change.settings.iter().try_for_each(|one| setting(f, "        ", one)),
+        What::Changed => {
+            change.settings.iter().try_for_each(|changed| setting(f, "        ", changed))
+        }
     }
 }
 
-fn setting(f: &mut fmt::Formatter<'_>, indent: &str, one: &Setting) -> fmt::Result {
-    let Setting { name, before, after } = one;
+fn setting(f: &mut fmt::Formatter<'_>, indent: &str, changed: &Setting) -> fmt::Result {
+    let Setting { name, before, after } = changed;
     match (before, after) {
         (Some(before), Some(after)) => writeln!(f, "{indent}{name}: {before} -> {after}"),
         (None, Some(after)) => writeln!(f, "{indent}{name}: + {after}"),

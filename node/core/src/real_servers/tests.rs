@@ -50,37 +50,37 @@ fn down(names: &[&RealName], unnamed: u32) -> Option<Down> {
 }
 
 fn explained(config: &Config, reports: &[(&'static str, Option<Down>)]) -> String {
-    let witnesses: Vec<_> =
+    let directors: Vec<_> =
         reports.iter().map(|(name, down)| Witness { name, down: down.clone() }).collect();
-    text(&disagreements(config, &witnesses, Some("ds1"), |instance| instance == "web"))
+    text(&disagreements(config, &directors, Some("ds1"), |instance| instance == "web"))
 }
 
 #[test]
-fn a_disagreement_is_told_with_the_holder_and_where_to_look() {
+fn a_disagreement_names_the_holder_and_the_path_to_check() {
     let config = site();
     let nine = find(&config, "192.168.1.100:80", "10.0.0.9:80").unwrap();
-    let said = explained(
+    let printed = explained(
         &config,
         &[("ds1", down(&[&nine], 0)), ("ds2", down(&[], 0)), ("ds3", down(&[], 0))],
     );
     assert_eq!(
-        said,
+        printed,
         "  192.168.1.100:80: real server 10.0.0.9:80 is down for ds1 (holder) and up for ds2 and \
          ds3; check the path from ds1 (ds1: no route)\n"
     );
-    let said = explained(
+    let printed = explained(
         &config,
         &[("ds1", down(&[], 0)), ("ds2", down(&[&nine], 0)), ("ds3", down(&[&nine], 0))],
     );
     assert_eq!(
-        said,
+        printed,
         "  192.168.1.100:80: real server 10.0.0.9:80 is down for ds2 and ds3 and up for ds1; \
          check the path from ds2 and ds3 (ds2: no route)\n"
     );
 }
 
 #[test]
-fn where_all_that_are_heard_agree_nothing_is_told() {
+fn nothing_is_printed_if_all_reporting_directors_agree() {
     let config = site();
     let nine = find(&config, "192.168.1.100:80", "10.0.0.9:80").unwrap();
     let all = || down(&[&nine], 0);
@@ -103,7 +103,7 @@ fn where_all_that_are_heard_agree_nothing_is_told() {
 }
 
 #[test]
-fn a_director_that_can_not_name_all_is_not_quoted_on_the_rest() {
+fn servers_missing_from_a_truncated_report_are_unknown() {
     let config = site();
     let nine = find(&config, "192.168.1.100:80", "10.0.0.9:80").unwrap();
     let eight = find(&config, "192.168.1.100:80", "10.0.0.8:80").unwrap();
@@ -121,10 +121,10 @@ fn many_disagreements_do_not_fill_the_screen() {
     config.virtual_servers[0].real_servers = real.collect();
     let server = &config.virtual_servers[0];
     let names: Vec<_> =
-        server.real_servers.iter().map(|one| RealName::new(server, one.address)).collect();
+        server.real_servers.iter().map(|real| RealName::new(server, real.address)).collect();
     let all = down(&names.iter().collect::<Vec<_>>(), 0);
-    let said = explained(&config, &[("ds1", all), ("ds2", down(&[], 0))]);
-    assert_eq!(said.lines().count(), 11);
+    let printed = explained(&config, &[("ds1", all), ("ds2", down(&[], 0))]);
+    assert_eq!(printed.lines().count(), 11);
     let last = "  and 20 more that the directors disagree on; --json lists all\n";
-    assert!(said.ends_with(last), "{said}");
+    assert!(printed.ends_with(last), "{printed}");
 }

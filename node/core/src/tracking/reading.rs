@@ -16,13 +16,13 @@ pub fn number(text: &str) -> Option<i64> {
         _ => (false, text),
     };
     let hex = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X"));
-    let hex = hex.filter(|rest| rest.starts_with(|one: char| one.is_ascii_hexdigit()));
+    let hex = hex.filter(|rest| rest.starts_with(|first: char| first.is_ascii_hexdigit()));
     let (digits, radix) = match hex {
         Some(rest) => (rest, 16),
         None if digits.starts_with('0') => (digits, 8),
         None => (digits, 10),
     };
-    let end = digits.find(|one: char| !one.is_digit(radix)).unwrap_or(digits.len());
+    let end = digits.find(|character: char| !character.is_digit(radix)).unwrap_or(digits.len());
     if end == 0 {
         return Some(0);
     }
@@ -37,7 +37,7 @@ pub fn oddity(text: &str) -> Option<String> {
     let text = text.trim();
     let line = text.lines().next()?;
     let digits = line.strip_prefix(['-', '+']).unwrap_or(line);
-    if !digits.starts_with(|one: char| one.is_ascii_digit()) {
+    if !digits.starts_with(|first: char| first.is_ascii_digit()) {
         return Some(format!("{line:?} is not a number, and counts as 0"));
     }
     let far = number(text).is_none();

@@ -26,7 +26,7 @@ fn reversed(weight: i16) -> Weight {
     Weight { weight: Some(weight), reverse: true }
 }
 
-fn one<T>(name: &str, value: T) -> BTreeMap<String, T> {
+fn single<T>(name: &str, value: T) -> BTreeMap<String, T> {
     BTreeMap::from([(name.to_owned(), value)])
 }
 
@@ -35,16 +35,16 @@ fn config(tracking: Tracking) -> Config {
     let mut instance = Instance::new(51, "eth0");
     instance.tracking = tracking;
     instance.priority = Some(100);
-    let mut config = Config { instances: one("VI_1", instance), ..Config::default() };
-    config.scripts = one("chk", script());
-    config.processes = one("lb", process());
+    let mut config = Config { instances: single("VI_1", instance), ..Config::default() };
+    config.scripts = single("chk", script());
+    config.processes = single("lb", process());
     let file = TrackFile { file: "/f".to_owned(), weight: of(1), init: None, overwrite: false };
-    config.files = one("load", file);
+    config.files = single("load", file);
     config
 }
 
 fn verdict(config: &Config, facts: &Facts) -> (i16, bool) {
-    let fit = one("VI_1", Verdict::default());
+    let fit = single("VI_1", Verdict::default());
     let verdict = judge(config, "ds1", facts, &fit).remove("VI_1").unwrap();
     (verdict.priority_delta, verdict.fault.is_some())
 }
@@ -69,32 +69,32 @@ const EFFECTS: [(Weight, Counted, Counted); 7] = [
 ];
 
 #[test]
-fn what_is_well_and_what_is_not_counts_as_in_keepalived() {
-    for (weight, well, ill) in EFFECTS {
-        let tracked = Tracking { scripts: one("chk", weight), ..Tracking::default() };
-        let facts = |found| Facts { scripts: one("chk", found), ..Facts::default() };
+fn healthy_and_failed_items_count_as_in_keepalived() {
+    for (weight, well, failed) in EFFECTS {
+        let tracked = Tracking { scripts: single("chk", weight), ..Tracking::default() };
+        let facts = |found| Facts { scripts: single("chk", found), ..Facts::default() };
         assert_eq!(verdict(&config(tracked.clone()), &facts(Condition::Well)), well, "{weight:?}");
-        assert_eq!(verdict(&config(tracked), &facts(not_well())), ill, "{weight:?}");
+        assert_eq!(verdict(&config(tracked), &facts(not_well())), failed, "{weight:?}");
 
-        let tracked = Tracking { processes: one("lb", weight), ..Tracking::default() };
-        let facts = |found| Facts { processes: one("lb", found), ..Facts::default() };
+        let tracked = Tracking { processes: single("lb", weight), ..Tracking::default() };
+        let facts = |found| Facts { processes: single("lb", found), ..Facts::default() };
         assert_eq!(verdict(&config(tracked.clone()), &facts(Condition::Well)), well, "{weight:?}");
-        assert_eq!(verdict(&config(tracked), &facts(not_well())), ill, "{weight:?}");
+        assert_eq!(verdict(&config(tracked), &facts(not_well())), failed, "{weight:?}");
 
-        let tracked = Tracking { interfaces: one("eth1", weight), ..Tracking::default() };
+        let tracked = Tracking { interfaces: single("eth1", weight), ..Tracking::default() };
         let up = Facts { interfaces_up: ["eth1".to_owned()].into(), ..Facts::default() };
         assert_eq!(verdict(&config(tracked.clone()), &up), well, "{weight:?}");
-        assert_eq!(verdict(&config(tracked), &Facts::default()), ill, "{weight:?}");
+        assert_eq!(verdict(&config(tracked), &Facts::default()), failed, "{weight:?}");
     }
 }
 
 #[test]
-fn a_weight_comes_from_the_tracker_and_else_from_what_it_follows() {
-    let well = Facts { scripts: one("chk", Condition::Well), ..Facts::default() };
+fn the_weight_of_a_track_entry_overrides_that_of_the_definition() {
+    let well = Facts { scripts: single("chk", Condition::Well), ..Facts::default() };
     let mut config =
-        config(Tracking { scripts: one("chk", Weight::default()), ..Tracking::default() });
+        config(Tracking { scripts: single("chk", Weight::default()), ..Tracking::default() });
     let mut with = |own: Weight, scripts: Weight| {
-        config.instances.get_mut("VI_1").unwrap().tracking.scripts = one("chk", own);
+        config.instances.get_mut("VI_1").unwrap().tracking.scripts = single("chk", own);
         config.scripts.get_mut("chk").unwrap().weight = scripts;
         verdict(&config, &well)
     };
@@ -124,20 +124,20 @@ fn the_number_in_a_file_times_its_weight_counts() {
         (Some(reversed(0)), 1, (0, false)),
     ] {
         let own = weight.unwrap_or_default();
-        let config = config(Tracking { files: one("load", own), ..Tracking::default() });
-        let facts = Facts { files: one("load", number), ..Facts::default() };
+        let config = config(Tracking { files: single("load", own), ..Tracking::default() });
+        let facts = Facts { files: single("load", number), ..Facts::default() };
         assert_eq!(verdict(&config, &facts), expected, "{weight:?} {number}");
     }
-    let config = config(Tracking { files: one("load", reversed(0)), ..Tracking::default() });
+    let config = config(Tracking { files: single("load", reversed(0)), ..Tracking::default() });
     assert_eq!(verdict(&config, &Facts::default()), (0, false), "nobody has looked yet");
     let first = judge(&config, "ds1", &Facts::default(), &BTreeMap::new());
     assert!(first["VI_1"].fault.is_some(), "one that starts waits");
 }
 
 #[test]
-fn before_its_first_result_a_script_adds_nothing_and_an_instance_stays_what_it_was() {
+fn a_script_without_a_result_changes_neither_priority_nor_eligibility() {
     let none = Facts::default();
-    let tracked = |weight| Tracking { scripts: one("chk", weight), ..Tracking::default() };
+    let tracked = |weight| Tracking { scripts: single("chk", weight), ..Tracking::default() };
     for weight in [20, -20] {
         assert_eq!(verdict(&config(tracked(of(weight))), &none), (0, false), "{weight}");
     }
@@ -149,7 +149,7 @@ fn before_its_first_result_a_script_adds_nothing_and_an_instance_stays_what_it_w
     assert!(first["VI_1"].pending);
     let second = judge(&config, "ds1", &none, &first);
     assert_eq!(second["VI_1"].fault.as_deref(), waits);
-    let well = Facts { scripts: one("chk", Condition::Well), ..Facts::default() };
+    let well = Facts { scripts: single("chk", Condition::Well), ..Facts::default() };
     let third = judge(&config, "ds1", &well, &second);
     assert_eq!(third["VI_1"].fault, None);
     // An instance that had no fault when the script was added stays eligible.
@@ -159,11 +159,11 @@ fn before_its_first_result_a_script_adds_nothing_and_an_instance_stays_what_it_w
 #[test]
 fn with_init_fail_a_script_has_failed_before_it_has_run() {
     for (weight, expected) in [(0, (0, true)), (20, (0, false)), (-20, (-20, false))] {
-        let tracked = Tracking { scripts: one("chk", of(weight)), ..Tracking::default() };
+        let tracked = Tracking { scripts: single("chk", of(weight)), ..Tracking::default() };
         let mut config = config(tracked);
         config.scripts.get_mut("chk").unwrap().init_fail = true;
         assert_eq!(verdict(&config, &Facts::default()), expected, "{weight}");
-        let unknown = Facts { scripts: one("chk", Condition::Unknown), ..Facts::default() };
+        let unknown = Facts { scripts: single("chk", Condition::Unknown), ..Facts::default() };
         assert_eq!(verdict(&config, &unknown), expected, "{weight}");
     }
 }
@@ -172,14 +172,14 @@ fn with_init_fail_a_script_has_failed_before_it_has_run() {
 fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
     let mut config = config(Tracking {
         interfaces: BTreeMap::from([("eth1".to_owned(), of(-30)), ("eth2".to_owned(), of(0))]),
-        scripts: one("chk", of(20)),
-        processes: one("lb", of(0)),
-        files: one("load", of(2)),
+        scripts: single("chk", of(20)),
+        processes: single("lb", of(0)),
+        files: single("load", of(2)),
     });
     let facts = Facts {
-        scripts: one("chk", Condition::Well),
-        processes: one("lb", Condition::NotWell("has 0 processes, not 1".to_owned())),
-        files: one("load", 4),
+        scripts: single("chk", Condition::Well),
+        processes: single("lb", Condition::NotWell("has 0 processes, not 1".to_owned())),
+        files: single("load", 4),
         ..Facts::default()
     };
     let found = judge(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
@@ -200,40 +200,40 @@ fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
 #[test]
 fn to_an_address_owner_only_faults_count() {
     let mut config = config(Tracking {
-        scripts: one("chk", of(-20)),
-        files: one("load", of(200)),
+        scripts: single("chk", of(-20)),
+        files: single("load", of(200)),
         ..Tracking::default()
     });
     let facts =
-        Facts { scripts: one("chk", not_well()), files: one("load", -3), ..Facts::default() };
+        Facts { scripts: single("chk", not_well()), files: single("load", -3), ..Facts::default() };
     assert_eq!(verdict(&config, &facts), (-20, true));
     let own = Candidate { priority: Some(255), ..Candidate::default() };
-    config.instances.get_mut("VI_1").unwrap().directors = one("ds1", own);
+    config.instances.get_mut("VI_1").unwrap().directors = single("ds1", own);
     assert_eq!(verdict(&config, &facts), (0, false));
-    config.instances.get_mut("VI_1").unwrap().tracking.scripts = one("chk", of(0));
+    config.instances.get_mut("VI_1").unwrap().tracking.scripts = single("chk", of(0));
     assert_eq!(verdict(&config, &facts), (0, true));
 }
 
 #[test]
-fn a_sync_groups_tracking_is_that_of_each_member() {
-    let mut config = config(Tracking { scripts: one("chk", of(-5)), ..Tracking::default() });
+fn a_sync_groups_tracking_applies_to_each_member() {
+    let mut config = config(Tracking { scripts: single("chk", of(-5)), ..Tracking::default() });
     config.instances.insert("VI_2".to_owned(), Instance::new(52, "eth1"));
     config.instances.insert("VI_3".to_owned(), Instance::new(53, "eth2"));
     let tracking = Tracking {
-        scripts: one("chk", of(-9)),
-        interfaces: one("eth9", of(0)),
+        scripts: single("chk", of(-9)),
+        interfaces: single("eth9", of(0)),
         ..Tracking::default()
     };
     let members = vec!["VI_1".to_owned(), "VI_2".to_owned()];
-    config.sync_groups = one("G", SyncGroup { members, tracking, ..SyncGroup::default() });
-    let facts = Facts { scripts: one("chk", not_well()), ..Facts::default() };
+    config.sync_groups = single("G", SyncGroup { members, tracking, ..SyncGroup::default() });
+    let facts = Facts { scripts: single("chk", not_well()), ..Facts::default() };
     let found = judge(&config, "ds1", &facts, &BTreeMap::new());
     // The group's weight replaces the instance's weight instead of adding to it.
     assert_eq!(found["VI_1"].priority_delta, -9);
     assert_eq!(found["VI_2"].priority_delta, -9);
     assert!(found["VI_1"].fault.is_some() && found["VI_2"].fault.is_some());
     assert_eq!(found["VI_3"], Verdict::default());
-    config.instances.get_mut("VI_1").unwrap().tracking.scripts = one("chk", Weight::default());
+    config.instances.get_mut("VI_1").unwrap().tracking.scripts = single("chk", Weight::default());
     config.sync_groups.get_mut("G").unwrap().tracking.interfaces.clear();
     let found = judge(&config, "ds1", &facts, &BTreeMap::new());
     assert!(found["VI_1"].fault.is_some(), "an instance's own fault stays one");
@@ -298,11 +298,11 @@ proptest! {
 }
 
 #[test]
-fn results_in_a_row_turn_it_and_others_begin_anew() {
+fn only_consecutive_results_change_a_scripts_health() {
     let mut streak = Streak::default();
     let mut after = |results: &str| {
-        for one in results.chars() {
-            streak.handle_result(one == '+', 3, 2);
+        for result in results.chars() {
+            streak.handle_result(result == '+', 3, 2);
         }
         streak.well()
     };
@@ -399,7 +399,7 @@ fn numbers_are_read_as_strtol_reads_them() {
 }
 
 #[test]
-fn processes_are_told_by_the_kernels_name_or_by_their_command() {
+fn processes_match_by_comm_or_by_command_line() {
     let name = |text: &str, param_match, full_command| {
         let words: Vec<_> = text.split(' ').map(ToOwned::to_owned).collect();
         let process = TrackProcess { param_match, full_command, ..process() };
@@ -407,7 +407,7 @@ fn processes_are_told_by_the_kernels_name_or_by_their_command() {
     };
     let exact = |text: &str| name(text, ParamMatch::Exact, false);
     let command = b"/usr/sbin/haproxy\0-f\0/etc/haproxy.cfg\0";
-    let found = |one: ProcessName| one.matches(b"haproxy", command);
+    let found = |pattern: ProcessName| pattern.matches(b"haproxy", command);
     assert!(found(exact("haproxy")));
     assert!(!found(exact("hapro")));
     assert!(!exact("haproxy").is_full());
@@ -431,7 +431,7 @@ fn processes_are_told_by_the_kernels_name_or_by_their_command() {
 }
 
 #[test]
-fn a_file_that_a_check_goes_by_is_followed_and_weighs_nothing_for_instances() {
+fn the_file_of_a_file_check_is_tracked_without_affecting_instances() {
     let mut real = RealServer::new("192.0.2.1:80".parse().unwrap());
     let check = |name: &str| {
         let check = FileCheck { track_file: name.to_owned(), weight: of(5) };
@@ -444,12 +444,12 @@ fn a_file_that_a_check_goes_by_is_followed_and_weighs_nothing_for_instances() {
     let mut config = config(Tracking::default());
     config.virtual_servers = vec![server].into();
     assert_eq!(followed(&config).files.into_keys().collect::<Vec<_>>(), ["load"]);
-    let facts = Facts { files: one("load", -300), ..Facts::default() };
+    let facts = Facts { files: single("load", -300), ..Facts::default() };
     assert_eq!(verdict(&config, &facts), (0, false));
 }
 
 #[test]
-fn a_text_that_is_no_number_is_not_passed_over_in_silence() {
+fn text_that_is_not_a_number_gets_a_warning() {
     for plain in ["", "\n", "0", "-7\n", " +010", "0x10", "12 of 14"] {
         assert_eq!(oddity(plain), None, "{plain:?}");
     }
@@ -458,13 +458,13 @@ fn a_text_that_is_no_number_is_not_passed_over_in_silence() {
 }
 
 #[test]
-fn an_instance_remarks_what_its_file_has_instead_of_a_number() {
-    let odd_files = one("load", "no number".to_owned());
-    let facts = Facts { files: one("load", 0), odd_files, ..Facts::default() };
+fn invalid_file_content_is_a_remark_on_the_instance() {
+    let odd_files = single("load", "no number".to_owned());
+    let facts = Facts { files: single("load", 0), odd_files, ..Facts::default() };
     let remark =
         |tracking| judge(&config(tracking), "ds1", &facts, &BTreeMap::new())["VI_1"].remark.clone();
     assert_eq!(remark(Tracking::default()), None, "it does not follow the file");
-    let files = one("load", Weight::default());
+    let files = single("load", Weight::default());
     let told = remark(Tracking { files, ..Tracking::default() });
     assert_eq!(told.as_deref(), Some("tracked file load: no number"));
 }
@@ -472,10 +472,10 @@ fn an_instance_remarks_what_its_file_has_instead_of_a_number() {
 #[test]
 fn a_script_that_cannot_start_is_only_remarked_on() {
     let unusable = Condition::Unusable("is missing".to_owned());
-    let facts = Facts { scripts: one("chk", unusable), ..Facts::default() };
+    let facts = Facts { scripts: single("chk", unusable), ..Facts::default() };
     let remark = Some("script chk is ignored: it is missing".to_owned());
     for (weight, ..) in EFFECTS {
-        let config = config(Tracking { scripts: one("chk", weight), ..Tracking::default() });
+        let config = config(Tracking { scripts: single("chk", weight), ..Tracking::default() });
         let verdicts = judge(&config, "ds1", &facts, &BTreeMap::new());
         assert_eq!(verdicts["VI_1"], Verdict { remark: remark.clone(), ..Verdict::default() });
     }

@@ -28,16 +28,17 @@ impl Site {
         let applied = self.state.applied;
         self.run(TTL);
         assert_eq!(self.state.applied, applied);
-        let confirmed = self.directors.iter().filter(|(_, one)| !one.confirmed.is_empty());
+        let confirmed =
+            self.directors.iter().filter(|(_, director)| !director.confirmed.is_empty());
         let servers: Vec<NodeId> = confirmed.map(|(node, _)| *node).collect();
         assert_eq!(
-            Vec::from_iter(self.state.leases.values().filter_map(|one| one.holder)),
+            Vec::from_iter(self.state.leases.values().filter_map(|lease| lease.holder)),
             servers
         );
         servers
     }
 
-    fn told(&self) -> String {
+    fn explanation(&self) -> String {
         let group = self.state.group_named("V0").unwrap();
         self.leader.explain(group, self.now, 0).unwrap().to_string()
     }
@@ -61,9 +62,12 @@ impl Site {
 fn every_director_serves_unless_its_interface_has_neighbours() {
     let mut site = sharing(&[DS1, DS3]);
     assert_eq!(site.servers(), [DS1, DS3]);
-    let told = site.told();
-    assert!(told.starts_with("V0 is shared by ds1, ds3\n"), "{told}");
-    assert!(told.contains("ds2  director, not eligible: eth0 has neighbours"), "{told}");
+    let explanation = site.explanation();
+    assert!(explanation.starts_with("V0 is shared by ds1, ds3\n"), "{explanation}");
+    assert!(
+        explanation.contains("ds2  director, not eligible: eth0 has neighbours"),
+        "{explanation}"
+    );
 }
 
 #[test]
@@ -72,9 +76,9 @@ fn a_director_that_fails_leaves_and_the_others_keep_their_leases() {
     assert_eq!(site.servers(), ALL);
     let kept = site.director(DS3).confirmed.clone();
     site.kill(DS1);
-    let silent = site.directors.remove(&DS2).unwrap();
+    let unreachable = site.directors.remove(&DS2).unwrap();
     assert_eq!(site.servers(), [DS3]);
-    site.directors.insert(DS2, silent);
+    site.directors.insert(DS2, unreachable);
     site.drain(DS1, true);
     assert_eq!(site.servers(), [DS2, DS3]);
     assert_eq!(site.director(DS3).confirmed, kept);
@@ -88,7 +92,11 @@ fn a_drained_director_leaves_unless_it_is_the_last() {
     assert_eq!(site.servers(), [DS2]);
     site.drain(DS2, true);
     assert_eq!(site.servers(), [DS2]);
-    assert!(site.told().contains("it stays with ds2 until another"), "{}", site.told());
+    assert!(
+        site.explanation().contains("it stays with ds2 until another"),
+        "{}",
+        site.explanation()
+    );
     site.drain(DS1, false);
     assert_eq!(site.servers(), [DS1]);
 }
@@ -105,7 +113,7 @@ fn impaired_directors_serve_only_if_all_are() {
 }
 
 #[test]
-fn an_impaired_director_stays_until_a_sound_one_has_checked_the_same_services() {
+fn an_impaired_director_stays_until_a_healthy_director_has_checked_the_same_services() {
     let mut site = sharing(&[DS1, DS2]);
     site.director(DS2).eligibility.services_checked = Some(Revision(0));
     site.run(TTL);
@@ -128,7 +136,11 @@ fn a_director_joins_when_it_agrees_on_the_real_servers_or_has_waited() {
         site.run(TTL);
         site.drain(DS1, false);
         assert_eq!(site.servers(), [DS2, DS3]);
-        assert!(site.told().contains("ds1 starts serving it when its health checks match"), "{}", site.told());
+        assert!(
+            site.explanation().contains("ds1 starts serving it when its health checks match"),
+            "{}",
+            site.explanation()
+        );
         if agrees {
             site.finds_down(DS1, Some("10.0.0.1:80"));
         } else {
@@ -141,7 +153,7 @@ fn a_director_joins_when_it_agrees_on_the_real_servers_or_has_waited() {
 }
 
 #[test]
-fn the_real_servers_of_other_instances_keep_nobody_waiting() {
+fn the_real_servers_of_other_instances_do_not_delay_a_join() {
     let mut site = sharing(&ALL);
     site.drain(DS1, true);
     site.finds_down(DS1, Some("10.0.0.2:80"));
@@ -161,5 +173,5 @@ fn a_drained_director_does_not_leave_for_one_that_lags() {
     site.run(TTL + 3);
     site.director(DS2).eligibility.without_neighbours.insert("eth0".to_owned());
     site.run(TTL);
-    assert!(!site.director(DS1).confirmed.is_empty(), "{}", site.told());
+    assert!(!site.director(DS1).confirmed.is_empty(), "{}", site.explanation());
 }

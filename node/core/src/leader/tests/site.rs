@@ -100,13 +100,14 @@ impl Site {
     fn renew(&mut self, node: NodeId) {
         let Some(director) = self.directors.get_mut(&node) else { return };
         let (now, delay) = (self.now, director.delay);
-        while let Some((_, state)) = director.pending.pop_front_if(|one| now.since(one.0) >= delay)
+        while let Some((_, state)) =
+            director.pending.pop_front_if(|entry| now.since(entry.0) >= delay)
         {
             director.applied = state;
         }
         let mut leases = Leases::new();
         for (group, lease) in
-            director.applied.leases.iter().filter(|one| one.1.holder == Some(node))
+            director.applied.leases.iter().filter(|entry| entry.1.holder == Some(node))
         {
             match lease.handover {
                 Some(_) => {
@@ -135,7 +136,9 @@ impl Site {
                     self.leader.handle_confirmed(round, true, self.now)
                 }
                 LeaderCommand::Answer { request, reply: Reply::Confirmed(good) } => {
-                    self.directors.entry(NodeId(request)).and_modify(|one| one.confirmed = good);
+                    self.directors
+                        .entry(NodeId(request))
+                        .and_modify(|director| director.confirmed = good);
                 }
                 LeaderCommand::Propose { proposal, command, .. } => {
                     self.commit(command);

@@ -7,7 +7,7 @@ use super::*;
 
 impl Site {
     fn retime(&mut self, to: Profile) {
-        let [from, to] = [Profile::Relaxed, to].map(|one| Box::new(Timing::profile(one)));
+        let [from, to] = [Profile::Relaxed, to].map(|profile| Box::new(Timing::profile(profile)));
         self.commit(Command::Retime { from, to, choice: Choice::Manual });
     }
 
@@ -17,7 +17,7 @@ impl Site {
 }
 
 #[test]
-fn the_longer_ttl_counts_until_the_holder_has_the_shorter_one_and_for_that_ttl_more() {
+fn the_longer_ttl_applies_until_one_ttl_after_the_holder_adopts_the_shorter() {
     let mut site = Site::new(1);
     site.director(DS1).delay = TICK * 2 * TTL;
     site.retime(Profile::Default);
@@ -54,14 +54,14 @@ fn a_new_leader_ends_no_lease_before_it_has_applied_a_longer_ttl_in_its_log() {
 }
 
 #[test]
-fn a_report_without_leases_needs_a_round_only_if_there_was_none_lately() {
+fn a_renewal_without_leases_reuses_a_recent_quorum_round() {
     let Site { mut leader, now, state, .. } = Site::new(1);
     let mut needs_round = |now| {
         let renewal =
             Renewal { leases: vec![], programmed: state.applied, eligibility: Box::default() };
         leader.handle_renew(1, DS2, renewal, Contact { answers: true, votes: true }, now);
         let commands: Vec<_> = std::iter::from_fn(|| leader.poll_command()).collect();
-        commands.iter().any(|one| matches!(one, LeaderCommand::Confirm { .. }))
+        commands.iter().any(|command| matches!(command, LeaderCommand::Confirm { .. }))
     };
     assert!(!needs_round(now.after(TICK)));
     assert!(needs_round(now.after(TICK * 3)));

@@ -61,7 +61,7 @@ fn balancing_waits_for_a_new_script_too() {
 }
 
 #[test]
-fn a_rival_that_stays_better_gets_it_though_changes_go_on() {
+fn further_revisions_do_not_postpone_a_pending_move() {
     let mut world = changed();
     checks_services(&mut world, 1, true);
     assert_eq!(world.decisions(), []);

@@ -35,15 +35,15 @@ fn lacks(world: &mut World, node: u64, cut_off: bool) {
 }
 
 #[test]
-fn a_holder_that_hears_no_other_hands_over_whatever_preempt_and_pins_say() {
+fn a_holder_that_is_cut_off_hands_over_despite_nopreempt_and_pins() {
     let mut world = cut();
     world.groups[0].pin = Some(NodeId(1));
     world.groups[0].instance.preempt = false;
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
-    let told = world.explain();
+    let text = world.explain();
     let why = "clients do not reach it: ds2 and ds3 hear each other on eth0, but it does not hear \
                them; check its cable, switch port and VLAN";
-    assert!(told.contains(why), "{told}");
+    assert!(text.contains(why), "{text}");
     for (node, others) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
         hears(&mut world, node, &others, &[]);
     }
@@ -51,7 +51,7 @@ fn a_holder_that_hears_no_other_hands_over_whatever_preempt_and_pins_say() {
 }
 
 #[test]
-fn one_that_is_not_heard_is_cut_off_too_and_so_is_one_that_has_just_started() {
+fn a_director_whose_hellos_are_lost_is_cut_off_even_just_after_its_start() {
     let mut world = cut();
     hears(&mut world, 1, &[2, 3], &[]);
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
@@ -61,7 +61,7 @@ fn one_that_is_not_heard_is_cut_off_too_and_so_is_one_that_has_just_started() {
 }
 
 #[test]
-fn while_the_others_are_in_doubt_of_each_other_nobody_is_judged() {
+fn nothing_moves_while_hello_results_are_uncertain() {
     // The switch fails and ds2 and ds3 notice last. Or it recovers and they notice first.
     let mut world = cut();
     hears(&mut world, 2, &[], &[1]);
@@ -74,19 +74,19 @@ fn while_the_others_are_in_doubt_of_each_other_nobody_is_judged() {
 }
 
 #[test]
-fn directors_that_all_lost_each_other_stay_and_that_is_told() {
+fn nothing_moves_if_all_directors_lose_each_other_and_explain_shows_it() {
     let mut world = World::of(&[100, 90, 80]);
     world.held_by(1);
     for (node, others) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
         hears(&mut world, node, &[], &others);
     }
     assert_eq!(world.place(), Placement::default());
-    let told = world.explain();
-    assert!(told.contains("; it does not hear ds2 and ds3 on eth0 any more\n"), "{told}");
+    let text = world.explain();
+    assert!(text.contains("; it does not hear ds2 and ds3 on eth0 any more\n"), "{text}");
 }
 
 #[test]
-fn a_director_that_never_heard_the_others_holds_where_nobody_does_better() {
+fn a_director_that_never_received_a_hello_holds_only_if_no_other_is_better() {
     let mut world = cut();
     ways(&mut world, 1)
         .hearing
@@ -100,7 +100,7 @@ fn a_director_that_never_heard_the_others_holds_where_nobody_does_better() {
 }
 
 #[test]
-fn a_lack_of_all_directors_hides_no_lack_of_one() {
+fn a_common_fault_does_not_hide_a_fault_of_one_director() {
     let mut world = World::of(&[100, 90]);
     world.held_by(1);
     lacks(&mut world, 1, false);
@@ -113,7 +113,7 @@ fn a_lack_of_all_directors_hides_no_lack_of_one() {
 }
 
 #[test]
-fn of_two_directors_that_lost_each_other_none_is_judged() {
+fn nothing_moves_if_the_only_two_directors_lose_each_other() {
     let mut world = World::of(&[100, 90]);
     world.held_by(1);
     hears(&mut world, 1, &[], &[2]);
@@ -125,7 +125,7 @@ fn of_two_directors_that_lost_each_other_none_is_judged() {
 }
 
 #[test]
-fn a_member_of_an_earlier_version_says_nothing_and_is_not_compared() {
+fn a_member_without_a_connectivity_report_is_not_compared() {
     let mut world = cut();
     world.report(1).ways = None;
     assert_eq!(world.place(), Placement::default());
@@ -136,7 +136,7 @@ fn a_member_of_an_earlier_version_says_nothing_and_is_not_compared() {
 }
 
 #[test]
-fn one_that_lacks_what_another_has_holds_where_nobody_does_better() {
+fn a_director_with_a_connectivity_fault_holds_only_if_no_other_is_better() {
     for cut_off in [false, true] {
         let mut world = World::of(&[100, 90, 80]);
         for node in 1..=3 {
@@ -156,7 +156,7 @@ fn one_that_lacks_what_another_has_holds_where_nobody_does_better() {
 }
 
 #[test]
-fn a_pin_outranks_a_lack_with_which_some_clients_are_served() {
+fn a_pin_outranks_a_fault_that_affects_only_some_clients() {
     let mut world = World::of(&[100, 90]);
     world.held_by(1);
     world.groups[0].pin = Some(NodeId(1));
@@ -168,7 +168,7 @@ fn a_pin_outranks_a_lack_with_which_some_clients_are_served() {
 }
 
 #[test]
-fn one_that_has_just_started_gets_nothing_before_it_knows_its_ways() {
+fn a_starting_director_gets_nothing_before_it_has_checked_its_routes() {
     let mut world = World::of(&[100, 90]);
     world.held_by(2);
     ways(&mut world, 2);
@@ -181,7 +181,7 @@ fn one_that_has_just_started_gets_nothing_before_it_knows_its_ways() {
 /// Otherwise, in a new cluster, the first director to finish its checks would take every group from
 /// the directors that started earlier.
 #[test]
-fn one_that_has_just_started_keeps_what_it_was_given() {
+fn a_starting_director_keeps_its_leases() {
     let mut world = World::of(&[100, 100]);
     world.held_by(1);
     ways(&mut world, 1).looking = true;
@@ -193,7 +193,7 @@ fn one_that_has_just_started_keeps_what_it_was_given() {
 }
 
 #[test]
-fn the_first_director_to_look_at_a_new_network_is_not_punished_for_it() {
+fn a_fault_counts_only_when_other_directors_have_checked_the_same_revision() {
     let mut world = World::of(&[100, 90]);
     world.held_by(1);
     lacks(&mut world, 1, false);
@@ -215,7 +215,7 @@ fn a_suspect_director_is_better_than_a_holder_that_is_known_to_fail() {
 }
 
 #[test]
-fn a_pin_ends_by_a_new_lack_of_its_own_director_alone() {
+fn only_a_new_fault_of_the_pinned_director_overrides_the_pin() {
     let mut world = World::of(&[100, 90, 80]);
     world.held_by(1);
     world.groups[0].pin = Some(NodeId(1));

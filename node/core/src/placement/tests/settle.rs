@@ -63,7 +63,7 @@ proptest! {
     /// With constant reports, placement converges within a few moves per group plus the delays.
     /// After that it makes no further decision, however much time passes.
     #[test]
-    fn it_settles(mut world in any_world()) {
+    fn placement_converges(mut world in any_world()) {
         let bound = 4 * world.groups.len() + 8;
         let mut rounds = 0;
         loop {
@@ -97,7 +97,7 @@ proptest! {
         world.with(|placer, directors, slots| {
             for decision in placer.place(directors, slots, LEADER, now).decisions {
                 let slot = slots.iter().find(|slot| slot.group == decision.group()).unwrap();
-                let to = directors.iter().find(|one| one.node == decision.to()).unwrap();
+                let to = directors.iter().find(|director| director.node == decision.to()).unwrap();
                 assert!(standing(to, slot).eligible());
                 match decision {
                     Decision::Grant { .. } => assert!(slot.over),

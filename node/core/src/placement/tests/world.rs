@@ -36,7 +36,7 @@ pub(super) struct Group {
 
 impl Group {
     fn members(&self) -> Vec<(&str, &Instance)> {
-        let partners = self.partners.iter().map(|(name, one)| (name.as_str(), one));
+        let partners = self.partners.iter().map(|(name, instance)| (name.as_str(), instance));
         std::iter::once((self.name.as_str(), &self.instance)).chain(partners).collect()
     }
 }
