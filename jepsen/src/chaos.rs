@@ -12,35 +12,35 @@ use leasehold_lab::{LabError, find_binary, now_ns};
 
 #[derive(clap::Args)]
 pub(super) struct Chaos {
-    /// Of the faults; without one, a new one, which is told
+    /// Seed for the fault schedule; by default a new seed is chosen and printed
     #[arg(long)]
     seed: Option<u64>,
-    /// How long things break
+    /// How long to inject faults
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     directors: u8,
-    /// And a witness
+    /// Add a witness to the cluster
     #[arg(long)]
     witness: bool,
     #[arg(long, value_enum, default_value = "default")]
     profile: Profile,
-    /// Only these, comma-separated
+    /// Inject only these kinds of fault, comma-separated
     #[arg(long, value_enum, value_delimiter = ',')]
     nemesis: Vec<Kind>,
-    /// Put a pair of Debian's keepalived through it instead
+    /// Test a keepalived pair instead of Leasehold
     #[arg(long, value_enum, conflicts_with_all = ["directors", "witness", "profile"])]
     keepalived: Option<Peer>,
-    /// Only the kinds that a pair of keepalived is put through, for a row beside it
+    /// Inject only the faults that also apply to keepalived, so that the runs can be compared
     #[arg(long, conflicts_with = "nemesis")]
     as_a_pair: bool,
-    /// What directors keep their data on
+    /// File system for the directors' data directories
     #[arg(long, value_enum, default_value = "layer")]
     disk: DiskKind,
-    /// So many more virtual servers, which every change rewrites
+    /// Add this many virtual servers, which every change rewrites
     #[arg(long, default_value_t = 0)]
     ballast: u16,
-    /// Keep everything here, also where all is well
+    /// Save the run's records and logs in this directory, even if the run passes
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
@@ -86,7 +86,8 @@ pub(super) fn run(asked: Chaos) -> Result<Sum, LabError> {
 /// The first SIGINT or SIGTERM ends fault injection; the run is still healed and judged.
 fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), LabError> {
     use tokio::signal::unix::{SignalKind, signal};
-    let failed = |error: std::io::Error| LabError::Argument(format!("signals: {error}"));
+    let failed =
+        |error: std::io::Error| LabError::Argument(format!("installing signal handlers: {error}"));
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let (mut interrupt, mut terminate) = {

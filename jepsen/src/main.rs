@@ -1,5 +1,5 @@
 //! `leasehold-jepsen`: the command line for chaos runs, model checks and benchmarks.
-#![expect(clippy::print_stdout, reason = "a case's report is its output")]
+#![expect(clippy::print_stdout, reason = "the reports are the program's output")]
 
 mod benches;
 mod chaos;
@@ -18,7 +18,10 @@ use leasehold_lab::vm::Job;
 use leasehold_model_checker::{self as model, Scope};
 
 #[derive(Parser)]
-#[command(name = "leasehold-jepsen", about = "Put Leasehold's promises to the proof")]
+#[command(
+    name = "leasehold-jepsen",
+    about = "Test Leasehold's guarantees with chaos runs, model checks and benchmarks"
+)]
 struct Cli {
     #[command(subcommand)]
     case: Case,
@@ -26,46 +29,46 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Case {
-    /// Check the lease protocol's real machines in every order of events, within bounds
+    /// Model-check the lease protocol's state machines in every order of events, within bounds
     Model {
-        /// Only this scope: silence, election, elections, crashes, restarts, handover, moves or
-        /// returns
+        /// Check only this scope: silence, election, elections, crashes, restarts, handover, moves
+        /// or returns
         #[arg(long)]
         scope: Option<Scope>,
-        /// Instants of true time; more is slower, steeply
+        /// Number of time steps to explore; the run time grows steeply with it
         #[arg(long)]
         horizon: Option<u64>,
-        /// Take one rule away after the other instead, and print how short a counterexample is
+        /// Remove one protocol rule at a time, and print the length of the shortest counterexample
         #[arg(long, conflicts_with_all = ["scope", "horizon"])]
         planted: bool,
     },
-    /// Break a cluster of real processes in every way at random, and judge what its clients saw.
+    /// Inject random faults into a cluster of real processes, and check what its clients saw.
     /// Needs root
     Run(chaos::Chaos),
-    /// Run a program of this machine inside one with Debian's kernel, which has IPVS
+    /// Run a local program in a virtual machine with Debian's kernel, which has IPVS
     Vm {
         #[arg(long, default_value_t = 3072, value_name = "MIB")]
         memory: u32,
-        /// End it after so many seconds
+        /// Stop the virtual machine after this many seconds
         #[arg(long, default_value_t = 900, value_name = "SECONDS")]
         limit: u64,
         #[arg(required = true, last = true, value_name = "PROGRAM")]
         argv: Vec<String>,
     },
-    /// Judge a kept run again; prints every judge's verdict. Exits with 0, 1 broken or 2 unclear
+    /// Check a saved run and print the verdicts. Exit code: 0 valid, 1 violation, 2 inconclusive
     Check {
-        /// Where its history.jsonl lies
+        /// The run's folder, which contains history.jsonl
         folder: PathBuf,
-        /// Leave report.html and timeline.svg there
+        /// Also write report.html and timeline.svg to the folder
         #[arg(long)]
         report: bool,
     },
-    /// Figures of kept runs, a row each: of ours, and of keepalived's
+    /// Compare saved runs of Leasehold and keepalived in a table, with one row per run
     Beside {
         #[arg(required = true)]
         folders: Vec<PathBuf>,
     },
-    /// Measure on real processes and packets; prints Markdown. Needs root
+    /// Run a benchmark on real processes and packets, and print a Markdown table. Needs root
     Bench {
         #[command(subcommand)]
         bench: benches::Bench,
@@ -85,14 +88,14 @@ fn main() -> ExitCode {
         Case::Check { folder, report } => match judge(folder, report) {
             Ok(sum) => return ExitCode::from(sum.exit_code()),
             Err(error) => {
-                println!("stopped: {error}");
+                println!("error: {error}");
                 return ExitCode::from(Sum::Unclear.exit_code());
             }
         },
         Case::Beside { folders } => match beside(folders) {
             Ok(()) => return ExitCode::SUCCESS,
             Err(error) => {
-                println!("stopped: {error}");
+                println!("error: {error}");
                 return ExitCode::FAILURE;
             }
         },
@@ -114,7 +117,7 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            println!("stopped: {error}");
+            println!("error: {error}");
             ExitCode::FAILURE
         }
     }

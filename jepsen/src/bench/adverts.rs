@@ -55,8 +55,9 @@ struct Measured {
 }
 
 impl Row {
-    pub const HEAD: &'static str = "| system | script | CPU % | RSS MiB | adverts/s | \
-        off by, p50 / p99 / max ms | longest gap ms | lost | by others | lease thread late, p99 / max ms |\n\
+    pub const HEAD: &'static str = "| system | script | CPU % | RSS MiB | adverts/s | jitter, p50 \
+        / p99 / max ms | longest gap ms | lost adverts | unexpected adverts | lease thread late, \
+        p99 / max ms |\n\
         | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
     /// Whether the observer lost no frames, and only the holder sent adverts.
@@ -81,7 +82,7 @@ impl std::fmt::Display for Row {
         )?;
         match self.frames_lost {
             0 => Ok(()),
-            lost => write!(f, " the witness itself missed {lost} frames"),
+            lost => write!(f, " frames missed by the observer: {lost}"),
         }
     }
 }
@@ -98,7 +99,7 @@ pub fn run(
 ) -> Result<()> {
     if !(1..=INSTANCES_MAX).contains(&instances) {
         return Err(LabError::Argument(format!(
-            "--instances {instances}: 1 to {INSTANCES_MAX} are possible"
+            "--instances must be between 1 and {INSTANCES_MAX}, not {instances}"
         )));
     }
     for script in [false, true] {
@@ -250,8 +251,8 @@ impl Leasehold {
         let frames_lost = watch.stop()?.frames_lost;
         // Leading costs more, because the leader also confirms the other members' renewals.
         let system = match self.cluster.leader() {
-            Some(0) => "leasehold, holder leads",
-            Some(_) => "leasehold, another leads",
+            Some(0) => "leasehold, holder is leader",
+            Some(_) => "leasehold, holder is follower",
             None => "leasehold",
         };
         Ok(Row { system, script, measured, frames_lost, renewals })
@@ -297,7 +298,11 @@ fn all_heard(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> 
         let (own, others): (Vec<&Advert>, Vec<&Advert>) =
             heard.iter().partition(|one| macs.get(one.interface) == Some(&one.mac));
         let own: BTreeSet<Router> = own.iter().map(|one| (one.interface, one.vrid)).collect();
-        told = format!("{} by it, {} adverts by others", own.len(), others.len());
+        told = format!(
+            "instances advertised: {}, adverts from other hosts: {}",
+            own.len(),
+            others.len()
+        );
         (own.len() == instances && others.is_empty()).then_some(())
     })
     .map_err(|error| LabError::Argument(format!("{error}: {told}")))

@@ -129,7 +129,7 @@ impl Site {
     pub fn suffer(&mut self, change: Change, per_second: usize) -> Result<Seen> {
         let holder = self.cluster.wait_for_holder(INSTANCE)?;
         let client = self.cluster.client.clone();
-        until("an answer", LATER, || ask(&client, VIP))?;
+        until("a reply from the VIP", LATER, || ask(&client, VIP))?;
         let (stop, survived) = (AtomicBool::new(false), AtomicUsize::new(0));
         let answers = Mutex::new(Vec::new());
         let failures = Mutex::new(Vec::new());

@@ -82,9 +82,9 @@ pub struct Row {
 }
 
 impl Row {
-    pub const HEAD: &'static str = "| system | checks | asked/s | late by, p50 / p99 / max ms | \
-        missed | repeated | never asked | down | CPU % | of it idle | us of CPU a check | RSS MiB | \
-        descriptors | lease thread late, p99 / max ms |\n\
+    pub const HEAD: &'static str = "| system | checks | probes/s | late by, p50 / p99 / max ms | \
+        missed | retransmitted | never probed | down | CPU % | idle CPU % | CPU us per check | \
+        RSS MiB | descriptors | lease thread late, p99 / max ms |\n\
         | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
     /// Whether the observer lost no frames, and every real server was probed and is up.
@@ -114,7 +114,7 @@ impl std::fmt::Display for Row {
         )?;
         match self.frames_lost {
             0 => Ok(()),
-            lost => write!(f, " the witness itself missed {lost} frames"),
+            lost => write!(f, " frames missed by the observer: {lost}"),
         }
     }
 }
@@ -127,7 +127,7 @@ pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()
     let &Plan { kind, ref numbers, span, one_core, held } = plan;
     if let Some(wrong) = numbers.iter().find(|number| !(1..=CHECKS_MAX).contains(*number)) {
         return Err(LabError::Argument(format!(
-            "--checks {wrong}: 1 to {CHECKS_MAX} are possible"
+            "--checks must be between 1 and {CHECKS_MAX}, not {wrong}"
         )));
     }
     for checks in numbers {
@@ -160,7 +160,9 @@ impl Target {
     fn start(lan: &Lan, kind: Kind, askers: &[&Host]) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", TARGET)?;
-        let address = port.v4.ok_or_else(|| LabError::Argument("no IPv4 address".to_owned()))?;
+        let address = port.v4.ok_or_else(|| {
+            LabError::Argument("the real servers' host has no IPv4 address".to_owned())
+        })?;
         for asker in askers {
             asker.ip(&format!("route replace {REAL_SERVERS} via {address}"))?;
         }
@@ -184,7 +186,7 @@ impl Load {
         let told = |error| {
             let lines = daemon.process().output();
             let last = lines[lines.len().saturating_sub(5)..].join("\n  ");
-            LabError::Argument(format!("{error}; keepalived said last:\n  {last}"))
+            LabError::Argument(format!("{error}; keepalived's last output:\n  {last}"))
         };
         self.settle(&target, daemon.process()).map_err(told)?;
         let mut row = self.measure("keepalived", target, daemon.process())?;
@@ -223,14 +225,16 @@ impl Load {
     /// Waits until every real server is probed, and the start-up work is over.
     fn settle(self, target: &Target, process: &Process) -> Result<()> {
         let mut asked = 0;
-        until("every real server to be asked", ALL_ASKED, || {
+        until("every real server to be probed", ALL_ASKED, || {
             let lately = now_ns().saturating_sub(2 * INTERVAL.as_nanos() as u64);
             let all: BTreeSet<SocketAddrV4> =
                 target.watch.since(lately).iter().map(|one| one.to).collect();
             asked = all.len();
             (asked == self.checks).then_some(())
         })
-        .map_err(|error| LabError::Argument(format!("{error}: {asked} of {} are", self.checks)))?;
+        .map_err(|error| {
+            LabError::Argument(format!("{error}: probed {asked} of {}", self.checks))
+        })?;
         self.confine(process)?;
         pass(SETTLED)
     }

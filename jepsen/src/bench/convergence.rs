@@ -44,7 +44,9 @@ pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Resul
         std::thread::scope(|scope| {
             let change = scope.spawn(|| cluster.apply("toml", &text));
             let due = begun + nanos(killed_after);
-            until("the instant of the kill", WITHIN * 2, || (now_ns() >= due).then_some(()))?;
+            until("the scheduled time of the kill", WITHIN * 2, || {
+                (now_ns() >= due).then_some(())
+            })?;
             cluster.daemon(0)?.kill_tree()?;
             // The result of the change does not matter, because it is applied again below.
             let _ = change.join();
@@ -99,9 +101,9 @@ fn saved(cluster: &Cluster) -> Result<BTreeSet<String>> {
 fn wait(cluster: &Cluster, round: usize) -> Result<()> {
     let wanted = lines(round);
     let mut differs = 0;
-    until("exactly the configured services", LATER, || {
+    until("the IPVS table to match the configuration", LATER, || {
         differs = saved(cluster).ok()?.symmetric_difference(&wanted).count();
         (differs == 0).then_some(())
     })
-    .map_err(|error| LabError::Argument(format!("{error}: {differs} lines differ")))
+    .map_err(|error| LabError::Argument(format!("{error}: lines that differ: {differs}")))
 }

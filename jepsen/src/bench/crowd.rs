@@ -19,8 +19,8 @@ const PER_LINK: usize = 250;
 /// phases of the daemons' periodic work.
 const PAUSE: Duration = Duration::from_millis(730);
 
-pub const HEAD: &str =
-    "| instances | silence of a move in ms: min / median / max | duplicates |\n| --- | --- | --- |";
+pub const HEAD: &str = "| instances | outage per move in ms: min / median / max | duplicates |\n\
+    | --- | --- | --- |";
 
 /// Moves one of `instances` instances from director to director. Returns a row of the table.
 ///

@@ -64,7 +64,9 @@ pub fn run(
                 }
             }
             drop(told);
-            killer.join().map_err(|_| LabError::Argument("the killer died".to_owned()))?
+            killer.join().map_err(|_| {
+                LabError::Argument("the thread that kills the daemons panicked".to_owned())
+            })?
         })?;
         for index in 0..3 {
             cluster.mark_down(index);
@@ -104,12 +106,16 @@ fn numbered(export: &str) -> Result<usize> {
     let found = export.split("[instance.n").nth(1).and_then(|rest| rest.split(']').next());
     match found {
         None => Ok(0),
-        Some(text) => text.parse().map_err(|_| LabError::Argument(format!("no number: {text}"))),
+        Some(text) => text.parse().map_err(|_| {
+            LabError::Argument(format!("the exported instance name has an invalid number: {text}"))
+        }),
     }
 }
 
 /// Parses the revision from the output of `apply`, where it is the second word.
 fn revision_of(answer: &str) -> Result<u64> {
     let word = answer.split_whitespace().nth(1).and_then(|word| word.parse().ok());
-    word.ok_or_else(|| LabError::Argument(format!("no revision in {answer:?}")))
+    word.ok_or_else(|| {
+        LabError::Argument(format!("no revision in the output of `apply`: {answer:?}"))
+    })
 }

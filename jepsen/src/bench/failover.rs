@@ -146,7 +146,10 @@ fn keepalived_once(
         | Fault::KillLeader
         | Fault::Move
         | Fault::Drain => {
-            return Err(LabError::Argument(format!("keepalived has no `{}`", fault.name())));
+            return Err(LabError::Argument(format!(
+                "the fault `{}` does not apply to keepalived",
+                fault.name()
+            )));
         }
     }
     pass(OBSERVED)?;

@@ -16,8 +16,8 @@ use super::usage::{Meter, anonymous_mib, rss_mib};
 const SETTLE: Duration = Duration::from_secs(8);
 const SPAN: Duration = Duration::from_secs(20);
 
-pub const HEAD: &str = "| VIPs | who | CPU % | RSS MiB | anonymous MiB | packets/s |\n\
-                        | --- | --- | --- | --- | --- | --- |";
+pub const HEAD: &str = "| VIPs | role | CPU % | RSS MiB | anonymous MiB | packets/s |\n\
+    | --- | --- | --- | --- | --- | --- |";
 
 /// Reports a table row for each member, and one for keepalived. CPU time is summed over a member's
 /// processes. Memory is that of its largest process.
@@ -36,7 +36,7 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
     pass(SETTLE * 3)?;
     let cluster = held_by_first(binary, &addresses)?;
     let serves = |this: &Cluster| this.leader().filter(|one| *one != 0);
-    let leader = cluster.wait_for("a leader that holds nothing", serves)?;
+    let leader = cluster.wait_for("a leader other than the holder", serves)?;
     let observer = cluster.lan.observe(&cluster.client, &addresses[..1])?;
     observer.wait_for(addresses[0], Some(cluster.nodes()[0].port.mac), SOON)?;
     observer.stop()?;

@@ -13,8 +13,8 @@ use super::usage::{Meter, rss_mib};
 
 const SPAN: Duration = Duration::from_secs(10);
 
-const HEAD: &str = "| host | CPU % | RSS MiB | pins | longest silence ms |\n\
-                        | --- | --- | --- | --- | --- |";
+const HEAD: &str = "| phase | CPU % | RSS MiB | pins | longest outage ms |\n\
+    | --- | --- | --- | --- | --- |";
 
 /// Reports a table line by line, with a row for each phase. The peer of each veth is in a
 /// container's namespace.
@@ -37,9 +37,9 @@ pub fn run(binary: PathBuf, veths: u16, mut row: impl FnMut(String)) -> Result<(
     let phases: [(String, Vec<String>); 5] = [
         ("no veth".to_owned(), Vec::new()),
         (format!("{veths} veths are added"), (0..veths).map(add).collect()),
-        ("they stay".to_owned(), Vec::new()),
-        ("each is replaced".to_owned(), (0..veths).flat_map(replace).collect()),
-        ("all are deleted".to_owned(), (0..veths).map(delete).collect()),
+        ("the veths are unchanged".to_owned(), Vec::new()),
+        ("each veth is replaced".to_owned(), (0..veths).flat_map(replace).collect()),
+        ("all veths are deleted".to_owned(), (0..veths).map(delete).collect()),
     ];
     row(HEAD.to_owned());
     for (phase, commands) in phases {

@@ -46,10 +46,10 @@ impl Step {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Step::Join => "the cluster gets the instance, the pair stays",
+            Step::Join => "instance added to the cluster: keepalived stays master",
             Step::StopBackup => "keepalived's BACKUP stopped (SIGTERM)",
             Step::StopMaster => "keepalived's MASTER stopped (SIGTERM): the cluster takes over",
-            Step::Return => "keepalived started again, priority 150: the cluster gives back",
+            Step::Return => "keepalived started again, priority 150: the cluster yields",
         }
     }
 }
@@ -108,7 +108,7 @@ pub fn run(
 ) -> Result<Vec<(Step, Seen)>> {
     if !(1..=DIRECTORS_MAX).contains(&directors) {
         return Err(LabError::Argument(format!(
-            "--directors {directors}: 1 to {DIRECTORS_MAX} are possible"
+            "--directors must be between 1 and {DIRECTORS_MAX}, not {directors}"
         )));
     }
     let mut site = Site::start(binary, directors)?;
@@ -155,10 +155,10 @@ pub fn rows(all: &[(Step, Seen)]) -> Vec<String> {
 }
 
 /// The table heading for [`rows`].
-pub const HEAD: &str = "| step | outage ms, min / median / max | of it unasked, at most ms | \
-    silence between the two, ms | both answered, ms | questions both answered | \
-    announcements between | late announcements by the old | answers beside keepalived | \
-    moves in the cluster | duplicates in the cluster |\n\
+pub const HEAD: &str = "| step | outage ms, min / median / max | longest observer pause, ms | \
+    handover gap, ms | handover overlap, ms | probes answered by both | announcements in the gap \
+    | late announcements by the old holder | cluster replies while keepalived is master | moves \
+    in the cluster | duplicates in the cluster |\n\
     | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
 struct Site {
@@ -171,7 +171,8 @@ struct Site {
 
 impl Site {
     fn start(binary: PathBuf, directors: usize) -> Result<Site> {
-        let vip = VIP.parse().map_err(|_| LabError::Argument(format!("{VIP} is no address")))?;
+        let vip =
+            VIP.parse().map_err(|_| LabError::Argument(format!("{VIP} is not an IP address")))?;
         let cluster =
             Cluster::start(&Plan { directors, logs_grants: true, ..Plan::as_shipped(binary) })?;
         let host = |name: &str, nth| -> Result<(Host, Port)> {
@@ -258,7 +259,8 @@ impl Site {
             Step::StopMaster | Step::Return => {
                 let ours_were_first = step == Step::Return;
                 let handover = handover(seen, self.vip, |mac| by(mac) == ours_were_first);
-                let told = || LabError::Argument(format!("{}: nothing passed", step.name()));
+                let told =
+                    || LabError::Argument(format!("{}: no handover was observed", step.name()));
                 result.handover = Some(handover.ok_or_else(told)?);
             }
         }
@@ -276,7 +278,7 @@ fn stop(one: &mut Option<Keepalived>) -> Result<()> {
 }
 
 fn signal(one: Option<&Keepalived>) -> Result<()> {
-    let down = || LabError::Argument("this keepalived is down".to_owned());
+    let down = || LabError::Argument("keepalived is not running".to_owned());
     one.ok_or_else(down)?.process().kill(Signal::SIGTERM)
 }
 
@@ -391,7 +393,7 @@ mod tests {
         let grants = [grant(1, OLD, 0), grant(2, NEW, 5), grant(3, OLD, 15), grant(4, NEW, 25)];
         assert_eq!(within(&seen, vip, &BTreeSet::from([NEW]), &grants), (0, 0));
         let (duplicates, moves) = within(&seen, vip, &BTreeSet::from([NEW, OLD]), &grants);
-        assert_eq!((duplicates, moves), (1, 3), "12 is a second answer, 31 a return in peace");
+        assert_eq!((duplicates, moves), (1, 3), "12 is a duplicate reply, 31 a valid return");
         assert_eq!(handover(&seen, vip, |_| true), None);
     }
 }

@@ -36,7 +36,11 @@ impl Counted {
                 up_to: classes.map(class).collect::<Option<_>>()?,
             })
         };
-        read().ok_or_else(|| LabError::Argument(format!("no lateness is told by {late}")))
+        read().ok_or_else(|| {
+            LabError::Argument(format!(
+                "the status has no valid `lease_thread_late` histogram: {late}"
+            ))
+        })
     }
 
     /// The lateness of the wake-ups since `before`; `None` if there were none.

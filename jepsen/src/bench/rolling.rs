@@ -19,9 +19,9 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 /// How the old daemon is ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Ending {
-    /// SIGTERM, as `systemctl restart` sends it
+    /// Send SIGTERM, as `systemctl restart` does
     Sigterm,
-    /// `drain`, then SIGKILL of the daemon alone; `undrain` once the new one runs
+    /// Drain the member, kill only its daemon with SIGKILL, and undrain it after the restart
     DrainKill,
 }
 
@@ -40,8 +40,9 @@ pub struct Row {
 }
 
 impl Row {
-    pub const HEAD: &'static str = "| old daemon ended by | member | without a daemon ms | \
-        longest silence ms | frames judged | duplicates |\n| --- | --- | --- | --- | --- | --- |";
+    pub const HEAD: &'static str = "| old daemon ended by | member | daemon downtime ms | longest \
+        outage ms | frames judged | duplicates |\n\
+        | --- | --- | --- | --- | --- | --- |";
 
     #[must_use]
     pub fn is_good(&self) -> bool {

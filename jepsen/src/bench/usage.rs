@@ -93,5 +93,6 @@ fn memory_mib(pid: i32, field: &str) -> Result<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(field));
     let kib =
         line.and_then(|rest| rest.split_whitespace().next()).and_then(|n| n.parse::<f64>().ok());
-    kib.map(|kib| kib / 1024.0).ok_or_else(|| LabError::Argument(format!("{path}: no {field}")))
+    kib.map(|kib| kib / 1024.0)
+        .ok_or_else(|| LabError::Argument(format!("{path} has no `{field}` line")))
 }

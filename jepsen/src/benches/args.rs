@@ -30,147 +30,147 @@ impl Profile {
 
 #[derive(Subcommand)]
 pub(crate) enum Bench {
-    /// The README's figures, beside keepalived: failovers, idle cost, and 10,000 checks
+    /// Measure the README's figures against keepalived: failover, idle cost and 10,000 checks
     Headline {
         #[arg(long, default_value_t = 5)]
         runs: usize,
     },
-    /// Outages and duplicate answers of every fault, as a client sees them
+    /// Measure the outage and duplicate replies that a client sees for each fault
     Failover {
         #[arg(long, default_value_t = 10)]
         runs: usize,
         #[arg(long, default_value = "default")]
         profile: Profile,
-        /// Put a pair of Debian's keepalived through the same faults first
+        /// First measure a keepalived pair under the same faults
         #[arg(long)]
         keepalived: bool,
-        /// Only the fault of this name in the table, such as "link cut"; may be repeated
+        /// Inject only this fault, named as in the table, such as "link cut"; may be repeated
         #[arg(long, value_parser = fault_named)]
         fault: Vec<Fault>,
     },
-    /// One VIP moves while the cluster serves many others
+    /// Measure the outage when one VIP moves while the cluster serves many others
     Crowd {
         #[arg(long, value_delimiter = ',', default_value = "1,1000,3000")]
         instances: Vec<usize>,
         #[arg(long, default_value_t = 21)]
         moves: usize,
     },
-    /// Two of three directors lost, and one of them back
+    /// Kill two of three directors, restart one, and measure when the VIP goes down and returns
     Quorum {
         #[arg(long, default_value_t = 3)]
         runs: usize,
     },
-    /// Changes acknowledged before every process is killed, and found after
+    /// Check that acknowledged changes survive when every process is killed
     Durability {
         #[arg(long, default_value_t = 50)]
         rounds: usize,
-        /// At most so many changes a round; the kill comes at a random one
+        /// Maximum number of changes per round; the kill comes during a random change
         #[arg(long, default_value_t = 40)]
         changes: usize,
     },
-    /// Configurations written to three members, how long each takes; beside etcd
+    /// Measure the latency and rate of configuration writes to three members, compared with etcd
     Writes {
-        /// At the same time; one row each
+        /// Numbers of concurrent writers; one row each
         #[arg(long, value_delimiter = ',', default_values_t = [1, 64])]
         writers: Vec<usize>,
-        /// How long each is measured
+        /// Duration of each measurement
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
         seconds: u64,
-        /// About how large a configuration is
+        /// Approximate size of a configuration
         #[arg(long, default_value_t = 1024)]
         bytes: usize,
     },
-    /// What it takes to apply a large configuration
+    /// Measure how long it takes to apply a large configuration
     Documents {
-        /// Virtual servers of three real servers each; one row each
+        /// Numbers of virtual servers, with three real servers per virtual server; one row each
         #[arg(long, value_delimiter = ',', default_values_t = [1000, 10_000])]
         services: Vec<usize>,
     },
-    /// What one weight costs in a large configuration; memory and restart after many
+    /// Measure the cost of weight changes in a large configuration, then memory and restart time
     Changes {
         #[arg(long, value_delimiter = ',', default_values_t = [100, 1000, 10_000, 50_000])]
         services: Vec<usize>,
         #[arg(long, default_value_t = 1000)]
         changes: usize,
     },
-    /// How long a VIP is silent while large configurations cross narrow links
+    /// Measure VIP outages while large configurations are replicated over slow links
     Narrow(Narrow),
-    /// An upgrade node by node, and the way back, while the configuration keeps changing
+    /// Upgrade and roll back one member at a time, while the configuration keeps changing
     Upgrade {
         /// The binary of version 0.1.0
         #[arg(long, value_name = "BINARY")]
         from: PathBuf,
     },
-    /// An upgrade node by node under open flows, with every frame from a VIP judged
+    /// Upgrade one member at a time under open flows, and check every frame sent from a VIP
     RollingUpgrade {
         /// The binary to upgrade from
         #[arg(long, value_name = "BINARY")]
         from: PathBuf,
-        /// How the old daemons are ended; a new cluster for each
+        /// How to stop the old daemons; each method is tested on a new cluster
         #[arg(long, value_enum, value_delimiter = ',', default_value = "sigterm,drain-kill")]
         ending: Vec<rolling::Ending>,
     },
-    /// CPU, memory and takeover time with 1, 100 and 1,000 VIPs held
+    /// Measure CPU, memory and takeover time with 1, 100 and 1,000 VIPs
     Steady,
-    /// What holder, leader and third member cost while nothing happens; beside keepalived
+    /// Measure the resource use of each member of an idle cluster, compared with keepalived
     Idle,
-    /// What a holder costs while containers' interfaces come and go, and whether it keeps answering
+    /// Measure a holder's resource use and outages while container interfaces are added and deleted
     Interfaces {
         #[arg(long, default_value_t = 500)]
         veths: u16,
     },
-    /// How evenly many instances on one director advertise, and the cost; beside keepalived
+    /// Measure advert jitter and resource use with many instances, compared with keepalived
     Adverts {
         #[arg(long, default_value_t = 250)]
         instances: usize,
-        /// How long each is measured
+        /// Duration of each measurement
         #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
         seconds: u64,
     },
-    /// How late thousands of checks a second come, and what they cost; beside keepalived
+    /// Measure lateness and cost of thousands of health checks a second, compared with keepalived
     Checks {
-        /// Real servers, each asked once a second; one row each
+        /// Numbers of real servers, which are checked once a second; one row each
         #[arg(long, value_delimiter = ',', default_values_t = [1000, 5000, 10_000])]
         checks: Vec<usize>,
         #[arg(long, value_enum, default_value = "tcp")]
         kind: checks::Kind,
-        /// How long each is measured
+        /// Duration of each measurement
         #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
         seconds: u64,
-        /// Keep who is measured to the first processor, and the real servers off it
+        /// Pin the system under test to CPU 0, and the real servers to the other CPUs
         #[arg(long)]
         one_core: bool,
-        /// The director is to forward to the real servers as well. In a machine with IPVS
+        /// Make the director also forward traffic to the real servers. Needs a kernel with IPVS
         #[arg(long)]
         held: bool,
     },
-    /// How soon failed real servers are removed, and back; beside keepalived
+    /// Measure how soon failed real servers are removed and restored, compared with keepalived
     Removal {
-        /// Only these, comma-separated
+        /// The health checkers to test, comma-separated
         #[arg(long, value_enum, value_delimiter = ',',
             default_values_t = removal::Checker::ALL)]
         checkers: Vec<removal::Checker>,
         #[arg(long, default_value_t = 10)]
         rounds: usize,
     },
-    /// A live keepalived pair replaced by a cluster, and put back; as a client sees it
+    /// Measure what a client sees when a VIP moves from a keepalived pair to a cluster and back
     Migration {
         #[arg(long, default_value_t = 5)]
         rounds: usize,
-        /// One to three; alone, a director yields to the pair and to nobody else
+        /// Number of directors, 1 to 3; a single director can yield only to the keepalived pair
         #[arg(long, default_value_t = migration::DIRECTORS_MAX)]
         directors: usize,
     },
-    /// What clients see of a failover under load, by NAT, DR and TUN. In a machine with IPVS
+    /// Measure failovers under load, with NAT, DR and TUN forwarding. Needs a kernel with IPVS
     Balancing(Balancing),
-    /// Daemon and guard killed while they change a thousand services. In a machine with IPVS
+    /// Check the IPVS table after a kill during a change of 1,000 services. Needs IPVS
     Convergence {
         #[arg(long, default_value_t = 50)]
         rounds: usize,
     },
 }
 
-/// Each combination of these is one row.
+/// The options of `bench narrow`. Each combination of their values gives one row.
 #[derive(clap::Args)]
 pub(crate) struct Narrow {
     #[arg(long, value_delimiter = ',', default_value = "default,fast")]
@@ -179,30 +179,30 @@ pub(crate) struct Narrow {
     #[arg(long, value_delimiter = ',', default_value = "3,2",
         value_parser = clap::value_parser!(u8).range(2..=3))]
     pub(super) up: Vec<u8>,
-    /// Virtual servers of two real servers each
+    /// Numbers of virtual servers, with two real servers per virtual server
     #[arg(long, value_delimiter = ',', default_value = "1000,10000,50000")]
     pub(super) services: Vec<u16>,
-    /// What each member can send, in Mbit/s
+    /// Each member's outgoing bandwidth, in Mbit/s
     #[arg(long, value_delimiter = ',', default_value = "5,10,20,50,100")]
     pub(super) mbit: Vec<u32>,
-    /// Give the document to a follower instead of the leader
+    /// Apply the document through a follower instead of the leader
     #[arg(long)]
     pub(super) at_follower: bool,
 }
 
 #[derive(clap::Args)]
 pub(crate) struct Balancing {
-    /// New connections a second
+    /// New connections per second
     #[arg(long, default_value_t = 200)]
     pub(super) rate: usize,
-    /// Of each change; a row has their sum and their longest gap
+    /// Number of runs per change; a row shows the totals and the longest gap
     #[arg(long, default_value_t = 1)]
     pub(super) runs: usize,
     #[arg(long, value_enum, value_delimiter = ',', default_value = "nat,direct,tunnel")]
     pub(super) forwarding: Vec<Forwarding>,
     #[arg(long, value_enum, value_delimiter = ',', default_value = "move,drain,stop,upgrade,kill")]
     pub(super) change: Vec<Change>,
-    /// Only with connection sync, or only without
+    /// Measure only with connection sync (true) or only without it (false); default: both
     #[arg(long)]
     pub(super) sync: Option<bool>,
 }

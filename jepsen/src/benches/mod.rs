@@ -64,7 +64,10 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         Bench::Balancing(what) => under_load(&what),
         Bench::Convergence { rounds } => {
             convergence::run(binary, rounds, |nth, round| println!("round {nth}: {round:?}"))?;
-            println!("{rounds} rounds: every table exactly as configured, the foreign one there");
+            println!(
+                "in every round, IPVS had exactly the configured services and the foreign \
+                 service"
+            );
             Ok(true)
         }
         Bench::Steady => steadiness(&binary),
@@ -94,9 +97,9 @@ fn lose_quorum(binary: &Path, runs: usize) -> Result<bool, LabError> {
         back.push(back_after);
         duplicates += count;
     }
-    println!("| two of three killed: the VIP is down after (ms) | {} |", spread(&down));
-    println!("| one of them started: the VIP answers after (ms) | {} |", spread(&back));
-    println!("| duplicate answers | {duplicates} |");
+    println!("| two of three directors killed: the VIP is down after (ms) | {} |", spread(&down));
+    println!("| one director restarted: the VIP replies after (ms) | {} |", spread(&back));
+    println!("| duplicate replies | {duplicates} |");
     Ok(duplicates == 0)
 }
 
@@ -210,9 +213,7 @@ fn remove(binary: PathBuf, checkers: &[removal::Checker], rounds: usize) -> Resu
         println!("{row}");
     }
     let [theirs, ours] = report.blind_ms;
-    println!(
-        "between two looks at a table, at most: keepalived {theirs:.0} ms, leasehold {ours:.0}"
-    );
+    println!("longest time between two polls: keepalived {theirs:.0} ms, leasehold {ours:.0} ms");
     Ok(report.rows.iter().all(removal::Row::is_good))
 }
 
@@ -230,8 +231,9 @@ fn migrate(binary: PathBuf, directors: usize, rounds: usize) -> Result<bool, Lab
 /// False if a planned change with connection sync lost a request.
 fn under_load(what: &Balancing) -> Result<bool, LabError> {
     println!(
-        "| forwarding | sync | change | requests | silent | refused | cut | longest gap ms | \
-         downloads that survived |\n| --- | --- | --- | --- | --- | --- | --- | --- | --- |"
+        "| forwarding | sync | change | requests | timed out | refused | truncated | longest \
+         gap ms | downloads that survived |\n\
+         | --- | --- | --- | --- | --- | --- | --- | --- | --- |"
     );
     let mut is_good = true;
     for &kind in &what.forwarding {
@@ -266,7 +268,7 @@ fn table(
     runs: usize,
     keepalived: bool,
 ) -> Result<bool, LabError> {
-    println!("| what | fault | outage ms, min / median / max of {runs} | duplicate answers |");
+    println!("| system | fault | outage ms, min / median / max of {runs} | duplicate replies |");
     println!("| --- | --- | --- | --- |");
     for (version, advert_int) in [(2, 1.0), (3, 0.1)].into_iter().filter(|_| keepalived) {
         for fault in failover::KEEPALIVED_FAULTS {

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use leasehold_lab::Observation;
 use leasehold_lab::observer::observation::Record;
 
-use super::{Judged, Run, Violation, ms, spans};
+use super::{Judged, Run, Violation, ms, plural, spans};
 use crate::history::{Limits, Nanos};
 
 /// The start or the heal of a fault.
@@ -56,7 +56,7 @@ impl Event {
 
     fn name(&self) -> String {
         let what = if self.is_heal { "heal of " } else { "" };
-        let among = if self.alone { "" } else { " among others" };
+        let among = if self.alone { "" } else { " (other faults active)" };
         format!("{what}{}{among}", self.kind)
     }
 }
@@ -81,7 +81,7 @@ pub(super) fn judge(run: &Run) -> Judged {
         judged += 1;
         let line = || {
             format!(
-                "{} without an answer for {} after {}, where {} are allowed",
+                "{} without a reply for {} after {}; the limit is {}",
                 ms(outage.length_ns()),
                 outage.vip,
                 outage.event.name(),
@@ -91,13 +91,17 @@ pub(super) fn judge(run: &Run) -> Judged {
         if outage.proven_ns > limit_ns {
             violations.push(Violation::new(outage.from_ns, line()));
         } else if outage.length_ns() > limit_ns {
-            doubts.push(format!("{}, of which {} were asked", line(), ms(outage.proven_ns)));
+            doubts.push(format!(
+                "{}, but unanswered probes cover only {}",
+                line(),
+                ms(outage.proven_ns)
+            ));
         }
     }
     let table = table(&outages);
     if judged == 0 {
         return Judged::nothing(
-            "no limit is set for what happened, or the next event came before it was over",
+            "no event has an outage limit, or none was observed for longer than its limit",
         )
         .noted(table);
     }
@@ -194,8 +198,8 @@ fn table(outages: &[Outage]) -> Vec<String> {
     let rows = by_name.into_iter().map(|(name, mut lengths)| {
         lengths.sort_unstable();
         format!(
-            "after {name}: {} times, longest silence {} in the median, {} at most",
-            lengths.len(),
+            "after {name}: {}, longest outage: median {}, maximum {}",
+            plural(lengths.len(), "sample"),
             ms(lengths[lengths.len() / 2]),
             ms(lengths[lengths.len() - 1])
         )
@@ -218,8 +222,8 @@ mod tests {
         made.fault(&kill, 1_000 * MS, 1_500 * MS);
         let answers = [reign(1, 100 * MS, 1_000 * MS), reign(1, back_ms * MS, 3_000 * MS)].concat();
         let mut observations = seen(&answers);
-        let witness = observations.neighbours.get_mut("client").expect("made so");
-        let record = witness.records.get_mut(&vip()).expect("made so");
+        let witness = observations.neighbours.get_mut("client").expect("the fixture has it");
+        let record = witness.records.get_mut(&vip()).expect("the fixture has it");
         record.sent_ns = (50..1_500).map(|nth| nth * 2 * MS).collect();
         let mut run = run(made.history(), observations);
         run.setup.limits.after_heal_ns = Some(500 * MS);
@@ -238,7 +242,7 @@ mod tests {
         assert!(!rows[0].ended && rows[1].ended);
         assert_eq!(
             judged.notes[0],
-            "after heal of kill: 1 times, longest silence 400.5 ms in the median, 400.5 ms at most"
+            "after heal of kill: 1 sample, longest outage: median 400.5 ms, maximum 400.5 ms"
         );
     }
 
@@ -252,18 +256,20 @@ mod tests {
     #[test]
     fn back_too_late_is_proof() {
         let judged = judge(&run_back_at(2_100));
-        let [violation] = violations(&judged) else { panic!("one: {judged:?}") };
-        assert!(violation.what.contains("without an answer for 192.0.2.1 after heal of kill"));
+        let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
+        assert!(violation.what.contains("without a reply for 192.0.2.1 after heal of kill"));
     }
 
     #[test]
     fn what_the_observer_did_not_ask_is_a_doubt() {
         let mut run = run_back_at(2_100);
-        let witness = run.observations.neighbours.get_mut("client").expect("made so");
-        let record = witness.records.get_mut(&vip()).expect("made so");
+        let witness = run.observations.neighbours.get_mut("client").expect("the fixture has it");
+        let record = witness.records.get_mut(&vip()).expect("the fixture has it");
         record.sent_ns.retain(|at| !(1_600 * MS..2_100 * MS).contains(at));
-        let Verdict::Unknown(Doubt::Unclear(why)) = judge(&run).verdict else { panic!("a doubt") };
-        assert!(why.contains("were asked"), "{why}");
+        let Verdict::Unknown(Doubt::Unclear(why)) = judge(&run).verdict else {
+            panic!("expected an unclear verdict")
+        };
+        assert!(why.contains("unanswered probes cover only"), "{why}");
     }
 
     #[test]
@@ -286,10 +292,10 @@ mod tests {
     #[test]
     fn an_address_that_nobody_ever_answered_for_is_out_all_the_time() {
         let mut run = run_back_at(1_900);
-        let witness = run.observations.neighbours.get_mut("client").expect("made so");
-        witness.records.get_mut(&vip()).expect("made so").answers.clear();
+        let witness = run.observations.neighbours.get_mut("client").expect("the fixture has it");
+        witness.records.get_mut(&vip()).expect("the fixture has it").answers.clear();
         let judged = judge(&run);
-        let [violation] = violations(&judged) else { panic!("one: {judged:?}") };
-        assert!(violation.what.starts_with("1498.5 ms without an answer"), "{violation}");
+        let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
+        assert!(violation.what.starts_with("1498.5 ms without a reply"), "{violation}");
     }
 }

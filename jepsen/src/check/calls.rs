@@ -57,14 +57,16 @@ pub fn calls(history: &[Op]) -> Result<Vec<Call<'_>>, String> {
             (process @ Process::Client(_), Kind::Invoke) => {
                 if let Some(at) = given_up.get(&process) {
                     return Err(format!(
-                        "process {process} invokes {} after its operation that ended in doubt at {at}",
+                        "process {process} invokes operation {}, but was retired after an \
+                         operation in doubt at index {at}",
                         op.index
                     ));
                 }
                 if let Some(earlier) = open.insert(process, calls.len()) {
                     let earlier = calls[earlier].invoked.index;
                     return Err(format!(
-                        "process {process} invokes {} while its operation {earlier} is under way",
+                        "process {process} invokes operation {} while its operation {earlier} \
+                         is still in flight",
                         op.index
                     ));
                 }
@@ -73,13 +75,13 @@ pub fn calls(history: &[Op]) -> Result<Vec<Call<'_>>, String> {
             (process @ Process::Client(_), Kind::Ok | Kind::Fail | Kind::Info) => {
                 let Some(at) = open.remove(&process) else {
                     return Err(format!(
-                        "process {process} completes {}, begun by nobody",
+                        "process {process} has a completion at index {} without an invocation",
                         op.index
                     ));
                 };
                 if calls[at].invoked.f.name() != op.f.name() {
                     return Err(format!(
-                        "process {process} began a {} and completes a {} at {}",
+                        "process {process} invoked a {}, but completes a {} at index {}",
                         calls[at].invoked.f.name(),
                         op.f.name(),
                         op.index
@@ -118,18 +120,24 @@ mod tests {
         let mut twice = Made::default();
         twice.invoke_read(0);
         twice.invoke_read(0);
-        assert!(calls(&twice.history()).expect_err("two at once").contains("under way"));
+        assert!(calls(&twice.history()).expect_err("two at once").contains("still in flight"));
         let mut unasked = Made::default();
         unasked.ok_read(0, 1, 0);
-        assert!(calls(&unasked.history()).expect_err("no question").contains("begun by nobody"));
+        assert!(
+            calls(&unasked.history()).expect_err("no invocation").contains("without an invocation")
+        );
         let mut other = Made::default();
         other.invoke_write(0, 1);
         other.ok_read(0, 1, 0);
-        assert!(calls(&other.history()).expect_err("another").contains("completes a read"));
+        assert!(
+            calls(&other.history())
+                .expect_err("a different operation")
+                .contains("completes a read")
+        );
         let mut ghost = Made::default();
         ghost.invoke_write(0, 1);
         ghost.info_write(0, 1);
         ghost.invoke_read(0);
-        assert!(calls(&ghost.history()).expect_err("given up").contains("in doubt"));
+        assert!(calls(&ghost.history()).expect_err("a retired process").contains("in doubt"));
     }
 }

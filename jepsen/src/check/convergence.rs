@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{Judged, Run, Violation};
+use super::{Judged, Run, Violation, plural};
 use crate::history::{Final, Kernel};
 
 pub(super) fn judge(run: &Run) -> Judged {
     let Some(end) = run.end.as_ref().filter(|end| !end.kernels.is_empty()) else {
-        return Judged::nothing("no kernel was looked at in the end");
+        return Judged::nothing("no kernel state was read at the end of the run");
     };
     let vips: BTreeSet<IpAddr> =
         run.setup.vips.keys().chain(end.plan.holders.keys()).copied().collect();
@@ -24,7 +24,7 @@ pub(super) fn judge(run: &Run) -> Judged {
             address(kernel, *vip, end, &mut accuse);
         }
         for stray in kernel.addresses.difference(&vips) {
-            accuse(format!("has {stray}, which no plan knows"));
+            accuse(format!("has {stray}, which is not a configured VIP"));
         }
         services(kernel, end, &mut accuse);
     }
@@ -32,9 +32,9 @@ pub(super) fn judge(run: &Run) -> Judged {
     let names = run.setup.directors.iter().map(|director| director.name.as_str());
     let unseen: Vec<String> = names
         .filter(|name| !looked.contains(name))
-        .map(|name| format!("{name}'s kernel was not looked at"))
+        .map(|name| format!("the kernel state of {name} was not read"))
         .collect();
-    let note = format!("{} kernels, {} VIPs", end.kernels.len(), vips.len());
+    let note = format!("{}, {}", plural(end.kernels.len(), "kernel"), plural(vips.len(), "VIP"));
     Judged::by(violations, &unseen, vec![note])
 }
 
@@ -44,17 +44,21 @@ fn address(kernel: &Kernel, vip: IpAddr, end: &Final, accuse: &mut impl FnMut(St
     let gate = kernel.gates.get(&vip);
     let open = gate.is_some_and(|gate| gate.deadline_ns > kernel.taken_ns);
     match (holds, bound) {
-        (true, false) => accuse(format!("lacks {vip}, which it holds")),
-        (false, true) => accuse(format!("has {vip}, which it does not hold")),
+        (true, false) => {
+            accuse(format!("holds the lease for {vip}, but has not bound the address"))
+        }
+        (false, true) => accuse(format!("has {vip} bound, but does not hold its lease")),
         (true, true) | (false, false) => {}
     }
     match (holds, open) {
-        (true, false) => accuse(format!("keeps {vip} closed, which it holds")),
-        (false, true) => accuse(format!("keeps {vip} open, which it does not hold")),
+        (true, false) => accuse(format!("keeps the fence closed for {vip}, but holds its lease")),
+        (false, true) => {
+            accuse(format!("keeps the fence open for {vip}, but does not hold its lease"))
+        }
         (true, true) | (false, false) => {}
     }
     if bound && gate.is_none() {
-        accuse(format!("has {vip} without a fence"));
+        accuse(format!("has {vip} bound without a fence"));
     }
 }
 
@@ -62,10 +66,10 @@ fn services(kernel: &Kernel, end: &Final, accuse: &mut impl FnMut(String)) {
     let none = BTreeSet::new();
     let planned = end.plan.services.get(&kernel.node).unwrap_or(&none);
     for missing in planned.difference(&kernel.services) {
-        accuse(format!("lacks `{missing}`"));
+        accuse(format!("lacks the IPVS entry `{missing}`"));
     }
     for stray in kernel.services.difference(planned) {
-        accuse(format!("has `{stray}`, which is not planned"));
+        accuse(format!("has the unexpected IPVS entry `{stray}`"));
     }
 }
 
@@ -119,21 +123,30 @@ mod tests {
     #[test]
     fn each_deviation_is_found() {
         let deviations: [Deviation; 9] = [
-            (|end| end.kernels[0].addresses.clear(), "ds1: lacks 192.0.2.1"),
+            (
+                |end| end.kernels[0].addresses.clear(),
+                "ds1: holds the lease for 192.0.2.1, but has not bound",
+            ),
             (|end| end.kernels[1].addresses = BTreeSet::from([vip()]), "ds2: has 192.0.2.1"),
             (|end| end.kernels[2].addresses = BTreeSet::from([vip()]), "without a fence"),
-            (|end| end.kernels[0].gates.clear(), "ds1: keeps 192.0.2.1 closed"),
+            (|end| end.kernels[0].gates.clear(), "ds1: keeps the fence closed for 192.0.2.1"),
             (
                 |end| end.kernels[1].gates = BTreeMap::from([(vip(), Gate { deadline_ns: 1_001 })]),
-                "ds2: keeps 192.0.2.1 open",
+                "ds2: keeps the fence open for 192.0.2.1",
             ),
-            (|end| end.kernels[0].services.clear(), "ds1: lacks `TCP"),
-            (|end| end.kernels[1].services = BTreeSet::from([LINE.to_owned()]), "ds2: has `TCP"),
+            (|end| end.kernels[0].services.clear(), "ds1: lacks the IPVS entry `TCP"),
+            (
+                |end| end.kernels[1].services = BTreeSet::from([LINE.to_owned()]),
+                "ds2: has the unexpected IPVS entry `TCP",
+            ),
             (
                 |end| end.kernels[1].addresses = BTreeSet::from([IpAddr::from([192, 0, 2, 9])]),
-                "ds2: has 192.0.2.9, which no plan knows",
+                "ds2: has 192.0.2.9, which is not a configured VIP",
             ),
-            (|end| end.plan.holders.clear(), "ds1: has 192.0.2.1, which it does not hold"),
+            (
+                |end| end.plan.holders.clear(),
+                "ds1: has 192.0.2.1 bound, but does not hold its lease",
+            ),
         ];
         for (deviate, wanted) in deviations {
             let mut end = good();

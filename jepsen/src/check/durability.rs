@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Call, Judged, Run, Violation, calls};
+use super::{Call, Judged, Run, Violation, calls, plural};
 use crate::history::{Cas, F, Kind, Member, Nanos, Read, Revision, Setup, Version};
 
 /// Evidence that a client saw a revision, and when.
@@ -28,7 +28,7 @@ pub(super) fn judge(run: &Run) -> Judged {
         return Judged::nothing("no configuration was acknowledged");
     }
     let Some(end) = run.end.as_ref().filter(|end| !end.members.is_empty()) else {
-        return Judged::unclear("the members' histories at the end are not known");
+        return Judged::unclear("the members' final histories were not read");
     };
     let attempts = attempts(&calls);
     let mut violations = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn judge(run: &Run) -> Judged {
             violations.push(Violation::new(
                 0,
                 format!(
-                    "{} has {}, {} has {}",
+                    "{} ends at {}, but {} ends at {}",
                     one.name,
                     words(one.in_force),
                     other.name,
@@ -54,11 +54,11 @@ pub(super) fn judge(run: &Run) -> Judged {
     let dropped = end.members.iter().map(|member| member.dropped_up_to).max().unwrap_or(0);
     let old = proofs.range(..=dropped).count();
     let note = format!(
-        "{} revisions were told of, {} of them to whoever wrote them; at {} members; {old} are so \
-         old that a member has dropped them",
-        proofs.len(),
-        proofs.values().filter(|proof| proof.acknowledged).count(),
-        end.members.len()
+        "checked {} on {}; {} acknowledged to the writer, {old} dropped from a history as too \
+         old",
+        plural(proofs.len(), "revision"),
+        plural(end.members.len(), "member"),
+        proofs.values().filter(|proof| proof.acknowledged).count()
     );
     Judged::by(violations, &[], vec![note])
 }
@@ -131,21 +131,24 @@ fn lost(member: &Member, proofs: &BTreeMap<Revision, Proof>, violations: &mut Ve
     {
         accuse(
             0,
-            format!("has {newest} in its history, and the older {} in force", in_force.revision),
+            format!(
+                "has revision {newest} in its history, but its current revision is only {}",
+                in_force.revision
+            ),
         );
     }
     if member.dropped_up_to >= in_force.revision {
         accuse(
             0,
             format!(
-                "says it dropped up to {}, and has {} in force",
+                "reports that it dropped revisions up to {}, but its current revision is {}",
                 member.dropped_up_to, in_force.revision
             ),
         );
     }
     for (revision, proof) in proofs {
         let (at_ns, told) =
-            (proof.at_ns, if proof.acknowledged { "acknowledged" } else { "seen in force" });
+            (proof.at_ns, if proof.acknowledged { "acknowledged" } else { "seen by a client" });
         match kept.get(revision) {
             None if *revision <= member.dropped_up_to && *revision < in_force.revision => {}
             None => accuse(at_ns, format!("lacks revision {revision}, which was {told}")),
@@ -154,7 +157,8 @@ fn lost(member: &Member, proofs: &BTreeMap<Revision, Proof>, violations: &mut Ve
                     accuse(
                         at_ns,
                         format!(
-                            "has {value} in revision {revision}, which was {told} with {other}"
+                            "has value {value} in revision {revision}, which was {told} with \
+                             value {other}"
                         ),
                     );
                 }
@@ -179,7 +183,8 @@ fn invented(
     for (revision, value) in kept.range(setup.first.revision + 1..) {
         if !attempts.contains(value) {
             let what = format!(
-                "{}: has {value} in revision {revision}, which nobody wrote, or whose write failed",
+                "{}: has value {value} in revision {revision}, but no client wrote that value, \
+                 or its write failed",
                 member.name
             );
             violations.push(Violation::new(0, what));
@@ -188,7 +193,7 @@ fn invented(
 }
 
 fn words(version: Version) -> String {
-    format!("revision {} with {} in force", version.revision, version.value)
+    format!("revision {} with value {}", version.revision, version.value)
 }
 
 #[cfg(test)]
@@ -238,7 +243,7 @@ mod tests {
     #[test]
     fn an_acknowledged_revision_that_one_member_lacks_is_lost() {
         let judged = judged(vec![member("ds1", &ALL, 0), member("ds2", &[ALL[0], ALL[2]], 0)]);
-        let [violation] = violations(&judged) else { panic!("one: {judged:?}") };
+        let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
         assert_eq!(violation.what, "ds2: lacks revision 2, which was acknowledged");
     }
 
@@ -259,7 +264,7 @@ mod tests {
             };
             let judged = of(&[(6, 20)]);
             let lacks =
-                |it: &Violation| it.what == "ds1: lacks revision 5, which was seen in force";
+                |it: &Violation| it.what == "ds1: lacks revision 5, which was seen by a client";
             assert!(violations(&judged).iter().any(lacks), "{judged:?}");
         }
     }
@@ -273,9 +278,9 @@ mod tests {
     #[test]
     fn another_document_a_failed_one_and_one_from_nowhere_are_found() {
         for (second, wanted) in [
-            ((2, 21), "has 21 in revision 2, which was acknowledged with 20"),
-            ((9, 50), "has 50 in revision 9, which nobody wrote"),
-            ((9, 99), "has 99 in revision 9, which nobody wrote"),
+            ((2, 21), "has value 21 in revision 2, which was acknowledged with value 20"),
+            ((9, 50), "has value 50 in revision 9, but no client wrote"),
+            ((9, 99), "has value 99 in revision 9, but no client wrote"),
         ] {
             let history: Vec<(u64, u64)> =
                 BTreeMap::from([ALL[0], ALL[1], ALL[2], second]).into_iter().collect();
@@ -289,7 +294,7 @@ mod tests {
         let more = [ALL.as_slice(), &[(7, 40)]].concat();
         let judged = judged(vec![member("ds1", &ALL, 0), member("ds2", &more, 0)]);
         assert_eq!(violations(&judged).len(), 1);
-        assert!(violations(&judged)[0].what.contains("ds1 has revision 3 with 30 in force"));
+        assert!(violations(&judged)[0].what.contains("ds1 ends at revision 3 with value 30"));
     }
 
     #[test]

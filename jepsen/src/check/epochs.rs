@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Judged, Run, Violation};
+use super::{Judged, Run, Violation, plural};
 use crate::history::{Source, Told, Word};
 
 pub(super) fn judge(run: &Run) -> Judged {
     let told = &run.observations.told;
     if told.is_empty() {
-        return Judged::nothing("nobody told of a grant");
+        return Judged::nothing("no member reported a grant");
     }
     let mut violations = Vec::new();
     holders(told, &mut violations);
@@ -26,7 +26,12 @@ pub(super) fn judge(run: &Run) -> Judged {
     epochs.sort_unstable();
     epochs.dedup();
     let groups = epochs.chunk_by(|one, next| one.0 == next.0).count();
-    let note = format!("{} epochs of {groups} groups, told {} times", epochs.len(), told.len());
+    let note = format!(
+        "{} of {}, in {}",
+        plural(epochs.len(), "epoch"),
+        plural(groups, "group"),
+        plural(told.len(), "report")
+    );
     Judged::by(violations, &[], vec![note])
 }
 
@@ -36,7 +41,7 @@ fn holders(told: &[Told], violations: &mut Vec<Violation>) {
         let first = holders.entry((&told.group, told.epoch)).or_insert(told);
         if first.holder != told.holder {
             let what = format!(
-                "epoch {} of {} is held by {}, says {}, and by {}, says {}",
+                "epoch {} of {} is held by {} according to {}, but by {} according to {}",
                 told.epoch,
                 told.group,
                 first.holder,
@@ -57,7 +62,7 @@ fn channels(told: &[Told], violations: &mut Vec<Violation>) {
         let newest = last.entry(key).or_insert(told.epoch);
         if told.epoch < *newest {
             let what = format!(
-                "{} told of epoch {} of {} after {newest}",
+                "{} reported epoch {} of {} after epoch {newest}",
                 name(&told.source),
                 told.epoch,
                 told.group
@@ -90,7 +95,7 @@ fn served(told: &[Told], error_ns: u64, violations: &mut Vec<Violation>) {
         let apart_ns = told.seen_ns.saturating_sub(last.seen_ns);
         if told.epoch < last.epoch && apart_ns > error_ns {
             let what = format!(
-                "{} began to serve {} in epoch {} after {} had in epoch {}",
+                "{} began to serve {} in epoch {} after {} had served it in epoch {}",
                 told.holder, told.group, told.epoch, last.holder, last.epoch
             );
             violations.push(Violation::new(told.seen_ns, what));
@@ -125,7 +130,7 @@ mod tests {
             told(12 * MS, "ds1", Word::Holds, 8, "ds2"),
         ]);
         assert_eq!(judged.verdict, Verdict::Valid);
-        assert_eq!(judged.notes, ["2 epochs of 1 groups, told 4 times"]);
+        assert_eq!(judged.notes, ["2 epochs of 1 group, in 4 reports"]);
     }
 
     #[test]
@@ -133,8 +138,10 @@ mod tests {
         let mut back =
             vec![told(1, "ds1", Word::Holds, 8, "ds2"), told(2, "ds1", Word::Holds, 5, "ds1")];
         let judged_back = judged(back.clone());
-        let [violation] = violations(&judged_back) else { panic!("one: {judged_back:?}") };
-        assert_eq!(violation.what, "status of ds1 (run 0) told of epoch 5 of VI_1 after 8");
+        let [violation] = violations(&judged_back) else {
+            panic!("expected one violation: {judged_back:?}")
+        };
+        assert_eq!(violation.what, "status of ds1 (run 0) reported epoch 5 of VI_1 after epoch 8");
         back[1].source.run = 1;
         assert_eq!(judged(back).verdict, Verdict::Valid);
     }

@@ -75,7 +75,7 @@ mod tests {
 
     fn one(made: &Made) -> Span {
         let spans = spans(&made.history());
-        let [span] = spans.as_slice() else { panic!("one span, not {spans:?}") };
+        let [span] = spans.as_slice() else { panic!("expected one span, not {spans:?}") };
         span.clone()
     }
 

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 
 use self::register::{Answer, Ask, Register};
-use super::{Call, Judged, Run, Violation, calls};
+use super::{Call, Judged, Run, Violation, calls, plural};
 use crate::history::{Cas, F, Kind, Read, Revision, Version};
 
 /// The maximum number of answered operations in a window. If all overlap and two more are in doubt,
@@ -69,8 +69,8 @@ pub(super) fn judge(run: &Run) -> Judged {
         if !is_linearizable(start, window, &open) {
             let (first, last) = (&window[0], &window[window.len() - 1]);
             let what = format!(
-                "no order explains the {} operations that began from {} to {}, with {} in doubt",
-                window.len(),
+                "no valid order exists for {} invoked at indices {} to {}, with {} more in doubt",
+                plural(window.len(), "operation"),
                 first.after,
                 last.after,
                 open.len()
@@ -79,11 +79,13 @@ pub(super) fn judge(run: &Run) -> Judged {
         }
     }
     let note = format!(
-        "{judged} operations in windows of up to {WINDOW}, {DOUBTS} in doubt beside; {too_wide} \
-         overlap too much for a search"
+        "{} in windows of up to {WINDOW}, plus up to {DOUBTS} in doubt; {too_wide} skipped \
+         because too many overlap",
+        plural(judged, "operation")
     );
     if judged == 0 {
-        return Judged::nothing("every window is too wide for a search").noted([note]);
+        return Judged::nothing("every window has too many overlapping operations to search")
+            .noted([note]);
     }
     Judged::by(violations, &[], vec![note])
 }

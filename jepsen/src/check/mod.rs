@@ -87,42 +87,43 @@ pub struct Checker {
 pub const CHECKERS: [Checker; 8] = [
     Checker {
         name: "one-answerer",
-        promise: "at no instant do two directors answer for one VIP",
+        promise: "two directors never reply for one VIP at the same time",
         judge: one_answerer::judge,
     },
     Checker {
         name: "quorum",
-        promise: "a minority answers for nothing once its leases ran out",
+        promise: "a director without a quorum stops replying when its leases expire",
         judge: quorum::judge,
     },
     Checker {
         name: "availability",
-        promise: "after each heal, and under a firewall at the leader, every VIP answers in time",
+        promise: "every VIP replies in time after each heal, and while the leader is behind a \
+             firewall",
         judge: availability::judge,
     },
     Checker {
         name: "versions",
-        promise: "configurations are linearizable, by the order of revisions",
+        promise: "the configuration is linearizable, checked by the order of revisions",
         judge: versions::judge,
     },
     Checker {
         name: "linearizable",
-        promise: "the same by stateright's search, in windows that it can bear",
+        promise: "the configuration is linearizable, checked in small windows by stateright",
         judge: kept::judge,
     },
     Checker {
         name: "durability",
-        promise: "what was acknowledged is in every member's history",
+        promise: "every acknowledged change is in every member's history",
         judge: durability::judge,
     },
     Checker {
         name: "epochs",
-        promise: "epochs of a group strictly increase, one holder each",
+        promise: "a group's epochs strictly increase, and each epoch has one holder",
         judge: epochs::judge,
     },
     Checker {
         name: "convergence",
-        promise: "the kernels end as planned: addresses, fence, IPVS",
+        promise: "each kernel ends with the expected addresses, fence and IPVS table",
         judge: convergence::judge,
     },
 ];
@@ -151,10 +152,10 @@ pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
 fn one(checker: &Checker, run: &Run) -> Judged {
     // A checker that panics has no verdict, and must not count as valid.
     let mut judged = catch_unwind(AssertUnwindSafe(|| (checker.judge)(run)))
-        .unwrap_or_else(|_| Judged::unclear("the checker itself failed: see its message above"));
+        .unwrap_or_else(|_| Judged::unclear("the checker panicked; see its message above"));
     let refused = run.setup.refused;
     if refused > 0 && judged.verdict == Verdict::Valid {
-        let why = format!("{refused} operations are not in the history, which was full");
+        let why = format!("the history was full, and is missing {}", plural(refused, "operation"));
         judged.verdict = Verdict::Unknown(Doubt::Unclear(why));
     }
     judged
@@ -198,7 +199,9 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Verdict::Valid => f.write_str("valid"),
-            Verdict::Invalid(violations) => write!(f, "INVALID, {} violations", violations.len()),
+            Verdict::Invalid(violations) => {
+                write!(f, "INVALID, {}", plural(violations.len(), "violation"))
+            }
             Verdict::Unknown(Doubt::NothingToJudge(why)) => write!(f, "nothing to judge: {why}"),
             Verdict::Unknown(Doubt::Unclear(why)) => write!(f, "unknown: {why}"),
         }
@@ -217,4 +220,14 @@ impl fmt::Display for Violation {
 /// Formats nanoseconds as milliseconds.
 fn ms(ns: Nanos) -> String {
     format!("{:.1} ms", ns as f64 / 1e6)
+}
+
+/// Formats a count with its noun: "1 reply", "2 replies", "3 probes".
+pub(crate) fn plural(count: impl fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    match noun.strip_suffix('y') {
+        _ if count == "1" => format!("1 {noun}"),
+        Some(stem) => format!("{count} {stem}ies"),
+        None => format!("{count} {noun}s"),
+    }
 }

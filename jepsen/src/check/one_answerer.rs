@@ -30,7 +30,7 @@ use leasehold_lab::{Mac, Observation};
 use self::granted::Grants;
 pub use self::incident::Doubled;
 use self::incident::Incident;
-use super::{Judged, Run, Span, Violation, ms, spans};
+use super::{Judged, Run, Span, Violation, ms, plural, spans};
 use crate::history::{Nanos, Setup};
 
 /// A reply whose MAC address identifies its sender.
@@ -68,7 +68,7 @@ pub(super) fn judge(run: &Run) -> Judged {
         shared += usize::from(is_shared(answer.mac));
     }
     if answers == 0 {
-        return Judged::nothing("nobody was seen to answer for a VIP");
+        return Judged::nothing("no reply for any VIP was observed");
     }
     let faults = spans(&run.history);
     let mut found = Found::default();
@@ -80,13 +80,16 @@ pub(super) fn judge(run: &Run) -> Judged {
     }
     for (name, seen) in witnesses {
         if seen.frames_lost > 0 {
-            found.doubts.push(format!("{name} lost {} frames", seen.frames_lost));
+            found
+                .doubts
+                .push(format!("observer {name} lost {}", plural(seen.frames_lost, "frame")));
         }
     }
     let notes = std::iter::once(format!(
-        "{answers} answers for {} VIPs, {shared} of them from MACs that all directors share, {misdated} \
-         dated before their questions; dating is right to {}",
-        run.setup.vips.len(),
+        "{} for {}: {shared} from a shared virtual MAC, {misdated} timestamped before the \
+         probe; timestamps are accurate to {}",
+        plural(answers, "reply"),
+        plural(run.setup.vips.len(), "VIP"),
         ms(run.setup.error_bound_ns)
     ));
     let grains = witnesses.iter().map(|(name, seen)| grain(name, seen));
@@ -102,8 +105,8 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
         found.violations.extend(incidents.into_iter().map(Violation::from));
         if held_back > 0 {
             found.doubts.push(format!(
-                "{held_back} questions for {vip} were answered by two while a fault held packets \
-                 back"
+                "two directors replied to {} for {vip} while a fault delayed packets",
+                plural(held_back, "probe")
             ));
         }
     }
@@ -115,12 +118,13 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
         let returns = returned::count(&answers);
         if returns > 0 {
             found.doubts.push(format!(
-                "{vip} came back to a director {returns} times, and no grant was told that allows it"
+                "{vip} returned to a former holder {}, and no grants were reported",
+                plural(returns, "time")
             ));
         }
         return found;
     }
-    let mut unexplained = grants.unexplained(vip, &answers, "answers");
+    let mut unexplained = grants.unexplained(vip, &answers, |count| plural(count, "reply"));
     let (ungranted, unfenced) = frames::unexplained(run, vip, &grants, faults);
     unexplained.extend(ungranted);
     found.unfenced = unfenced;
@@ -128,9 +132,9 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
         found.violations.extend(unexplained);
     } else if let Some(first) = unexplained.first() {
         found.doubts.push(format!(
-            "{} runs of answers for {vip} are explained by no grant that was told, which may lack \
-             some; the first {first}",
-            unexplained.len()
+            "no reported grant explains {} of replies for {vip}, but the reports may be \
+             incomplete; first case: {first}",
+            plural(unexplained.len(), "sequence")
         ));
     }
     found
@@ -208,7 +212,7 @@ fn same_question(
                 let after = |at_ns: Nanos| ms(at_ns.saturating_sub(sent_ns));
                 incident::add(&mut incidents, [one.clone(), other.clone()], sent_ns, || {
                     format!(
-                        "{vip}: one question was answered by {one} after {} and by {other} after {}",
+                        "{vip}: one probe was answered by {one} after {} and by {other} after {}",
                         after(first_ns),
                         after(received_ns)
                     )
@@ -245,8 +249,8 @@ fn grain(name: &str, seen: &Observation) -> String {
     });
     let (median, longest) = asked.fold((0, 0), |(a, b), (c, d)| (a.max(c), b.max(d)));
     format!(
-        "{name} asked for each VIP every {} in the median, and once not for {}: two answerers that \
-         overlap for less may go unseen",
+        "observer {name} probed each VIP every {} (median), and its longest pause was {}; \
+         shorter overlaps of two directors may be missed",
         ms(median),
         ms(longest)
     )

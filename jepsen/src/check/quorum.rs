@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::{Judged, Run, Span, Violation, ms, spans};
+use super::{Judged, Run, Span, Violation, ms, plural, spans};
 use crate::history::{Direction, F, Kind, Nanos, Op, Setup};
 
 pub(super) fn judge(run: &Run) -> Judged {
@@ -45,10 +45,10 @@ pub(super) fn judge(run: &Run) -> Judged {
                         violations.push(Violation::new(
                             first.sent_ns,
                             format!(
-                                "{} answered for {vip} {} times, up to {} after it had lost its \
-                                 quorum; {} are allowed",
+                                "{} replied for {vip} {}, up to {} after it had lost its \
+                                 quorum; the limit is {}",
                                 director.name,
-                                late.len(),
+                                plural(late.len(), "time"),
                                 ms(last.sent_ns - cut.start),
                                 ms(bound_ns)
                             ),
@@ -63,12 +63,15 @@ pub(super) fn judge(run: &Run) -> Judged {
         return Judged::nothing(why);
     }
     if asked == 0 {
-        return Judged::unclear(format!("in {times} times without a quorum nobody asked"));
+        let periods = plural(times, "period");
+        return Judged::unclear(format!("no probe was sent in {periods} without a quorum"));
     }
     let note = format!(
-        "{times} times a director was without a quorum for longer than {}; it was asked {asked} \
-         times after that, and the latest answer to any question came {} after the loss",
+        "{} in which a director had no quorum for longer than {}; {} sent after that limit; the \
+         last answered probe was sent {} after the loss of quorum",
+        plural(times, "period"),
         ms(bound_ns),
+        plural(asked, "probe"),
         ms(latest_ns)
     );
     Judged::by(violations, &[], vec![note])
@@ -184,8 +187,8 @@ mod tests {
     /// Checks a run in which ds1 replies until `until_ns`, and the probes continue after that.
     fn judge_made(made: &Made, until_ns: Nanos) -> Judged {
         let mut observations = seen(&reign(1, 4_000 * MS, until_ns));
-        let witness = observations.neighbours.get_mut("client").expect("made so");
-        let record = witness.records.get_mut(&vip()).expect("made so");
+        let witness = observations.neighbours.get_mut("client").expect("the fixture has it");
+        let record = witness.records.get_mut(&vip()).expect("the fixture has it");
         record.sent_ns = (2_000..5_000).map(|it| it * 2 * MS).collect();
         judge(&run(made.history(), observations))
     }
@@ -194,21 +197,25 @@ mod tests {
     fn silence_in_time_is_lawful() {
         let judged = judged(&isolated(), LAST - MS);
         assert_eq!(judged.verdict, Verdict::Valid);
-        assert!(judged.notes[0].starts_with("1 times"), "{:?}", judged.notes);
+        assert!(judged.notes[0].starts_with("1 period in"), "{:?}", judged.notes);
     }
 
     #[test]
     fn an_answer_after_the_lease_is_proof() {
         let judged = judged(&isolated(), LAST + 10 * MS);
-        let [violation] = violations(&judged) else { panic!("one: {judged:?}") };
-        assert!(violation.what.contains("1011.0 ms are allowed"), "{violation}");
+        let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
+        assert!(violation.what.contains("the limit is 1011.0 ms"), "{violation}");
     }
 
     #[test]
     fn whoever_keeps_a_majority_answers_on() {
         let other = Fault::new(1, "other-side").with(Effect::split(&["ds3"], &["ds1", "ds2"]));
         let others = judged(&other, HEAL);
-        assert_eq!(others.verdict, Verdict::Valid, "only ds3 lost its quorum, and it was silent");
+        assert_eq!(
+            others.verdict,
+            Verdict::Valid,
+            "only ds3 lost its quorum, and it did not reply"
+        );
         // A bridge partition: ds1 and ds3 both reach ds2, but not each other.
         let bridge = Fault::new(1, "bridge").with(Effect::split(&["ds1"], &["ds3"]));
         let judged = judged(&bridge, HEAL);

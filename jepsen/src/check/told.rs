@@ -48,7 +48,7 @@ pub fn sum(judged: &[(Checker, Judged)]) -> Sum {
 pub fn tell(judged: &[(Checker, Judged)]) -> String {
     let mut out = String::new();
     let mut line = |text: std::fmt::Arguments<'_>| {
-        writeln!(out, "{text}").expect("a string takes all that is written to it");
+        writeln!(out, "{text}").expect("writing to a string can't fail");
     };
     for (checker, judged) in judged {
         line(format_args!("{:<13} {}", checker.name, judged.verdict));
@@ -120,9 +120,9 @@ mod tests {
         assert_eq!(all(&run)[0].1.verdict, Verdict::Valid);
         run.setup.refused = 3;
         let Verdict::Unknown(Doubt::Unclear(why)) = &all(&run)[0].1.verdict else {
-            panic!("a doubt")
+            panic!("expected an unclear verdict")
         };
-        assert!(why.starts_with("3 operations are not in the history"), "{why}");
+        assert!(why.starts_with("the history was full, and is missing 3 operations"), "{why}");
     }
 
     #[test]

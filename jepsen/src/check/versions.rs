@@ -25,7 +25,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use self::makers::Doubtful;
-use super::{Call, Judged, Run, Violation, calls};
+use super::{Call, Judged, Run, Violation, calls, plural};
 use crate::history::{Cas, F, Kind, Op, Read, Revision, Version};
 
 /// How a call relates to a revision.
@@ -69,9 +69,9 @@ pub(super) fn judge(run: &Run) -> Judged {
         return Judged::nothing("no configuration was read or written");
     }
     let note = format!(
-        "{} operations on {} revisions; {} more in doubt",
-        order.judged,
-        order.known.len(),
+        "{} on {}; {} more in doubt",
+        plural(order.judged, "operation"),
+        plural(order.known.len(), "revision"),
         order.doubtful.len()
     );
     Judged::by(order.violations, &[], vec![note])
@@ -111,7 +111,7 @@ impl<'a> Order<'a> {
                 if found == if_revision {
                     self.accuse(
                         call,
-                        format!("was refused because {found} was in force, which it named"),
+                        format!("was refused, although it named the current revision {found}"),
                     );
                 }
                 self.say(*found, Part::Saw, call);
@@ -137,7 +137,8 @@ impl<'a> Order<'a> {
             return;
         }
         if revision < cas.if_revision {
-            return self.accuse(call, format!("succeeded, and made an older revision, {revision}"));
+            return self
+                .accuse(call, format!("succeeded, but created the older revision {revision}"));
         }
         self.say(revision, Part::Made, call);
         let predecessor = &mut self.known.entry(revision).or_default().predecessor;
@@ -161,7 +162,9 @@ impl<'a> Order<'a> {
             Some((other, _)) => (other != value).then_some(other),
         };
         if let Some(other) = other {
-            let what = format!("has {value} in revision {revision}, which others have {other} in");
+            let what = format!(
+                "saw value {value} in revision {revision}, already seen with value {other}"
+            );
             self.accuse(call, what);
         }
     }
@@ -218,8 +221,8 @@ impl<'a> Order<'a> {
                 };
                 if behind {
                     let what = format!(
-                        "began after {} had ended, and found the older revision {revision} in \
-                         force, not {newer}",
+                        "began after {} had ended, but found the older revision {revision} \
+                         instead of {newer}",
                         describe(proof)
                     );
                     found.push((*call, what));
@@ -242,7 +245,12 @@ impl<'a> Order<'a> {
             let maker = known.said.iter().find(|(part, _)| *part == Part::Made);
             found.extend(maker.map(|(_, call)| {
                 let between = between.map_or_else(|| "none".to_owned(), |it| it.to_string());
-                (*call, format!("made {revision}, though {between} had come after {named}"))
+                (
+                    *call,
+                    format!(
+                        "created revision {revision}, whose predecessor is {between}, not {named}"
+                    ),
+                )
             }));
         }
         found

@@ -14,7 +14,7 @@ pub fn to_edn(history: &[Op]) -> String {
     let began_ns = history.first().map_or(0, |op| op.time_ns);
     let mut out = String::new();
     for op in history {
-        line(&mut out, op, began_ns).expect("a string takes all that is written to it");
+        line(&mut out, op, began_ns).expect("writing to a string can't fail");
     }
     out
 }

@@ -16,7 +16,7 @@ pub struct Folder(PathBuf);
 /// An error in reading or writing a run's folder.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    #[error("{}: {error}: is it the folder of a run?", path.display())]
+    #[error("{}: {error}; check that the path is the folder of a run", path.display())]
     Disk { path: PathBuf, error: io::Error },
     #[error("{}: {error}", path.display())]
     Line { path: PathBuf, error: LineError },

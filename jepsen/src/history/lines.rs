@@ -21,7 +21,7 @@ impl LineError {
 pub fn to_lines(history: &[Op]) -> String {
     let mut out = String::new();
     for op in history {
-        out.push_str(&serde_json::to_string(op).expect("numbers, words and lists have a form"));
+        out.push_str(&serde_json::to_string(op).expect("an operation is always valid JSON"));
         out.push('\n');
     }
     out
@@ -38,11 +38,11 @@ pub fn from_lines(text: &str) -> Result<Vec<Op>, LineError> {
         let op: Op = serde_json::from_str(line).map_err(|error| LineError::new(number, &error))?;
         let (next, now_ns) = (history.len() as u64, history.last().map_or(0, |op| op.time_ns));
         if op.index != next {
-            let why = format!("index {} where {next} is due: lines are missing", op.index);
+            let why = format!("expected index {next}, found {}; lines are missing", op.index);
             return Err(LineError { line: number, why });
         }
         if op.time_ns < now_ns {
-            let why = format!("time runs back, from {now_ns} to {}", op.time_ns);
+            let why = format!("time goes backwards, from {now_ns} to {}", op.time_ns);
             return Err(LineError { line: number, why });
         }
         history.push(op);

@@ -227,7 +227,7 @@ impl TryFrom<ProcessText> for Process {
             ProcessText::Number(number) => Ok(Process::Client(number)),
             ProcessText::Word(word) if word == "nemesis" => Ok(Process::Nemesis),
             ProcessText::Word(word) => {
-                Err(format!("`{word}` is no process: a number, or `nemesis`"))
+                Err(format!("`{word}` is not a valid process; expected a number or `nemesis`"))
             }
         }
     }

@@ -257,8 +257,6 @@ fn lines_of(by: &str, medium: Medium, seen: &Observation) -> Vec<Line> {
 }
 
 fn push(out: &mut String, line: &Line) {
-    out.push_str(
-        &serde_json::to_string(line).expect("numbers, words and lists always have a form"),
-    );
+    out.push_str(&serde_json::to_string(line).expect("an observation is always valid JSON"));
     out.push('\n');
 }

@@ -22,7 +22,7 @@ struct Book {
 
 /// The history is full. The run must end, since unrecorded operations can't be checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the history holds {limit} operations and takes no more: end the run, or raise its limit")]
+#[error("the history is full at {limit} entries; shorten the run, or raise the limit")]
 pub struct Refused {
     pub limit: usize,
 }

@@ -62,7 +62,7 @@ fn everything() -> Vec<Op> {
             F::Command(Command { words, node: Some("ds1".to_owned()) }),
         )
     };
-    write().expect("there is room");
+    write().expect("the history is not full");
     recorder.history()
 }
 
@@ -105,13 +105,13 @@ fn a_history_with_a_hole_a_foreign_line_or_time_that_runs_back_is_refused() {
     let mut lines: Vec<&str> = text.lines().collect();
     lines.remove(3);
     let error = from_lines(&lines.join("\n")).expect_err("a line is missing");
-    assert_eq!(error.to_string(), "line 4: index 4 where 3 is due: lines are missing");
+    assert_eq!(error.to_string(), "line 4: expected index 3, found 4; lines are missing");
     let error = from_lines(&text.replacen("\"process\":0", "\"process\":\"me\"", 1));
-    assert!(error.expect_err("no process").why.contains("`me` is no process"));
+    assert!(error.expect_err("no process").why.contains("`me` is not a valid process"));
     let mut history = everything();
     history[5].time_ns = 1;
-    let error = from_lines(&to_lines(&history)).expect_err("time runs back");
-    assert!(error.to_string().starts_with("line 6: time runs back"));
+    let error = from_lines(&to_lines(&history)).expect_err("time goes backwards");
+    assert!(error.to_string().starts_with("line 6: time goes backwards"));
 }
 
 #[test]
@@ -132,8 +132,8 @@ fn many_threads_make_one_order() {
                 let process = recorder.fresh_process();
                 for value in 0..200 {
                     let write = || F::Write(Write { value, revision: None });
-                    recorder.invoke(process, write()).expect("there is room");
-                    recorder.ok(process, write()).expect("there is room");
+                    recorder.invoke(process, write()).expect("the history is not full");
+                    recorder.ok(process, write()).expect("the history is not full");
                 }
             });
         }
@@ -214,6 +214,11 @@ fn a_folder_keeps_a_run() -> Result<(), Box<dyn std::error::Error>> {
     assert_eq!(folder.observations()?, Observations::default());
     assert_eq!(folder.end()?, Some(end));
     let missing = Folder::new(place.path().join("none")).setup();
-    assert!(missing.expect_err("no folder").to_string().contains("is it the folder of a run?"));
+    assert!(
+        missing
+            .expect_err("no folder")
+            .to_string()
+            .contains("check that the path is the folder of a run")
+    );
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::svg::escape;
 use super::timeline;
-use crate::check::{Checker, Doubt, Judged, Outage, Run, Verdict, outages};
+use crate::check::{Checker, Doubt, Judged, Outage, Run, Verdict, outages, plural};
 
 /// The maximum number of violations shown for one checker.
 const VIOLATIONS_MAX: usize = 50;
@@ -20,15 +20,19 @@ vertical-align:top}.valid{background:#e3f4e8}.invalid{background:#fbdcdc}.unknow
 pub fn page(run: &Run, judged: &[(Checker, Judged)]) -> String {
     let setup = &run.setup;
     let mut out = format!(
-        "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>Run {seed}</title>\
-         <style>{STYLE}</style></head><body>\n<h1>Run of seed {seed}, profile {}</h1>\n",
+        "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>Run \
+         {seed}</title><style>{STYLE}</style></head><body>\n<h1>Run with seed {seed}, profile \
+         {}</h1>\n",
         escape(&setup.profile),
         seed = setup.seed
     );
     if !setup.command.is_empty() {
-        out.push_str(&format!("<p>Again: <code>{}</code></p>\n", escape(&setup.command)));
+        out.push_str(&format!(
+            "<p>To repeat this run: <code>{}</code></p>\n",
+            escape(&setup.command)
+        ));
     }
-    out.push_str(&format!("<p>{} operations.</p>\n", run.history.len()));
+    out.push_str(&format!("<p>{}.</p>\n", plural(run.history.len(), "operation")));
     verdicts(&mut out, judged);
     violations(&mut out, judged);
     out.push_str("<h2>Timeline</h2>\n");
@@ -41,7 +45,7 @@ pub fn page(run: &Run, judged: &[(Checker, Judged)]) -> String {
 
 fn verdicts(out: &mut String, judged: &[(Checker, Judged)]) {
     out.push_str(
-        "<table><tr><th>judge</th><th>promise</th><th>verdict</th><th>rests on</th></tr>\n",
+        "<table><tr><th>checker</th><th>guarantee</th><th>verdict</th><th>evidence</th></tr>\n",
     );
     for (checker, judged) in judged {
         let class = match &judged.verdict {
@@ -81,10 +85,10 @@ fn legend(run: &Run) -> String {
     let names: Vec<String> =
         run.setup.directors.iter().map(|director| escape(&director.name)).collect();
     format!(
-        "<p>Strips: who answered for a VIP ({}: blue, orange, green, purple, ochre, in this order; \
-         black: a stranger; pale: nobody). Bars: operations of clients, green for ok, amber for \
-         failed, purple for in doubt. Red: faults, pale where in doubt; red lines: violations. \
-         Point at anything to read it.</p>\n",
+        "<p>Strips: the director that replied for a VIP ({}: blue, orange, green, purple, \
+         ochre, in this order; black: an unknown MAC address; pale: no reply). Bars: client \
+         operations, green for ok, amber for failed, purple for in doubt. Red: faults, pale \
+         where in doubt; red lines: violations. Hover over an item for details.</p>\n",
         names.join(", ")
     )
 }
@@ -97,7 +101,7 @@ fn silences(out: &mut String, mut outages: Vec<Outage>) {
     outages.sort_by_key(|outage| std::cmp::Reverse(outage.length_ns()));
     outages.truncate(OUTAGES_MAX);
     out.push_str(&format!(
-        "<h2>Longest silences</h2>\n<p>{} of {all}, the longest of each event and VIP.</p>\n\
+        "<h2>Longest outages</h2>\n<p>The longest per event and VIP; {} of {all} shown.</p>\n\
          <table><tr><th>event</th><th>VIP</th><th>observer</th><th>ms</th><th>proven ms</th>\
          <th>ended by</th></tr>\n",
         outages.len()
@@ -105,7 +109,7 @@ fn silences(out: &mut String, mut outages: Vec<Outage>) {
     for outage in &outages {
         let event = &outage.event;
         let what = if event.is_heal { "heal of" } else { "start of" };
-        let among = if event.alone { "" } else { " (others in force)" };
+        let among = if event.alone { "" } else { " (other faults active)" };
         out.push_str(&format!(
             "<tr><td>{what} {}{among}</td><td>{}</td><td>{}</td><td>{:.1}</td><td>{:.1}</td>\
              <td>{}</td></tr>\n",
@@ -114,7 +118,7 @@ fn silences(out: &mut String, mut outages: Vec<Outage>) {
             escape(&outage.witness),
             outage.length_ns() as f64 / 1e6,
             outage.proven_ns as f64 / 1e6,
-            if outage.ended { "an answer" } else { "the next event, or the end" }
+            if outage.ended { "a reply" } else { "the next event, or the end of the run" }
         ));
     }
     out.push_str("</table>\n");

@@ -72,7 +72,7 @@ fn a_page_has_verdicts_violations_and_the_picture() {
     let page = page(&run, &judged);
     for wanted in [
         "<!DOCTYPE html>",
-        "INVALID, 1 violations",
+        "INVALID, 1 violation<",
         "Violations: one-answerer",
         "<svg xmlns",
         "class=\"violation\"",

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::svg::{Place, Svg};
-use crate::check::{Call, Checker, Judged, Run, Span, Verdict, calls, spans};
+use crate::check::{Call, Checker, Judged, Run, Span, Verdict, calls, plural, spans};
 use crate::history::{F, Kind, Nanos, Outcome};
 
 const LABELS: f64 = 150.0;
@@ -101,7 +101,7 @@ fn answerers(svg: &mut Svg, run: &Run, scale: &Scale, mut y: f64) -> f64 {
         let vips: Vec<&IpAddr> = seen.records.keys().collect();
         for vip in vips {
             svg.text(4.0, y + BAR, "", &format!("{vip} by {witness}"));
-            svg.rect(scale.bar(seen.started_ns, seen.ended_ns, y), "silent", "nobody answered");
+            svg.rect(scale.bar(seen.started_ns, seen.ended_ns, y), "silent", "no reply");
             for reign in seen.reigns(*vip) {
                 let director =
                     run.setup.directors.iter().position(|it| it.macs.contains(&reign.mac));
@@ -111,7 +111,7 @@ fn answerers(svg: &mut Svg, run: &Run, scale: &Scale, mut y: f64) -> f64 {
                     || reign.mac.to_string(),
                     |nth| run.setup.directors[nth].name.clone(),
                 );
-                let title = format!("{name}: {} answers", reign.answers);
+                let title = format!("{name}: {}", plural(reign.answers, "reply"));
                 svg.rect(scale.bar(reign.first_ns, reign.last_ns, y), &class, &title);
             }
             y += ROW;
@@ -132,10 +132,10 @@ fn faults(svg: &mut Svg, spans: &[Span], scale: &Scale, mut y: f64) -> f64 {
             Some(Outcome::Installed) => "installed".to_owned(),
             Some(Outcome::Skipped { reason }) => format!("skipped: {reason}"),
             Some(Outcome::Indeterminate { reason }) => format!("in doubt: {reason}"),
-            None => "under way".to_owned(),
+            None => "in progress".to_owned(),
         };
         let title =
-            format!("{} of {} ({outcome}) {}", fault.kind, fault.nodes.join(", "), fault.detail);
+            format!("{} on {} ({outcome}) {}", fault.kind, fault.nodes.join(", "), fault.detail);
         svg.rect(place, class, &title);
         svg.text(place.x + 2.0, place.y + BAR - 2.0, "", &fault.kind);
     }
@@ -216,15 +216,19 @@ fn title(call: &Call<'_>) -> String {
         ),
         F::Write(write) => format!("write {}{}", write.value, made(write.revision)),
         F::Cas(cas) => {
-            format!("cas {} on {}{}", cas.value, cas.if_revision, made(cas.revision))
+            format!("cas {} on revision {}{}", cas.value, cas.if_revision, made(cas.revision))
         }
-        F::Get(get) => format!("get {} by {}", get.vip, get.by.as_deref().unwrap_or("nobody")),
+        F::Get(get) => format!("get {}: {}", get.vip, get.by.as_deref().unwrap_or("no reply")),
         F::Command(command) => command.words.join(" "),
         F::Start(_) | F::Stop(_) | F::Voters(_) => call.f().name().to_owned(),
     };
     let error = call.completed.and_then(|op| op.error.as_deref()).unwrap_or("");
     let process = call.invoked.process;
-    format!("{} by {process}: {what} [{}] {error}", call.invoked.index, call.kind().name())
+    format!(
+        "operation {}, process {process}: {what} [{}] {error}",
+        call.invoked.index,
+        call.kind().name()
+    )
 }
 
 fn made(revision: Option<u64>) -> String {

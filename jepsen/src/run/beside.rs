@@ -27,9 +27,9 @@ pub struct Row {
 }
 
 impl Row {
-    pub const HEAD: &str = "| who | seed | s | faults | questions | answered by two | times | \
-                            longest, ms | silences | longest, ms | all, s |\n\
-                            | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
+    pub const HEAD: &str = "| system | seed | duration s | faults | probes | answered by two | \
+        overlaps | longest overlap ms | outages | longest outage ms | total outage s |\n\
+        | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
     #[must_use]
     pub fn new(run: &Run) -> Row {

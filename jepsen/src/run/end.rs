@@ -39,7 +39,7 @@ pub(super) fn come_to_rest(world: &mut World, stage: &Stage) -> Rest {
 fn rest(world: &mut World, stage: &Stage) -> Result<(), LabError> {
     world.cluster.lan.heal_all()?;
     let deadline = Instant::now() + REST_WITHIN;
-    let mut last = LabError::Argument("nothing was tried".to_owned());
+    let mut last = LabError::Argument("recovery timed out before the first attempt".to_owned());
     while Instant::now() < deadline {
         match settle(world, stage) {
             Ok(()) => return Ok(()),
@@ -71,8 +71,10 @@ fn settle(world: &mut World, stage: &Stage) -> Result<(), LabError> {
 fn bring_home(world: &World) -> Result<(), LabError> {
     let Some(orders) = &world.orders else { return Ok(()) };
     let order = orders.place(Change::Wander { to: Some(0) });
-    let order = order.ok_or_else(|| LabError::Argument("changes wait in vain".to_owned()))?;
-    until("a change of the configuration", ANSWER_WITHIN, || order.is_done().then_some(()))
+    let order = order.ok_or_else(|| {
+        LabError::Argument("the queue of configuration changes is full".to_owned())
+    })?;
+    until("a configuration change to be applied", ANSWER_WITHIN, || order.is_done().then_some(()))
 }
 
 /// Exports the cluster's configuration or, with `local`, the one that this member has applied.
@@ -81,7 +83,7 @@ pub(super) fn export(desk: &Desk, local: bool) -> Result<(u64, Document), LabErr
         if local { &["export", "--json", "--local"] } else { &["export", "--json"] };
     let errand = desk.send(words);
     let text = errand.answer(ANSWER_WITHIN).ok_or_else(|| LabError::Timeout {
-        what: "a configuration".to_owned(),
+        what: "the output of `export`".to_owned(),
         limit: ANSWER_WITHIN,
     })??;
     let json = parsed(&text)?;
@@ -99,7 +101,7 @@ pub(super) fn look(
     let members = 0..world.site.members;
     let desks: Vec<Desk> = members.map(|member| world.cluster.desk(member)).collect();
     // Try every member, so that one unresponsive member does not prevent the final reads.
-    let (newest, _) = until("the configuration in force", REST_WITHIN, || {
+    let (newest, _) = until("a member to export the current configuration", REST_WITHIN, || {
         desks.iter().find_map(|desk| export(desk, false).ok())
     })?;
     let alike = until("every member to have the last revision", ANSWER_WITHIN, || {
@@ -109,7 +111,7 @@ pub(super) fn look(
     drop(alike);
     let mut end = Final::default();
     for (desk, node) in desks.iter().zip(world.cluster.nodes()) {
-        let what = format!("what {} has", node.name);
+        let what = format!("the final state of {}", node.name);
         let (revision, document) = until(&what, SETTLED_WITHIN, || export(desk, true).ok())?;
         let (history, dropped_up_to) = until(&what, SETTLED_WITHIN, || kept(desk).ok())?;
         end.members.push(Member {
@@ -121,7 +123,7 @@ pub(super) fn look(
     }
     // Retry, as a VIP may still be moving to its preferred director. The last reading is judged.
     let mut unread = None;
-    let _ = until("the kernels to be as planned", SETTLED_WITHIN, || {
+    let _ = until("the kernels to reach the expected state", SETTLED_WITHIN, || {
         match kernels(world, stage) {
             Ok((plan, kernels)) => (end.plan, end.kernels, unread) = (plan, kernels, None),
             Err(error) => {
@@ -170,7 +172,8 @@ fn kept(desk: &Desk) -> Result<(Vec<Config>, u64), LabError> {
 
 /// The expected holder of each VIP, according to the cluster's status.
 fn planned(world: &World, vips: &[IpAddr]) -> Result<Planned, LabError> {
-    let status = world.cluster.wait_for("a status", |this| this.status(this.any_up().ok()?))?;
+    let status =
+        world.cluster.wait_for("a member's status", |this| this.status(this.any_up().ok()?))?;
     let mut holders = BTreeMap::new();
     for instance in status["instances"].as_array().into_iter().flatten() {
         let Some(holder) = instance["holder"].as_str() else { continue };
@@ -230,7 +233,7 @@ fn apart(mut seen: Observation, wanderer: IpAddr) -> (Observation, Observation) 
 /// Checks, from the observed replies alone, whether two directors answered for the wandering VIP.
 fn alone(run: &Run, wanderer: IpAddr, seen: Observation) -> Judged {
     let neighbours = BTreeMap::from([("client".to_owned(), seen)]);
-    let vips = BTreeMap::from([(wanderer, "nobody's for long".to_owned())]);
+    let vips = BTreeMap::from([(wanderer, "no fixed group".to_owned())]);
     // Grants name groups, not addresses, so none can be used for this VIP.
     let setup = Setup { vips, grants_complete: false, ..run.setup.clone() };
     let observations = Observations { neighbours, ..Observations::default() };

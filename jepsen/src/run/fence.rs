@@ -20,8 +20,9 @@ pub(super) fn gates(host: &Host, pins: &Path) -> Result<BTreeMap<IpAddr, Gate>, 
     let dump = |map: &str| {
         let path = pins.join(LAYOUT).join(map).display().to_string();
         let text = host.run("bpftool", &["-j", "map", "dump", "pinned", &path])?;
-        entries(&text)
-            .ok_or_else(|| LabError::Argument(format!("{path}: no map's entries: {text}")))
+        entries(&text).ok_or_else(|| {
+            LabError::Argument(format!("{path}: can't parse bpftool's map dump: {text}"))
+        })
     };
     let deadlines: BTreeMap<Vec<u8>, Vec<u8>> = dump("deadlines")?.into_iter().collect();
     let mut gates = BTreeMap::new();

@@ -92,12 +92,12 @@ pub fn run(
     let mut stage = Stage::build(settings, &recorder)?;
     let mut world = stage.world(settings, &recorder)?;
     stage.open(settings, &mut world)?;
-    tell(&format!("the cluster is up; faults for {} s", settings.seconds));
+    tell(&format!("the cluster is up; injecting faults for {} s", settings.seconds));
     let mut active = Active::default();
     let mut unhealed = break_things(settings, &mut world, &mut active, stop, &mut tell);
     // Heal every remaining fault, even after an error.
     unhealed.extend(active.heal_all(&mut world));
-    tell("all faults are healed; the cluster is to come to rest");
+    tell("all faults are healed; waiting for the cluster to recover");
     stage.close(settings, world, active, unhealed)
 }
 

@@ -45,9 +45,9 @@ pub const OF_A_PAIR: [Kind; 21] = [
 /// The keepalived configuration under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Peer {
-    /// VRRP version 2, an advert a second: keepalived's defaults
+    /// VRRP version 2, one advert per second (keepalived's defaults)
     Vrrp2,
-    /// VRRP version 3, ten adverts a second
+    /// VRRP version 3, ten adverts per second
     Vrrp3,
 }
 
@@ -91,11 +91,11 @@ pub fn run_pair(
     let vips: Vec<IpAddr> = world.subjects.iter().map(|subject| subject.vip).collect();
     let observer = world.cluster.lan.observe(&world.cluster.client, &vips)?;
     settle(&world, &observer)?;
-    tell(&format!("the pair is up; faults for {} s", settings.seconds));
+    tell(&format!("the pair is up; injecting faults for {} s", settings.seconds));
     let mut active = Active::default();
     let mut failures = break_things(settings, &mut world, &mut active, stop, &mut tell);
     failures.extend(active.heal_all(&mut world));
-    tell("all faults are healed; the pair is to come to rest");
+    tell("all faults are healed; waiting for the pair to recover");
     let begun = Instant::now();
     let rest = come_to_rest(&mut world, &observer).map(|()| begun.elapsed());
     let seen = observer.stop()?;
@@ -144,7 +144,7 @@ fn world(peer: Peer, logs: PathBuf, recorder: &Arc<Recorder>) -> Result<World, L
 
 /// Waits until both routers run and every VIP replies.
 fn settle(world: &World, observer: &Observer) -> Result<(), LabError> {
-    world.cluster.wait_for("each router to have what it prefers", |cluster| {
+    world.cluster.wait_for("both routers to be up", |cluster| {
         let status = cluster.pair_status()?;
         let nodes = status["nodes"].as_array()?;
         nodes.iter().all(|node| node["state"] == "up").then_some(())

@@ -10,7 +10,7 @@ use leasehold_lab::Observation;
 use leasehold_lab::observer::observation::Record;
 
 use super::Settings;
-use crate::check::{self, Checker, Judged, Sum, Verdict};
+use crate::check::{self, Checker, Judged, Sum, Verdict, plural};
 use crate::history::{F, Kind as Done, Op, Outcome};
 use crate::nemesis::{Active, Kind, Noted};
 
@@ -127,7 +127,7 @@ impl Report {
     /// Describes the first violation, and how long after the first fault it came.
     fn first_accused(&self) -> String {
         let Some((judge, at_ns)) = self.first_accusation() else {
-            return "nobody accused of anything that has an instant".to_owned();
+            return "no violation with a timestamp was found".to_owned();
         };
         let befell = |noted: &&Noted| {
             noted.from_ns <= at_ns && !matches!(noted.outcome, Outcome::Skipped { .. })
@@ -136,10 +136,10 @@ impl Report {
         let begun_ns = self.noted.first().map_or(at_ns, |noted| noted.from_ns);
         let last = before.last().map_or_else(|| "none".to_owned(), |noted| noted.kind.name());
         format!(
-            "first accused by {judge}, {:.1} s and {} faults after the first fault began; the last \
-             was {last}",
+            "first violation: found by {judge}, {:.1} s after the first fault began, with {} \
+             injected by then; latest fault: {last}",
             at_ns.saturating_sub(begun_ns) as f64 / 1e9,
-            before.len()
+            plural(before.len(), "fault")
         )
     }
 
@@ -147,7 +147,7 @@ impl Report {
     #[must_use]
     pub fn timeline(&self) -> String {
         let first_ns = self.noted.first().map_or(0, |noted| noted.from_ns);
-        let mut text = "| from s | to s | fault | whom | outcome | |\n\
+        let mut text = "| from s | to s | fault | nodes | outcome | details |\n\
             | --- | --- | --- | --- | --- | --- |\n"
             .to_owned();
         for noted in &self.noted {
@@ -186,8 +186,8 @@ fn first_line(text: &str) -> &str {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {}; again: {}", self.seed, self.command)?;
-        writeln!(f, "\n| fault | installed | skipped | in doubt | why not |")?;
+        writeln!(f, "seed {}; to repeat this run: {}", self.seed, self.command)?;
+        writeln!(f, "\n| fault | installed | skipped | in doubt | last reason |")?;
         writeln!(f, "| --- | --- | --- | --- | --- |")?;
         let mut by_kind: BTreeMap<Kind, ([usize; 3], String)> = BTreeMap::new();
         for noted in &self.noted {
@@ -210,19 +210,19 @@ impl fmt::Display for Report {
         for (name, [ok, fail, info]) in &self.operations {
             writeln!(f, "| {name} | {ok} | {fail} | {info} |")?;
         }
-        writeln!(f, "\n| VIP | silences of 50 ms and more | longest ms | all ms |")?;
+        writeln!(f, "\n| VIP | outages of 50 ms or more | longest ms | total ms |")?;
         writeln!(f, "| --- | --- | --- | --- |")?;
         for (vip, (number, longest, all)) in &self.outages {
             writeln!(f, "| {vip} | {number} | {longest:.0} | {all:.0} |")?;
         }
-        writeln!(f, "\na thread of no priority woke up to {:.0} ms late", self.late_ms)?;
+        writeln!(f, "\nscheduling delay on the test machine: up to {:.0} ms", self.late_ms)?;
         match &self.rest {
-            Ok(took) => writeln!(f, "whole again {:.1} s after the last heal", took.as_secs_f64())?,
-            Err(why) => writeln!(f, "NOT whole again: {why}")?,
+            Ok(took) => writeln!(f, "recovered {:.1} s after the last heal", took.as_secs_f64())?,
+            Err(why) => writeln!(f, "NOT recovered: {why}")?,
         }
         write!(f, "{}", check::tell(&self.judged))?;
         if let Some(Judged { verdict: Verdict::Invalid(all), .. }) = &self.wanderer {
-            writeln!(f, "wanderer      INVALID, {} violations", all.len())?;
+            writeln!(f, "wanderer      INVALID, {}", plural(all.len(), "violation"))?;
             for violation in all.iter().take(5) {
                 writeln!(f, "  ! {violation}")?;
             }
@@ -231,6 +231,6 @@ impl fmt::Display for Report {
         for failure in &self.failures {
             writeln!(f, "the testbed failed: {failure}")?;
         }
-        writeln!(f, "kept in {}", self.folder.display())
+        writeln!(f, "run saved in {}", self.folder.display())
     }
 }

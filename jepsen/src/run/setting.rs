@@ -89,9 +89,9 @@ pub(super) const LOGS: &str = "logs";
 /// The file system under the directors' data directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum DiskKind {
-    /// The lab's own, which fails and forgets on demand
+    /// The lab's FUSE file system, which can also inject I/O errors and lose unsynced data
     Layer,
-    /// The kernel's: full and stalled at most
+    /// The kernel's ext4, which can only be filled up or stalled
     Ext4,
 }
 
@@ -252,7 +252,8 @@ impl Stage {
                 seen.told.extend(grants);
             }
             Err(error) => {
-                seen.failures.push(LabError::Argument(format!("the daemons' logs: {error}")));
+                seen.failures
+                    .push(LabError::Argument(format!("reading the daemons' logs: {error}")));
             }
         }
         self.setup.refused = self.recorder.refused();
@@ -337,7 +338,10 @@ pub(super) fn folder(settings: &Settings) -> Result<PathBuf, LabError> {
     });
     let logs = folder.join(LOGS);
     if logs.exists() {
-        let text = format!("{} is of another run: keep this one elsewhere", folder.display());
+        let text = format!(
+            "{} already contains a run; choose another directory with --keep",
+            folder.display()
+        );
         return Err(LabError::Argument(text));
     }
     fs::create_dir_all(&logs)

@@ -56,7 +56,9 @@ impl Document {
     /// If `text` is not valid TOML.
     pub fn parse(text: &str) -> Result<Document, LabError> {
         let table = text.parse::<Table>();
-        table.map(Document).map_err(|error| LabError::Argument(format!("exported: {error}")))
+        table.map(Document).map_err(|error| {
+            LabError::Argument(format!("parsing the exported configuration: {error}"))
+        })
     }
 
     /// A virtual server that only adds size, and is never installed in a kernel. Its `virtualhost`
@@ -169,7 +171,7 @@ impl Document {
         if !all.is_table() {
             *all = Value::Table(Table::new());
         }
-        all.as_table_mut().expect("it was made a table where it was none")
+        all.as_table_mut().expect("the entry was just made a table")
     }
 }
 
@@ -340,8 +342,8 @@ mod tests {
         for to in [Some(0), Some(1)] {
             assert!(orders.place(Change::Wander { to }).is_some());
         }
-        let first = orders.take().expect("one was placed");
-        assert!(orders.take().is_none(), "another would overtake it");
+        let first = orders.take().expect("a change was queued");
+        assert!(orders.take().is_none(), "a second change must wait for the first");
         orders.put_back(first.clone());
         assert_eq!(orders.take().map(|it| it.change), Some(first.change.clone()));
         orders.done(&first);

@@ -85,7 +85,7 @@ impl Clients {
             for task in self.tasks {
                 let ended = tokio::time::timeout(STOP_WITHIN, task).await;
                 let ended = ended.map_err(|_| LabError::Timeout {
-                    what: "a client to end its operation".to_owned(),
+                    what: "a client to finish its operation".to_owned(),
                     limit: STOP_WITHIN,
                 })?;
                 let ended = ended.map_err(|error| LabError::Argument(error.to_string()))?;

@@ -48,7 +48,7 @@ impl Browser {
     pub fn stop(self) -> Result<(), LabError> {
         self.stopping.store(true, Ordering::Relaxed);
         let ended = self.thread.join();
-        let ended = ended.map_err(|_| LabError::Argument("the web client died".to_owned()))?;
+        let ended = ended.map_err(|_| LabError::Argument("the web client panicked".to_owned()))?;
         ended.map_err(|refused| LabError::Argument(refused.to_string()))
     }
 }

@@ -42,11 +42,11 @@ fn nothing_is_promised_that_half_a_minute_of_chaos_breaks() {
     let report = run(&settings, &AtomicBool::new(false), |line| println!("{line}"));
     let report = report.expect("the testbed works");
     println!("{report}");
-    assert_ne!(report.sum(), Sum::Broken, "kept in {}", report.folder.display());
+    assert_ne!(report.sum(), Sum::Broken, "run saved in {}", report.folder.display());
     assert_eq!(report.failures, Vec::<String>::new());
     let installed = report.noted.iter().filter(|noted| noted.outcome == Outcome::Installed);
-    assert!(installed.count() >= 3, "the run was to break something");
+    assert!(installed.count() >= 3, "too few faults were injected");
     let [acknowledged, ..] = report.operations.get("cas").copied().unwrap_or_default();
-    assert!(acknowledged >= 5, "clients were to change something");
+    assert!(acknowledged >= 5, "too few changes were acknowledged");
     let _ = std::fs::remove_dir_all(&report.folder);
 }

@@ -10,16 +10,20 @@ fn every_planted_fault_can_still_be_planted() {
     let folder = root.join("jepsen/planted");
     let mut names = Vec::new();
     for entry in std::fs::read_dir(&folder).expect("the folder is part of this crate") {
-        let path = entry.expect("it can be listed").path();
+        let path = entry.expect("the folder can be listed").path();
         if path.extension().is_none_or(|ending| ending != "patch") {
             continue;
         }
-        let name = path.file_stem().expect("it has a name").to_string_lossy().into_owned();
+        let name =
+            path.file_stem().expect("a patch has a file name").to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&path).expect("a patch is text");
-        assert!(text.contains(&format!("\"{name}\"")), "{name} must ask for its own name");
+        assert!(
+            text.contains(&format!("\"{name}\"")),
+            "the patch {name} must test for its own name"
+        );
         names.push(path);
     }
-    assert_eq!(names.len(), 9, "as docs/jepsen.md has them");
+    assert_eq!(names.len(), 9, "docs/jepsen.md must list every patch");
     names.sort();
     // Check all patches in one call, because they are applied together for one build.
     let output = Command::new("git")
@@ -30,5 +34,5 @@ fn every_planted_fault_can_still_be_planted() {
         .output()
         .expect("git is installed");
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "make these patches anew by hand: {said}");
+    assert!(output.status.success(), "these patches no longer apply; update them: {said}");
 }

@@ -156,13 +156,13 @@ impl Fault {
             Fault::Refused => "refused",
             Fault::BlackHole => "black hole",
             Fault::SlowAccept => "slow accept",
-            Fault::SlowBody => "slow body: it stops half-way",
-            Fault::Trickle => "slow body: a byte each 0.5 s",
+            Fault::SlowBody => "body stalls half-way",
+            Fault::Trickle => "slow body: one byte every 0.5 s",
             Fault::Error => "an error (500, 421, SERVFAIL, exit 1)",
-            Fault::OtherAnswer => "another answer",
+            Fault::OtherAnswer => "unexpected reply",
             Fault::ResetMidBody => "reset half-way",
             Fault::NoTls => "no TLS",
-            Fault::Hang => "hangs",
+            Fault::Hang => "script hangs",
         }
     }
 }

@@ -58,9 +58,10 @@ pub struct Row {
 }
 
 impl Row {
-    pub const HEAD: &'static str = "| checker | fault | keepalived: removed after ms, \
-        min / median / max | leasehold: removed after ms | keepalived: back after ms | \
-        leasehold: back after ms |\n| --- | --- | --- | --- | --- | --- |";
+    pub const HEAD: &'static str = "| checker | fault | keepalived: removed after ms, min / \
+        median / max | leasehold: removed after ms | keepalived: restored after ms | leasehold: \
+        restored after ms |\n\
+        | --- | --- | --- | --- | --- | --- |";
 
     /// Whether Leasehold detected the fault as often as keepalived, and always saw the recovery.
     #[must_use]
@@ -101,7 +102,7 @@ fn shown(rounds: &[Option<f64>]) -> String {
         (_, 0) => "-".to_owned(),
         (0, _) => "never".to_owned(),
         (some, all) if some == all => spread(&happened),
-        (some, all) => format!("{} ({some} of {all} times)", spread(&happened)),
+        (some, all) => format!("{} ({some} of {all} rounds)", spread(&happened)),
     }
 }
 
@@ -159,7 +160,7 @@ fn script_user() -> String {
 
 fn last_words(keepalived: &Keepalived) -> String {
     let lines = keepalived.process().output();
-    format!("keepalived said last:\n  {}", lines[lines.len().saturating_sub(15)..].join("\n  "))
+    format!("keepalived's last output:\n  {}", lines[lines.len().saturating_sub(15)..].join("\n  "))
 }
 
 impl Row {
@@ -189,14 +190,17 @@ fn suffer(
     })
     .map_err(|error| {
         let [theirs, ours] = seen.map(missing);
-        LabError::Argument(format!("{error}: keepalived lacks {theirs:?}, leasehold {ours:?}"))
+        LabError::Argument(format!(
+            "{error}: keepalived lacks {theirs:?}, leasehold lacks {ours:?}"
+        ))
     })?;
     pass(CALM + Duration::from_millis((SHIFT_MS * round % INTERVAL_MS).into()))?;
     let broken = each(servers, |nth| target.inflict(nth))?;
     let gone = |who: &Seen| servers.iter().all(|server| !who.is_present(*server));
     // A timeout is no error: the row shows which servers were not removed.
-    let _ =
-        until("all to be removed", REMOVED_WITHIN, || seen.iter().all(|w| gone(w)).then_some(()));
+    let _ = until("every real server to be removed", REMOVED_WITHIN, || {
+        seen.iter().all(|w| gone(w)).then_some(())
+    });
     for ((server, row), from) in servers.iter().zip(rows.iter_mut()).zip(&broken) {
         for (done, who) in row.each().into_iter().zip(seen) {
             done.removed_ms.push(who.when(*server, *from, false).map(|at| ms(*from, at)));
@@ -205,7 +209,7 @@ fn suffer(
     let removed: Vec<[bool; 2]> =
         servers.iter().map(|server| seen.map(|who| !who.is_present(*server))).collect();
     let mended = each(servers, |nth| target.heal(nth))?;
-    let _ = until("all to be back", BACK_WITHIN, || {
+    let _ = until("every real server to be restored", BACK_WITHIN, || {
         seen.iter().all(|who| missing(who).is_empty()).then_some(())
     });
     for (nth, (server, row)) in servers.iter().zip(rows).enumerate() {
@@ -240,7 +244,7 @@ mod tests {
             cases.iter().map(|case| case.address()).collect();
         assert_eq!(all.len(), cases.len());
         assert_eq!(shown(&[Some(1.0), Some(3.0), Some(2.0)]), "1 / 2 / 3");
-        assert_eq!(shown(&[Some(1.0), None]), "1 / 1 / 1 (1 of 2 times)");
+        assert_eq!(shown(&[Some(1.0), None]), "1 / 1 / 1 (1 of 2 rounds)");
         let row =
             |theirs: &[Option<f64>], removed_ms: &[Option<f64>], back_ms: &[Option<f64>]| Row {
                 keepalived: Done { removed_ms: theirs.to_vec(), back_ms: Vec::new() },
@@ -250,8 +254,11 @@ mod tests {
         let some = Some(1.0);
         assert!(row(&[some, None], &[None, some], &[some]).is_good());
         assert!(row(&[None], &[None], &[]).is_good());
-        assert!(!row(&[some, some], &[None, some], &[some]).is_good(), "keepalived saw more");
-        assert!(!row(&[some], &[some], &[None]).is_good(), "it never came back");
+        assert!(
+            !row(&[some, some], &[None, some], &[some]).is_good(),
+            "keepalived detected the fault more often"
+        );
+        assert!(!row(&[some], &[some], &[None]).is_good(), "the server was never restored");
         assert_eq!((shown(&[None]), shown(&[])), ("never".to_owned(), "-".to_owned()));
     }
 }

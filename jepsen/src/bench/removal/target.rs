@@ -32,7 +32,9 @@ impl Target {
     pub(super) fn start(lan: &Lan, nth: u16, cases: &[Case], askers: &[&Host]) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", nth)?;
-        let own = port.v4.ok_or_else(|| LabError::Argument("no IPv4 address".to_owned()))?;
+        let own = port.v4.ok_or_else(|| {
+            LabError::Argument("the real servers' host has no IPv4 address".to_owned())
+        })?;
         host.ip(&format!("route replace local {REAL_SERVERS} dev lo"))?;
         for asker in askers {
             asker.ip(&format!("route replace {REAL_SERVERS} via {own}"))?;
@@ -84,7 +86,7 @@ impl Target {
     fn server(&mut self, nth: usize) -> Result<&mut Faulty> {
         let Server { case, faulty } = &mut self.servers[nth];
         let name = case.checker.name();
-        faulty.as_mut().ok_or_else(|| LabError::Argument(format!("{name} asks no server")))
+        faulty.as_mut().ok_or_else(|| LabError::Argument(format!("{name} has no test server")))
     }
 
     /// Adds `address` to an nftables set of the fault rules, or deletes it.

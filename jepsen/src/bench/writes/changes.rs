@@ -15,8 +15,9 @@ use super::netlink::Tap;
 use crate::bench::usage::{Meter, peak_mib, rss_mib};
 use crate::bench::{pass, spread};
 
-pub const HEAD: &str = "| virtual servers | call ms | command ms | until the kernel has it, ms | \
-    netlink requests | CPU ms | kB sent | RSS MiB | restart s | peak MiB of it | RSS MiB after it |\n\
+pub const HEAD: &str = "| virtual servers | call ms | command ms | delay to the kernel ms | \
+    netlink requests | CPU ms | kB sent | RSS MiB | restart s | peak MiB in the restart | RSS \
+    MiB after the restart |\n\
     | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
 const SERVER: &str = "10.92.1.1:1";
@@ -129,7 +130,9 @@ fn follow(cluster: &Cluster, leader: usize) -> Result<(Vec<f64>, Vec<f64>)> {
     let requests = tap.stop()?;
     let one = |(call, end): (&Call, SystemTime)| {
         let given = requests.iter().find(|one| one.weight >= Some(call.weight));
-        let given = given.ok_or_else(|| failed(format!("weight {} was not seen", call.weight)))?;
+        let given = given.ok_or_else(|| {
+            failed(format!("no IPVS request with weight {} was captured", call.weight))
+        })?;
         let delay = given.at.duration_since(call.begun).map_err(failed)?;
         let count = requests.iter().filter(|one| (call.begun..end).contains(&one.at)).count();
         Ok((delay.as_secs_f64() * 1e3, count as f64))

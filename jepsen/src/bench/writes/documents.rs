@@ -63,7 +63,7 @@ pub fn documents(
     if let Some(wrong) = numbers.iter().find(|number| !(1..=VIRTUAL_SERVERS_MAX).contains(*number))
     {
         return Err(LabError::Argument(format!(
-            "--services {wrong}: 1 to {VIRTUAL_SERVERS_MAX} are possible"
+            "--services must be between 1 and {VIRTUAL_SERVERS_MAX}, not {wrong}"
         )));
     }
     let cluster = Cluster::start(&Plan::as_shipped(binary))?;
@@ -80,14 +80,17 @@ fn measure(cluster: &Cluster, virtual_servers: usize) -> Result<Document> {
     let begun = Instant::now();
     let (apply, _) = timed(|| cluster.apply("toml", &toml))?;
     let revision = |index: usize| cluster.status(index)?["cluster"]["revision"].as_u64();
-    let first = revision(0).ok_or_else(|| LabError::Argument("no revision is told".to_owned()))?;
-    cluster.wait_for("all members to have it", |_| {
+    let first =
+        revision(0).ok_or_else(|| LabError::Argument("the status has no revision".to_owned()))?;
+    cluster.wait_for("all members to have the revision", |_| {
         (0..3).all(|index| revision(index) == Some(first)).then_some(())
     })?;
     let everywhere = begun.elapsed();
     let (export, text) = timed(|| cluster.cli(0, &["export"]))?;
     if text.matches("[[virtual_server]]").count() != virtual_servers {
-        return Err(LabError::Argument("what was exported is not what was applied".to_owned()));
+        return Err(LabError::Argument(
+            "the export has the wrong number of virtual servers".to_owned(),
+        ));
     }
     Ok(Document {
         virtual_servers,

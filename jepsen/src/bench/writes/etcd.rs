@@ -56,14 +56,14 @@ impl Client {
         for member in members {
             let mut grpc = Grpc::new(channel(member).await?);
             let status: StatusResponse =
-                call(&mut grpc, "/etcdserverpb.Maintenance/Status", Answered {})
-                    .await
-                    .map_err(|status| LabError::Argument(format!("etcd's status: {status}")))?;
+                call(&mut grpc, "/etcdserverpb.Maintenance/Status", Answered {}).await.map_err(
+                    |status| LabError::Argument(format!("reading etcd's status: {status}")),
+                )?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 return Ok(Client { grpc, bytes });
             }
         }
-        Err(LabError::Argument("no member of etcd leads".to_owned()))
+        Err(LabError::Argument("etcd has no leader".to_owned()))
     }
 }
 

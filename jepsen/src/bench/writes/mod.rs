@@ -55,7 +55,8 @@ pub struct Row {
 
 impl Row {
     pub const HEAD: &'static str = "| system | writers | bytes | writes/s | p50 / p99 / max ms | \
-        CPU us a write | failed |\n| --- | --- | --- | --- | --- | --- | --- |";
+        CPU us per write | failed |\n\
+        | --- | --- | --- | --- | --- | --- | --- |";
 
     fn of(system: &'static str, writers: usize, bytes: usize, span: Duration) -> Row {
         Row { system, writers, bytes, span, times: Vec::new(), failed: 0, cpu: Duration::ZERO }

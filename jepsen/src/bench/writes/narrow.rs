@@ -52,7 +52,7 @@ pub struct Row {
 
 impl Row {
     pub const HEAD: &'static str = "| profile | members up | virtual servers | Mbit/s | apply s | \
-        longest silence ms | of it unasked | at their removal | elections | duplicates |\n\
+        longest outage ms | observer pause ms | outage at removal ms | elections | duplicates |\n\
         | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
     #[must_use]
@@ -114,7 +114,11 @@ fn small() -> String {
 
 fn measure(cluster: &Cluster, plan: &Plan<'_>, cell: String, file: &str) -> Result<Row> {
     let vip = IpAddr::from(VIP);
-    let term = || cluster.wait_for("a term", |_| cluster.status(0)?["cluster"]["term"].as_u64());
+    let term = || {
+        cluster.wait_for("the Raft term in the status", |_| {
+            cluster.status(0)?["cluster"]["term"].as_u64()
+        })
+    };
     let leader = cluster.wait_for("a leader", Cluster::leader)?;
     let at = (leader + usize::from(plan.at_follower)) % plan.up;
     let before = term()?;
@@ -125,7 +129,10 @@ fn measure(cluster: &Cluster, plan: &Plan<'_>, cell: String, file: &str) -> Resu
     let applied = cluster.cli(at, &["apply", file]).map(|_| begun.elapsed());
     settle(cluster, plan.up)?;
     observer.wait_for(vip, None, SOON)?;
-    let added = observer.snapshot().outage(vip, 0).ok_or_else(|| failed("nobody answered"))?;
+    let added = observer
+        .snapshot()
+        .outage(vip, 0)
+        .ok_or_else(|| failed("no director replied for the VIP"))?;
 
     let removing = now_ns();
     cluster.apply("toml", &small())?;

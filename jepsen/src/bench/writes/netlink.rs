@@ -62,7 +62,7 @@ impl Tap {
             return Err(failed(format!("tcpdump missed netlink messages: {dropped}")));
         }
         let capture = std::fs::read(self.folder.join("pcap")).map_err(failed)?;
-        requests(&capture).ok_or_else(|| failed("tcpdump's file is cut short"))
+        requests(&capture).ok_or_else(|| failed("tcpdump's capture file is truncated"))
     }
 }
 

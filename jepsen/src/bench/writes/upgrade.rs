@@ -47,8 +47,9 @@ pub struct Row {
 }
 
 impl Row {
-    pub const HEAD: &'static str = "| step | changes acknowledged | failed | lost | \
-        longest silence ms | duplicates |\n| --- | --- | --- | --- | --- | --- |";
+    pub const HEAD: &'static str = "| step | changes acknowledged | failed | lost | longest \
+        outage ms | duplicates |\n\
+        | --- | --- | --- | --- | --- | --- |";
 
     #[must_use]
     pub fn is_good(&self) -> bool {
@@ -130,19 +131,19 @@ fn write(writers: &[Mutex<Writer>], done: &AtomicBool) {
 
 impl Upgrade<'_> {
     fn steps(&mut self, old: &Path, new: &Path) -> Result<()> {
-        self.step("all run the old version", |_| Ok(()))?;
+        self.step("all members run the old version", |_| Ok(()))?;
         for index in [0, 1] {
             self.step(&format!("ds{} is upgraded", index + 1), |this| this.replace(index, new))?;
         }
         self.step("ds3 gets a snapshot from the new version", |this| this.miss_a_snapshot(2))?;
         for index in [1, 0] {
-            self.step(&format!("ds{} goes back", index + 1), |this| this.replace(index, old))?;
+            self.step(&format!("ds{} is rolled back", index + 1), |this| this.replace(index, old))?;
         }
         for index in 0..MEMBERS {
             self.step(&format!("ds{} is upgraded", index + 1), |this| this.replace(index, new))?;
         }
         self.step("the old version refuses the new log of ds3", |this| this.refuse(2, old, new))?;
-        self.step("all are killed and started", |this| {
+        self.step("all members are killed and restarted", |this| {
             (0..MEMBERS).try_for_each(|index| this.cluster.daemon(index)?.kill_tree())?;
             (0..MEMBERS).try_for_each(|index| this.cluster.launch_again(index))
         })
@@ -153,10 +154,14 @@ impl Upgrade<'_> {
         work(self)?;
         self.cluster.wait_for_voters()?;
         let so_far = self.counts();
-        self.cluster.wait_longer_for("changes through every member", PATIENCE, || {
-            let mut pairs = self.counts().into_iter().zip(&so_far);
-            pairs.all(|(now, then)| now.0 >= then.0 + CHANGES).then_some(())
-        })?;
+        self.cluster.wait_longer_for(
+            "every member to acknowledge new changes",
+            PATIENCE,
+            || {
+                let mut pairs = self.counts().into_iter().zip(&so_far);
+                pairs.all(|(now, then)| now.0 >= then.0 + CHANGES).then_some(())
+            },
+        )?;
         self.observer.wait_for_all(SOON)?;
         let (lost, seen) = (self.lost()?, self.observer.snapshot());
         let pairs = || self.counts().into_iter().zip(&before);
@@ -217,7 +222,7 @@ impl Upgrade<'_> {
         pass(PURGED_WITHIN)?;
         let before: Vec<_> = (0..MEMBERS).map(|index| written(&self.cluster, index)).collect();
         let has_new = |cluster: &Cluster, index: usize| written(cluster, index) > before[index];
-        self.cluster.wait_longer_for("the others to write snapshots", PATIENCE, || {
+        self.cluster.wait_longer_for("the other members to write snapshots", PATIENCE, || {
             (0..MEMBERS).all(|index| index == away || has_new(&self.cluster, index)).then_some(())
         })?;
         pass(PURGED_WITHIN)?;
@@ -244,7 +249,7 @@ impl Upgrade<'_> {
             let ask = |words: &[&str]| self.cluster.cli(index, words).ok();
             ask(&["export", "--local"]).zip(ask(&["history", "--local", "--json"]))
         };
-        self.cluster.wait_for("all members to agree", |_| {
+        self.cluster.wait_for("all members to have the same configuration and history", |_| {
             let first = own(0)?;
             (1..MEMBERS).all(|index| own(index).as_ref() == Some(&first)).then_some(())
         })

@@ -35,7 +35,7 @@ fn a_stale_read_is_found_within_a_window_and_in_a_later_one() {
     let stale = 3 * WINDOW;
     (0..stale).for_each(|_| made.read(1, 7, 70));
     let found = violations(&judged(&made)).len();
-    assert!(found >= 3, "also windows of nothing but stale reads are found, not {found}");
+    assert!(found >= 3, "windows of only stale reads must be reported too; found {found}");
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn no_window_ends_while_an_operation_is_under_way() {
     }
     let judged = judged(&made);
     assert_eq!(judged.verdict, Verdict::Valid, "{judged:?}");
-    assert!(judged.notes[0].contains("40 overlap too much"), "{:?}", judged.notes);
+    assert!(judged.notes[0].contains("40 skipped because too many overlap"), "{:?}", judged.notes);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn what_overlaps_too_much_is_left_aside_and_said() {
     (0..many).for_each(|process| made.ok_write(process, process, process + 1));
     let judged = judged(&made);
     assert!(matches!(judged.verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
-    assert!(judged.notes[0].contains("9 overlap too much"), "{:?}", judged.notes);
+    assert!(judged.notes[0].contains("9 skipped because too many overlap"), "{:?}", judged.notes);
 }
 
 /// The worst possible window must finish quickly. All operations overlap, in the reverse of the

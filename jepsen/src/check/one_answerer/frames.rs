@@ -7,7 +7,7 @@ use leasehold_lab::{Carried, Frame, Mac};
 
 use super::granted::Grants;
 use super::{Answer, name};
-use crate::check::{Run, Span, Violation};
+use crate::check::{Run, Span, Violation, plural};
 use crate::history::{Nanos, Setup};
 
 /// The frames of one VIP that no grant explains, and how many a fault excuses.
@@ -37,7 +37,8 @@ pub(super) fn unexplained(
     let mut violations = Vec::new();
     for ((_, carried), mut sent) in by_kind {
         sent.sort_by_key(|answer| (answer.sent_ns, answer.until_ns));
-        violations.extend(grants.unexplained(vip, &sent, &format!("frames of {carried}")));
+        let describe = |count| format!("{} of {carried}", plural(count, "frame"));
+        violations.extend(grants.unexplained(vip, &sent, describe));
     }
     violations.sort_by_key(|violation| violation.at_ns);
     (violations, excused)
@@ -54,8 +55,8 @@ pub(super) fn note(run: &Run, unfenced: usize) -> Option<String> {
         counts.iter().map(|(kind, count)| format!("{count} of {kind}")).collect();
     (!kinds.is_empty()).then(|| {
         format!(
-            "frames from VIPs: {}; {unfenced} were not judged, as a fault had just put \
-             their sender's fence out of action",
+            "frames from VIPs: {}; {unfenced} not checked, because a fault had just disabled \
+             the sender's fence",
             kinds.join(", ")
         )
     })

@@ -48,12 +48,13 @@ impl Grants {
     }
 
     /// Returns one violation for each series of replies by a director that none of its epochs
-    /// explains. `answers` must be sorted by probe time. `noun` names them in the message.
+    /// explains. `answers` must be sorted by probe time. `describe` formats their count for the
+    /// message, as in "2 replies".
     pub(super) fn unexplained(
         &self,
         vip: IpAddr,
         answers: &[Answer],
-        noun: &str,
+        describe: impl Fn(usize) -> String,
     ) -> Vec<Violation> {
         let mut runs: Vec<Run> = Vec::new();
         let mut open: BTreeMap<&str, usize> = BTreeMap::new();
@@ -95,7 +96,7 @@ impl Grants {
                 }
             }
         }
-        runs.iter().map(|run| self.violation(vip, run, noun)).collect()
+        runs.iter().map(|run| self.violation(vip, run, &describe(run.answers))).collect()
     }
 
     /// Whether the grant may have been applied by the latest time at which the reply was sent.
@@ -104,20 +105,22 @@ impl Grants {
         applied.is_none_or(|first_ns| first_ns.saturating_sub(self.error_ns) <= answer.until_ns)
     }
 
-    fn violation(&self, vip: IpAddr, run: &Run, noun: &str) -> Violation {
-        let Run { by, first_ns, last_ns, answers, floor, after } = run;
+    fn violation(&self, vip: IpAddr, run: &Run, packets: &str) -> Violation {
+        let Run { by, first_ns, last_ns, floor, after, .. } = run;
         let older = self.holders.range(..floor).rev();
         let own = older.filter(|(_, holders)| holders.contains(by)).map(|(epoch, _)| epoch).next();
         let own = own.map_or_else(
-            || "it was never granted before".to_owned(),
+            || "it had no earlier grant".to_owned(),
             |epoch| format!("its last epoch was {epoch}"),
         );
-        let after = after.as_ref().map_or_else(String::new, |other| format!(", after {other}"));
+        let after = after
+            .as_ref()
+            .map_or_else(String::new, |other| format!(" (shown by a reply from {other})"));
         Violation::new(
             *first_ns,
             format!(
-                "{vip}: {by} gave {answers} {noun} in {} when epoch {floor} was the least in \
-                 force{after}; {own}",
+                "{vip}: {by} sent {packets} in {} when the epoch was already at least \
+                 {floor}{after}; {own}",
                 ms(last_ns.saturating_sub(*first_ns))
             ),
         )

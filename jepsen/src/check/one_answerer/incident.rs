@@ -64,7 +64,7 @@ impl From<Incident> for Violation {
         let times = if proofs == 1 {
             String::new()
         } else {
-            format!(" (the first of {proofs} such in {})", ms(last_ns - first_ns))
+            format!(" (the first of {proofs} cases in {})", ms(last_ns - first_ns))
         };
         Violation::new(first_ns, format!("{what}{times}"))
     }

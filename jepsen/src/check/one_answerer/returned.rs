@@ -31,8 +31,8 @@ pub(super) fn judge(
             let who = [before.by.clone(), between.by.clone()];
             incident::add(&mut incidents, who, again.sent_ns, || {
                 format!(
-                    "{vip}: {} answered, then {}, then {} again, all within {}; an address needs \
-                     {} to move away and back",
+                    "{vip}: {} replied, then {}, then {} again, all within {}; a VIP needs at \
+                     least {} to move away and back",
                     before.by,
                     between.by,
                     again.by,

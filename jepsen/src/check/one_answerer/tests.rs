@@ -28,8 +28,12 @@ fn one_after_the_other_is_lawful() {
     let answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
     let judged = judged(&answers, moved());
     assert_eq!(judged.verdict, Verdict::Valid);
-    assert!(judged.notes[0].contains("dating is right to 1.0 ms"), "{:?}", judged.notes);
-    assert!(judged.notes[1].contains("every 2.0 ms"), "the grain is said: {:?}", judged.notes);
+    assert!(judged.notes[0].contains("timestamps are accurate to 1.0 ms"), "{:?}", judged.notes);
+    assert!(
+        judged.notes[1].contains("every 2.0 ms"),
+        "the probe interval is reported: {:?}",
+        judged.notes
+    );
 }
 
 /// Checks a valid move after which ds1 still sends datagrams at `stamps_ns`. Each takes 1 ms to
@@ -53,8 +57,10 @@ fn with_late_frames(stamps_ns: &[Nanos], made: Made) -> Judged {
 fn a_frame_of_a_former_holder_is_proof_though_it_answers_no_probe() {
     assert_eq!(with_late_frames(&[90 * MS], Made::default()).verdict, Verdict::Valid);
     let judged = with_late_frames(&[90 * MS, 250 * MS, 260 * MS], Made::default());
-    let [violation] = violations(&judged) else { panic!("one run of two: {judged:?}") };
-    assert!(violation.what.contains("ds1 gave 2 frames of UDP from port 7"), "{violation}");
+    let [violation] = violations(&judged) else {
+        panic!("expected one violation for both: {judged:?}")
+    };
+    assert!(violation.what.contains("ds1 sent 2 frames of UDP from port 7"), "{violation}");
 }
 
 #[test]
@@ -74,7 +80,7 @@ fn a_fence_out_of_action_excuses_its_own_director_until_it_must_be_restored() {
 #[test]
 fn one_question_answered_by_two_is_proof_at_once() {
     let judged = judged(&[(10 * MS, 11 * MS, 1), (10 * MS, 12 * MS, 2)], moved());
-    let [violation] = violations(&judged) else { panic!("one: {judged:?}") };
+    let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
     assert!(violation.what.contains("by ds1 after 1.0 ms and by ds2 after 2.0 ms"));
 }
 
@@ -97,9 +103,11 @@ fn an_old_answerer_after_a_newer_epochs_answer_is_proof() {
     let mut answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 180 * MS));
     answers.extend([(182 * MS, 183 * MS, 1), (184 * MS, 185 * MS, 1)]);
     let judged = judged(&answers, moved());
-    let [violation] = violations(&judged) else { panic!("one run of two: {judged:?}") };
-    let wanted = "ds1 gave 2 answers in 2.0 ms when epoch 8 was the least in force, after ds2; \
-                  its last epoch was 5";
+    let [violation] = violations(&judged) else {
+        panic!("expected one violation for both: {judged:?}")
+    };
+    let wanted = "ds1 sent 2 replies in 2.0 ms when the epoch was already at least 8 (shown by a \
+        reply from ds2); its last epoch was 5";
     assert!(violation.what.contains(wanted), "{violation}");
 }
 
@@ -117,8 +125,10 @@ fn an_overlap_within_the_dating_error_is_lawful() {
 fn an_answer_after_a_newer_grant_was_known_is_proof_though_its_holder_is_silent() {
     let (until, error) = (210 * MS, MS);
     let judged_until = judged(&reign(1, 10 * MS, until), moved());
-    let [violation] = violations(&judged_until) else { panic!("one run: {judged_until:?}") };
-    assert!(violation.at_ns > 200 * MS + error && violation.what.contains("epoch 8"));
+    let [violation] = violations(&judged_until) else {
+        panic!("expected one violation: {judged_until:?}")
+    };
+    assert!(violation.at_ns > 200 * MS + error && violation.what.contains("already at least 8"));
     assert_eq!(judged(&reign(1, 10 * MS, 200 * MS), moved()).verdict, Verdict::Valid);
 }
 
@@ -145,19 +155,19 @@ fn a_grant_explains_nothing_before_it_is_applied() {
     let answers = reign(1, 10 * MS, 500 * MS);
     let later = told(400 * MS, "ds1", Word::Holds, 11, "ds1");
     let guessed = [moved(), vec![later.clone()]].concat();
-    assert_eq!(judged(&answers, guessed).verdict, Verdict::Valid, "it may have been told late");
+    assert_eq!(judged(&answers, guessed).verdict, Verdict::Valid, "the report may have been late");
     let source = Source { channel: "log".to_owned(), ..later.source.clone() };
     let applied = [moved(), vec![Told { source, ..later }]].concat();
     let violation = judged(&answers, applied);
-    let [one] = violations(&violation) else { panic!("one run of answers") };
-    assert!(one.what.contains("when epoch 8 was the least in force"), "{}", one.what);
+    let [one] = violations(&violation) else { panic!("expected one violation") };
+    assert!(one.what.contains("when the epoch was already at least 8"), "{}", one.what);
 }
 
 #[test]
 fn who_was_never_granted_anything_may_not_answer() {
     let answers = reign(3, 10 * MS, 30 * MS);
     let violation = judged(&answers, moved());
-    assert!(violations(&violation)[0].what.contains("it was never granted before"));
+    assert!(violations(&violation)[0].what.contains("it had no earlier grant"));
     let mut lacking = run(Vec::new(), Observations { told: moved(), ..seen(&answers) });
     lacking.setup.grants_complete = false;
     assert!(matches!(judge(&lacking).verdict, Verdict::Unknown(Doubt::Unclear(_))));
@@ -171,9 +181,9 @@ fn without_grants_a_quick_return_is_proof_and_a_slow_one_a_doubt() {
     let mut slow = reign(1, 10 * MS, 100 * MS);
     slow.extend([reign(2, 150 * MS, 200 * MS), reign(1, 300 * MS, 400 * MS)].concat());
     let Verdict::Unknown(Doubt::Unclear(why)) = judged(&slow, Vec::new()).verdict else {
-        panic!("a doubt")
+        panic!("expected an unclear verdict")
     };
-    assert!(why.contains("1 times"), "{why}");
+    assert!(why.contains("1 time,"), "{why}");
 }
 
 #[test]
@@ -182,8 +192,8 @@ fn two_that_answer_by_turns_return_again_and_again() {
         .map(|nth| (u64::from(nth) * 4 * MS, (u64::from(nth) * 4 + 1) * MS, nth % 2 + 1))
         .collect();
     let judged = judged(&turns, Vec::new());
-    let [violation] = violations(&judged) else { panic!("one: {judged:?}") };
-    assert!(violation.what.ends_with("(the first of 8 such in 28.0 ms)"), "{violation}");
+    let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
+    assert!(violation.what.ends_with("(the first of 8 cases in 28.0 ms)"), "{violation}");
 }
 
 #[test]
@@ -193,8 +203,8 @@ fn proofs_far_apart_are_told_on_their_own() {
     let mut run = run(Vec::new(), seen(&answers));
     run.setup.quickest_return_ns = 0;
     let judged = judge(&run);
-    let [early, late] = violations(&judged) else { panic!("two: {judged:?}") };
-    assert!(early.what.ends_with("(the first of 2 such in 2.0 ms)"), "{early}");
+    let [early, late] = violations(&judged) else { panic!("expected two violations: {judged:?}") };
+    assert!(early.what.ends_with("(the first of 2 cases in 2.0 ms)"), "{early}");
     assert_eq!((early.at_ns, late.at_ns), (10 * MS, 2_000 * MS));
 }
 
@@ -203,8 +213,8 @@ fn behind_a_shared_mac_a_question_answered_twice_is_proof() {
     let shared = Mac([0, 0, 0x5e, 0, 1, 51]);
     let mut twice = run(Vec::new(), seen(&[(10 * MS, 11 * MS, 1), (10 * MS, 12 * MS, 1)]));
     assert_eq!(judge(&twice).verdict, Verdict::Valid, "one director may repeat itself");
-    let witness = twice.observations.neighbours.get_mut("client").expect("made so");
-    let record = witness.records.get_mut(&vip()).expect("made so");
+    let witness = twice.observations.neighbours.get_mut("client").expect("the fixture has it");
+    let record = witness.records.get_mut(&vip()).expect("the fixture has it");
     record.answers.iter_mut().for_each(|answer| answer.mac = shared);
     let judged = judge(&twice);
     assert_eq!(violations(&judged).len(), 1, "{judged:?}");
@@ -213,7 +223,7 @@ fn behind_a_shared_mac_a_question_answered_twice_is_proof() {
 #[test]
 fn lost_frames_leave_a_doubt_and_silence_nothing_to_judge() {
     let mut lossy = run(Vec::new(), Observations { told: moved(), ..seen(&[(10, 20, 1)]) });
-    lossy.observations.neighbours.get_mut("client").expect("made so").frames_lost = 3;
+    lossy.observations.neighbours.get_mut("client").expect("the fixture has it").frames_lost = 3;
     assert!(matches!(judge(&lossy).verdict, Verdict::Unknown(Doubt::Unclear(_))));
     let silent = judged(&[], moved());
     assert!(matches!(silent.verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
@@ -226,7 +236,7 @@ fn an_answer_dated_before_its_question_orders_nothing() {
     let answers = [(10 * MS, 11 * MS, 1), (30 * MS, MS, 2), (35 * MS, 36 * MS, 1)];
     let judged = judged(&answers, moved());
     assert_eq!(judged.verdict, Verdict::Valid, "{judged:?}");
-    assert!(judged.notes[0].contains("1 dated before their questions"), "{:?}", judged.notes);
+    assert!(judged.notes[0].contains("1 timestamped before the probe"), "{:?}", judged.notes);
 }
 
 #[test]
@@ -234,7 +244,7 @@ fn two_observers_see_more_than_either() {
     let one = reign(1, 10 * MS, 100 * MS);
     let other = reign(2, 50 * MS, 60 * MS);
     let mut both = run(Vec::new(), Observations { told: moved(), ..seen(&one) });
-    let second = seen(&other).neighbours.remove("client").expect("made so");
+    let second = seen(&other).neighbours.remove("client").expect("the fixture has it");
     both.observations.neighbours.insert("second".to_owned(), second);
     assert!(!violations(&judge(&both)).is_empty());
 }

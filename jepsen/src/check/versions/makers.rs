@@ -75,7 +75,12 @@ pub(super) fn choose<'a>(
             // may have applied nothing yet.
             let others = known.said.iter().filter(|(part, _)| *part != Part::SawLocally);
             let older = others.map(|(_, call)| {
-                (*call, format!("has revision {revision}, older than that at the beginning"))
+                (
+                    *call,
+                    format!(
+                        "saw revision {revision}, which is older than the run's first revision"
+                    ),
+                )
             });
             accused.extend(older);
             continue;
@@ -84,13 +89,14 @@ pub(super) fn choose<'a>(
         let by = |wanted: Part| known.said.iter().filter(move |(part, _)| *part == wanted);
         let made: Vec<&Call<'a>> = by(Part::Made).map(|(_, call)| call).collect();
         if let [one, other, ..] = made.as_slice() {
-            let what = format!("made revision {revision}, which {} made too", describe(one));
+            let what = format!("created revision {revision}, which {} also created", describe(one));
             accused.push((**other, what));
         }
         if let Some(maker) = made.first() {
             if maker.after() > proof.before() {
                 let what = format!(
-                    "made revision {revision}, of which {} had known before",
+                    "created revision {revision}, but began after {} had seen that revision or \
+                     a newer one",
                     describe(proof)
                 );
                 accused.push((**maker, what));
@@ -108,7 +114,9 @@ pub(super) fn choose<'a>(
     }
     for nth in unmatched(&orphans, order) {
         let Orphan { revision, proof, .. } = orphans[nth];
-        let what = format!("proves revision {revision}, which no write can have made by then");
+        let what = format!(
+            "shows that revision {revision} existed, but no write can have created it by then"
+        );
         accused.push((proof, what));
     }
     accused

@@ -77,7 +77,7 @@ fn a_write_in_doubt_may_take_effect_much_later_and_only_once() {
     valid(&late);
     late.write(0, 10, 6);
     late.read(1, 8, 90);
-    accused(&late, "proves revision 8, which no write can have made");
+    accused(&late, "shows that revision 8 existed, but no write can have created it");
 }
 
 #[test]
@@ -86,11 +86,11 @@ fn a_read_of_what_was_not_yet_begun_is_found() {
     made.read(1, 5, 90);
     made.invoke_write(9, 90);
     made.info_write(9, 90);
-    accused(&made, "proves revision 5, which no write can have made by then");
+    accused(&made, "shows that revision 5 existed, but no write can have created it by then");
     let mut answered = Made::default();
     answered.read(1, 1, 10);
     answered.write(0, 10, 1);
-    accused(&answered, "proves revision 1");
+    accused(&answered, "shows that revision 1 existed");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_failed_write_that_is_read_is_found() {
     made.invoke_write(0, 10);
     made.fail_write(0, 10);
     made.read(1, 1, 10);
-    accused(&made, "which no write can have made");
+    accused(&made, "but no write can have created it");
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_lost_update_is_found() {
     made.write(0, 10, 1);
     made.write(0, 20, 2);
     made.cas_at_once(1, Kind::Ok, (1, 30), Some(3));
-    accused(&made, "made 3, though 2 had come after 1");
+    accused(&made, "created revision 3, whose predecessor is 2, not 1");
 }
 
 #[test]
@@ -118,13 +118,13 @@ fn two_of_a_kind_that_both_succeed_on_one_revision_are_found() {
     made.cas(2, Kind::Invoke, (0, 20), None);
     made.cas(1, Kind::Ok, (0, 10), Some(3));
     made.cas(2, Kind::Ok, (0, 20), Some(4));
-    accused(&made, "made 4, though 3 had come after 0");
+    accused(&made, "created revision 4, whose predecessor is 3, not 0");
     let mut same = Made::default();
     same.cas(1, Kind::Invoke, (0, 10), None);
     same.cas(2, Kind::Invoke, (0, 20), None);
     same.cas(1, Kind::Ok, (0, 10), Some(3));
     same.cas(2, Kind::Ok, (0, 20), Some(3));
-    accused(&same, "which cas of 10 on revision 0 (operation 0, process 1) made too");
+    accused(&same, "which cas of 10 on revision 0 (operation 0, process 1) also created");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_conflict_is_lawful_unless_it_names_what_was_asked_for_or_what_is_stale() {
     valid(&lawful);
     let mut same = Made::default();
     same.cas_at_once(1, Kind::Fail, (0, 30), Some(0));
-    accused(&same, "was refused because 0 was in force");
+    accused(&same, "was refused, although it named the current revision 0");
     let mut stale = Made::default();
     stale.write(0, 10, 1);
     stale.write(0, 20, 2);
@@ -149,10 +149,10 @@ fn one_revision_with_two_documents_is_found() {
     let mut made = Made::default();
     made.write(0, 10, 1);
     made.read(1, 1, 11);
-    accused(&made, "has 11 in revision 1, which others have 10 in");
+    accused(&made, "saw value 11 in revision 1, already seen with value 10");
     let mut first = Made::default();
     first.read(1, 0, 3);
-    accused(&first, "has 3 in revision 0");
+    accused(&first, "saw value 3 in revision 0");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn a_member_that_has_just_joined_may_know_nothing_yet() {
     made.read(1, 0, 0);
     let judged = judged(&made);
     let found = violations(&judged);
-    assert!(found.iter().any(|one| one.what.contains("older than that at the beginning")));
+    assert!(found.iter().any(|one| one.what.contains("older than the run's first revision")));
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn a_chain_in_doubt_is_explained_only_in_its_own_order() {
         made
     };
     valid(&chain([(4, 10), (6, 20)]));
-    accused(&chain([(5, 10), (6, 20)]), "proves revision 6");
+    accused(&chain([(5, 10), (6, 20)]), "shows that revision 6 existed");
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn makers_in_doubt_are_handed_on_until_each_revision_has_one() {
     }
     valid(&made);
     made.read(0, 9, 10);
-    accused(&made, "proves revision 9");
+    accused(&made, "shows that revision 9 existed");
 }
 
 #[test]
@@ -357,7 +357,7 @@ proptest! {
     #[test]
     fn agrees_with_the_kept_checker(steps in steps()) {
         let history = play(&steps).history();
-        let calls = calls(&history).expect("made as a history");
+        let calls = calls(&history).expect("the history is well-formed");
         let first = Version::default();
         let by_order = check(first, &calls);
         let by_search = kept::is_linearizable_whole(first, &calls);
@@ -379,7 +379,7 @@ proptest! {
     fn truth_is_linearizable(steps in steps()) {
         let truth = steps.0.into_iter().map(|(a, b, chance, c)| (a, b, chance % 10, c)).collect();
         let history = play(&Steps(truth)).history();
-        let calls = calls(&history).expect("made as a history");
+        let calls = calls(&history).expect("the history is well-formed");
         let order = check(Version::default(), &calls);
         prop_assert!(order.violations.is_empty(), "{}", crate::history::to_edn(&history));
     }
