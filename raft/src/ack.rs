@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_heard_in_its_own_term_only() {
+    fn a_leaders_message_counts_only_for_its_own_term() {
         let acks = Acks::new(START);
         drop(acks.begin(3, BootNanos(200)));
         assert_eq!(acks.latest_of(4), None);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn folding_old_terms_forgets_no_instant() {
+    fn merging_old_terms_keeps_the_latest_time() {
         let acks = Acks::new(START);
         drop(acks.begin(1, BootNanos(900)));
         for term in 2..20 {

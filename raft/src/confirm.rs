@@ -69,7 +69,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(5);
 
     #[tokio::test]
-    async fn those_who_ask_during_a_round_share_the_next_one() {
+    async fn callers_during_a_round_share_the_next_round() {
         let rounds = Arc::new(AtomicU64::new(0));
         let gate = Arc::new(Semaphore::new(0));
         let (confirmer, serve) = Confirmer::new({
@@ -102,14 +102,14 @@ mod tests {
         }
         gate.add_permits(2);
         first.await.unwrap().unwrap();
-        for one in later {
-            one.await.unwrap().unwrap();
+        for caller in later {
+            caller.await.unwrap().unwrap();
         }
         assert_eq!(rounds.load(Ordering::SeqCst), 2);
     }
 
     #[tokio::test]
-    async fn a_round_without_end_fails_its_waiters_in_time() {
+    async fn waiters_time_out_if_the_round_never_ends() {
         let (confirmer, serve) = Confirmer::new(std::future::pending);
         tokio::spawn(serve);
         assert!(confirmer.confirm(Duration::from_millis(20)).await.is_err());

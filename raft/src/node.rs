@@ -152,7 +152,7 @@ impl RaftNode {
         channels: Arc<dyn Channels>,
     ) -> Result<Self, StartError> {
         let compact = state_machine.compactions();
-        let mut frame = Frame {
+        let mut context = Frame {
             log,
             compact,
             channels,
@@ -164,20 +164,20 @@ impl RaftNode {
             reach: Arc::default(),
         };
         let node = settings.node;
-        let (engine, returned) = frame.start(settings, state_machine).await?;
+        let (engine, returned) = context.start(settings, state_machine).await?;
         let engines = watch::Sender::new(engine);
         let inner = Arc::new(Inner {
             node,
             engines: engines.subscribe(),
             state,
-            leadership: frame.leadership.subscribe(),
-            removed: frame.removed.subscribe(),
-            reach: Arc::clone(&frame.reach),
-            acks: Arc::clone(&frame.acks),
+            leadership: context.leadership.subscribe(),
+            removed: context.removed.subscribe(),
+            reach: Arc::clone(&context.reach),
+            acks: Arc::clone(&context.acks),
             inbox: Arc::default(),
             replacing: OnceLock::new(),
         });
-        let replace = frame.follow_timing(Arc::downgrade(&inner), engines, returned);
+        let replace = context.follow_timing(Arc::downgrade(&inner), engines, returned);
         inner.replacing.get_or_init(|| tokio::spawn(replace).abort_handle());
         Ok(Self { inner })
     }
@@ -215,7 +215,7 @@ impl RaftNode {
             Err(RaftError::Fatal(error)) => return Err(StartError::Start(error.to_string())),
         }
         let mut leadership = self.leadership();
-        let elected = leadership.wait_for(|one| one.is_leader);
+        let elected = leadership.wait_for(|leadership| leadership.is_leader);
         let no_leader = StartError::NoLeader(FOUNDED_WITHIN);
         if !matches!(tokio::time::timeout(FOUNDED_WITHIN, elected).await, Ok(Ok(_))) {
             return Err(no_leader);

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_is_its_entry_on_disk_and_on_the_way() {
+    fn a_proposal_is_serialised_as_its_entry() {
         let json = serde_json::to_string(&Proposal::new(drain())).unwrap();
         assert_eq!(json, serde_json::to_string(&drain()).unwrap());
         let read: Proposal = serde_json::from_str(&json).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_follows_keeps_what_it_was_sent() {
+    fn a_follower_keeps_the_json_that_it_received() {
         let sent = r#"{"at_unix_ms":5,"of_a_later_version":1,"command":{"drain":{"node":7,"drained":true}}}"#;
         let read: Proposal = serde_json::from_str(sent).unwrap();
         assert_eq!(read.entry(), &drain());
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_entry_is_refused() {
+    fn json_that_is_not_an_entry_is_refused() {
         for text in ["1", "{}", r#"{"at_unix_ms":5,"command":{"drain":{"node":7}}}"#] {
             assert!(serde_json::from_str::<Proposal>(text).is_err(), "{text}");
         }

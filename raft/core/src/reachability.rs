@@ -82,10 +82,11 @@ impl LeaderReachability {
         // Shorter than the ttl, so that a dead member is dropped before it could be mistaken for
         // one that replies but sends no requests.
         let recent = self.ttl * 3 / 4;
-        let answers = |one: &Contact| one.answered.is_some_and(|at| now.since(at) < recent);
+        let is_replying =
+            |contact: &Contact| contact.answered.is_some_and(|at| now.since(at) < recent);
         self.answers = contacts
             .iter()
-            .filter(|(_, contact)| answers(contact))
+            .filter(|(_, contact)| is_replying(contact))
             .map(|(node, _)| (*node, self.answers.get(node).copied().unwrap_or(now)))
             .collect();
         let votes = |node: &NodeId| voter_sets.iter().all(|set| set.contains(node));
@@ -95,29 +96,30 @@ impl LeaderReachability {
             let up = set.iter().filter(|node| self.answers.contains_key(node)).count();
             up > set.len() / 2
         };
-        let calls = |node: &NodeId| {
-            let heard = contacts.get(node).and_then(|one| one.heard);
-            heard.is_some_and(|at| now.since(at) < recent)
+        let sends_requests = |node: &NodeId| {
+            let last_request = contacts.get(node).and_then(|contact| contact.heard);
+            last_request.is_some_and(|at| now.since(at) < recent)
         };
-        let callers = || contacts.iter().filter(|(node, _)| voters.contains(node) && calls(node));
-        self.missed = callers()
+        let requesters =
+            || contacts.iter().filter(|(node, _)| voters.contains(node) && sends_requests(node));
+        self.missed = requesters()
             .flat_map(|(_, contact)| &contact.hears)
-            .filter(|node| contacts.contains_key(node) && !calls(node))
+            .filter(|node| contacts.contains_key(node) && !sends_requests(node))
             .map(|node| (*node, self.missed.get(node).copied().unwrap_or(now)))
             .collect();
-        let silent = self.silent(contacts, now);
-        let to = if voters.iter().all(|voter| silent.contains(voter)) {
+        let reply_only = self.silent(contacts, now);
+        let to = if voters.iter().all(|voter| reply_only.contains(voter)) {
             if !voter_sets.iter().all(quorum) {
                 return None;
             }
             let last = self.let_go.map(|(_, to)| to);
             voters.into_iter().min_by_key(|voter| (Some(*voter) == last, *voter))?
         } else {
-            let patience = self.patience(now);
+            let delay = self.patience(now);
             let is_missed =
-                |node: &&NodeId| self.missed.get(node).is_some_and(|at| now.since(*at) >= patience);
-            let gains =
-                callers().map(|(node, one)| (one.hears.iter().filter(is_missed).count(), *node));
+                |node: &&NodeId| self.missed.get(node).is_some_and(|at| now.since(*at) >= delay);
+            let gains = requesters()
+                .map(|(node, contact)| (contact.hears.iter().filter(is_missed).count(), *node));
             let (_, to) = gains.filter(|(gain, _)| *gain > 0).max()?;
             self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
             to
@@ -127,9 +129,9 @@ impl LeaderReachability {
     }
 
     fn patience(&mut self, now: BootNanos) -> Duration {
-        let patience = Backoff::new(self.ttl, Duration::MAX).delay(self.doublings);
-        if self.let_go.is_some_and(|(at, _)| now.since(at) <= patience * AGAIN_WITHIN) {
-            return patience;
+        let delay = Backoff::new(self.ttl, Duration::MAX).delay(self.doublings);
+        if self.let_go.is_some_and(|(at, _)| now.since(at) <= delay * AGAIN_WITHIN) {
+            return delay;
         }
         self.doublings = 0;
         self.ttl
@@ -137,12 +139,12 @@ impl LeaderReachability {
 
     /// Members that kept replying to the leader, but sent it no request for a whole ttl.
     fn silent(&self, contacts: &BTreeMap<NodeId, Contact>, now: BootNanos) -> BTreeSet<NodeId> {
-        let heard = |node: &NodeId| contacts.get(node).and_then(|one| one.heard);
-        let silent = self.answers.iter().filter(|(node, since)| {
-            let last = heard(node).map_or(**since, |at| at.max(**since));
+        let last_request = |node: &NodeId| contacts.get(node).and_then(|contact| contact.heard);
+        let reply_only = self.answers.iter().filter(|(node, since)| {
+            let last = last_request(node).map_or(**since, |at| at.max(**since));
             now.since(last) >= self.ttl
         });
-        silent.map(|(node, _)| *node).collect()
+        reply_only.map(|(node, _)| *node).collect()
     }
 }
 
@@ -207,91 +209,91 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_hears_everybody_stays() {
+    fn a_leader_that_every_member_reaches_stays() {
         assert_eq!(Office::of(3).run(60_000), None);
     }
 
     #[test]
-    fn one_that_everybody_answers_and_nobody_reaches_lets_go_within_two_ttls() {
-        let mut office = Office::of(3);
-        office.run(5000);
-        office.calling.clear();
-        let (to, after_ms) = office.run(60_000).expect("somebody else leads");
+    fn an_unreachable_leader_transfers_within_two_ttls() {
+        let mut cluster = Office::of(3);
+        cluster.run(5000);
+        cluster.calling.clear();
+        let (to, after_ms) = cluster.run(60_000).expect("somebody else leads");
         assert_ne!(to, NodeId(1));
         assert!((1000..1500).contains(&after_ms), "{after_ms}");
     }
 
     #[test]
-    fn one_that_was_just_elected_or_slept_or_whose_peers_just_started_gives_them_time() {
-        let mut office = Office::of(3);
-        office.calling.clear();
-        assert_eq!(office.run(900), None, "just elected");
-        office.now_ms += 20_000;
-        assert_eq!(office.run(900), None, "it slept");
-        let mut office = Office::of(3);
-        office.calling.clear();
-        office.answering.clear();
-        assert_eq!(office.run(10_000), None, "nobody is there");
-        office.answering = [2, 3].into();
-        assert_eq!(office.run(900), None, "they just started");
+    fn a_leader_waits_after_an_election_a_stall_or_the_start_of_its_peers() {
+        let mut cluster = Office::of(3);
+        cluster.calling.clear();
+        assert_eq!(cluster.run(900), None, "just elected");
+        cluster.now_ms += 20_000;
+        assert_eq!(cluster.run(900), None, "it slept");
+        let mut cluster = Office::of(3);
+        cluster.calling.clear();
+        cluster.answering.clear();
+        assert_eq!(cluster.run(10_000), None, "nobody is there");
+        cluster.answering = [2, 3].into();
+        assert_eq!(cluster.run(900), None, "they just started");
     }
 
     #[test]
-    fn one_without_whom_there_is_no_quorum_stays() {
-        let mut office = Office::of(3);
-        office.calling.clear();
-        office.answering = [2].into();
-        assert_eq!(office.run(60_000), None);
+    fn a_leader_stays_if_there_is_no_quorum_without_it() {
+        let mut cluster = Office::of(3);
+        cluster.calling.clear();
+        cluster.answering = [2].into();
+        assert_eq!(cluster.run(60_000), None);
         let mut pair = Office::of(2);
         pair.calling.clear();
         assert_eq!(pair.run(60_000), None);
     }
 
     #[test]
-    fn a_member_that_only_some_reach_brings_them_the_office() {
-        let mut office = Office::of(3);
-        office.calling = [3].into();
-        assert_eq!(office.run(60_000), None, "nobody is known to hear node 2");
-        office.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
-        assert_eq!(office.run(60_000).map(|(to, _)| to), Some(NodeId(3)));
+    fn leadership_moves_to_the_voter_that_a_cut_off_member_reaches() {
+        let mut cluster = Office::of(3);
+        cluster.calling = [3].into();
+        assert_eq!(cluster.run(60_000), None, "nobody is known to hear node 2");
+        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
+        assert_eq!(cluster.run(60_000).map(|(to, _)| to), Some(NodeId(3)));
     }
 
     #[test]
     fn a_cut_between_the_leader_and_one_member_makes_the_third_lead() {
-        let mut office = Office::of(3);
-        office.run(5000);
-        (office.calling, office.answering) = ([3].into(), [3].into());
-        assert_eq!(office.run(5000), None, "node 2 may be dead");
-        office.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
-        assert_eq!(office.run(900), None, "it may have just returned, and found node 3 first");
-        assert_eq!(office.run(600).map(|(to, _)| to), Some(NodeId(3)));
+        let mut cluster = Office::of(3);
+        cluster.run(5000);
+        (cluster.calling, cluster.answering) = ([3].into(), [3].into());
+        assert_eq!(cluster.run(5000), None, "node 2 may be dead");
+        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
+        assert_eq!(cluster.run(900), None, "it may have just returned, and found node 3 first");
+        assert_eq!(cluster.run(600).map(|(to, _)| to), Some(NodeId(3)));
     }
 
     #[test]
-    fn where_nobody_hears_all_the_office_moves_ever_less_often() {
-        let mut office = Office::of(3);
-        office.calling = [3].into();
-        office.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
+    fn transfers_back_off_if_no_voter_is_reachable_by_all() {
+        let mut cluster = Office::of(3);
+        cluster.calling = [3].into();
+        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
         let mut moves = 0;
-        let end = office.now_ms + 3_600_000;
-        while office.now_ms < end {
-            if office.run(600_000).is_some() {
+        let end = cluster.now_ms + 3_600_000;
+        while cluster.now_ms < end {
+            if cluster.run(600_000).is_some() {
                 moves += 1;
                 // Other members could not reach the next leader, so it transferred the leadership
                 // back.
-                office.term += 2;
-                office.now_ms += 2000;
+                cluster.term += 2;
+                cluster.now_ms += 2000;
             }
         }
         assert!((2..20).contains(&moves), "{moves} in an hour");
     }
 
     #[test]
-    fn a_second_attempt_asks_another() {
-        let mut office = Office::of(3);
-        office.calling.clear();
-        let first = office.run(5000).expect("somebody");
-        office.term += 2;
-        assert_ne!(office.run(5000).expect("somebody").0, first.0);
+    fn a_second_transfer_picks_another_voter() {
+        let mut cluster = Office::of(3);
+        cluster.calling.clear();
+        let first = cluster.run(5000).expect("somebody");
+        cluster.term += 2;
+        assert_ne!(cluster.run(5000).expect("somebody").0, first.0);
     }
 }

@@ -166,7 +166,7 @@ mod unit {
     use super::*;
 
     #[test]
-    fn a_knocking_stranger_is_logged_once_in_a_while() {
+    fn refusals_are_logged_at_most_every_ten_seconds() {
         let refusals = Refusals::default();
         let start = Instant::now();
         assert_eq!(refusals.due(start), Some(0));
@@ -176,7 +176,7 @@ mod unit {
     }
 
     #[test]
-    fn only_a_node_that_the_state_has_passed_can_be_missing() {
+    fn an_unknown_node_is_refused_only_if_its_id_has_been_applied() {
         let entry = |command| Entry { at_unix_ms: 0, command };
         let mut state = State { applied: 1, ..State::default() };
         assert!(counts(&state, NodeId(1)), "the founder, to one who has not read of it yet");

@@ -143,7 +143,7 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
     let role = match answer.role.as_str() {
         "director" => Role::Director,
         "witness" => Role::Witness,
-        other => return Err(Error::JoinAnswer(format!("unknown role `{other}`"))),
+        unknown => return Err(Error::JoinAnswer(format!("unknown role `{unknown}`"))),
     };
     let peers: Vec<KnownPeer> = serde_json::from_slice(&answer.members)
         .map_err(|error| Error::JoinAnswer(format!("bad member list: {error}")))?;

@@ -108,7 +108,7 @@ mod unit {
     use super::*;
 
     #[test]
-    fn only_the_exact_form_names_anybody() {
+    fn only_names_in_the_exact_form_are_parsed() {
         let cluster = "0123456789abcdef";
         let node7 = Subject { cluster: cluster.into(), who: Who::Node(NodeId(7)) };
         assert_eq!(parse(&node(cluster, NodeId(7))), Some(node7));

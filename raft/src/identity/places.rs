@@ -26,8 +26,8 @@ impl Places {
     /// joined with, from Raft's membership.
     fn find<'a>(&'a self, node: NodeId, address: &'a str) -> &'a str {
         let address = self.members.get(&node).map_or(address, String::as_str);
-        let moved = self.moved.iter().find(|one| one.id == node && one.from == address);
-        moved.map_or(address, |one| &one.to)
+        let moved = self.moved.iter().find(|moved| moved.id == node && moved.from == address);
+        moved.map_or(address, |moved| &moved.to)
     }
 }
 
@@ -37,7 +37,7 @@ impl Identity {
     pub fn locate(&self, members: &BTreeMap<NodeId, &str>) -> Vec<Moved> {
         let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
         places.members = members.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();
-        places.moved.retain(|one| members.get(&one.id) == Some(&one.from.as_str()));
+        places.moved.retain(|moved| members.get(&moved.id) == Some(&moved.from.as_str()));
         places.moved.clone()
     }
 
@@ -56,7 +56,7 @@ mod tests {
     const SECOND: &str = "192.0.2.2:7400";
 
     #[test]
-    fn a_member_is_looked_for_where_the_log_says() {
+    fn a_member_is_dialled_at_its_address_in_the_log() {
         let temp = tempfile::tempdir().unwrap();
         let identity = found_in(temp.path()).directory.identity();
         let node = NodeId(7);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operators_note_holds_until_the_log_says_otherwise() {
+    fn an_address_override_applies_until_the_log_changes() {
         let temp = tempfile::tempdir().unwrap();
         let mut directory = found_in(temp.path()).directory;
         let note = Moved { id: NodeId(7), from: FIRST.to_owned(), to: SECOND.to_owned() };

@@ -76,7 +76,8 @@ fn end_of(pem: &str) -> SystemTime {
 
 fn end(certificate: &CertificateDer<'_>) -> SystemTime {
     let read = X509Certificate::from_der(certificate).ok();
-    let end = read.and_then(|(_, one)| u64::try_from(one.validity().not_after.timestamp()).ok());
+    let end =
+        read.and_then(|(_, parsed)| u64::try_from(parsed.validity().not_after.timestamp()).ok());
     UNIX_EPOCH + Duration::from_secs(end.unwrap_or_default())
 }
 
@@ -90,7 +91,7 @@ mod tests {
     const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
     #[test]
-    fn another_certificate_is_due_at_half_time_and_has_to_be_better() {
+    fn renewal_is_due_at_half_the_validity_and_must_extend_it() {
         let temp = tempfile::tempdir().unwrap();
         let mut directory = found_in(temp.path()).directory;
         let (now, identity) = (SystemTime::now(), directory.identity());
@@ -101,7 +102,12 @@ mod tests {
         let same = refused(&identity.certificate_pem);
         assert!(same.contains("it expires no later"), "{same}");
         let key = KeyPair::from_pem(&identity.key_pem).unwrap();
-        let other = identity.authority().unwrap().node_certificate(&key, NodeId(7)).unwrap();
-        assert!(refused(&other).contains("not for node 1"), "{}", refused(&other));
+        let other_node_pem =
+            identity.authority().unwrap().node_certificate(&key, NodeId(7)).unwrap();
+        assert!(
+            refused(&other_node_pem).contains("not for node 1"),
+            "{}",
+            refused(&other_node_pem)
+        );
     }
 }

@@ -44,7 +44,7 @@ impl Authority {
 }
 
 fn is_ca(certificate: &CertificateDer<'_>) -> bool {
-    X509Certificate::from_der(certificate).is_ok_and(|(_, one)| one.is_ca())
+    X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| parsed.is_ca())
 }
 
 impl Identity {

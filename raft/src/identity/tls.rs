@@ -112,7 +112,7 @@ impl ServerCertVerifier for AnyNode {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let refuse = |why: &str| rustls::Error::General(why.to_owned());
         let mut roots = RootCertStore::empty();
-        for ca in intermediates.iter().filter(|one| self.trusted.contains(&Fingerprint::of(one))) {
+        for ca in intermediates.iter().filter(|der| self.trusted.contains(&Fingerprint::of(der))) {
             roots.add(ca.clone().into_owned())?;
         }
         if roots.is_empty() {

@@ -74,8 +74,9 @@ impl FromStr for Token {
         let text = text.trim().to_ascii_lowercase();
         let version = text.split('.').next().unwrap_or_default();
         if version != VERSION {
-            let other = version.strip_prefix("lh").is_some_and(|rest| rest.parse::<u32>().is_ok());
-            return Err(if other { TokenError::OtherVersion } else { TokenError::NoToken });
+            let is_token =
+                version.strip_prefix("lh").is_some_and(|rest| rest.parse::<u32>().is_ok());
+            return Err(if is_token { TokenError::OtherVersion } else { TokenError::NoToken });
         }
         let (body, sum) = text.rsplit_once('.').ok_or(TokenError::Damaged)?;
         let sum = unhex::<4>(sum).ok_or(TokenError::Damaged)?;
@@ -147,19 +148,19 @@ mod unit {
     /// At each position, tries replacing, omitting, doubling or swapping the character, and
     /// truncating the token.
     #[test]
-    fn every_single_slip_is_noticed() {
+    fn every_single_typo_is_detected() {
         let token = Token::new(Fingerprint::of(b"ca"));
         let text = token.reveal();
         for at in 0..text.len() {
             let (head, tail) = text.split_at(at);
-            let (one, rest) = tail.split_at(1);
-            let other = if one == "0" { "1" } else { "0" };
+            let (character, rest) = tail.split_at(1);
+            let replacement = if character == "0" { "1" } else { "0" };
             let mut swapped = text.clone().into_bytes();
             swapped.swap(at, (at + 1) % text.len());
             let slips = [
-                format!("{head}{other}{rest}"),
+                format!("{head}{replacement}{rest}"),
                 format!("{head}{rest}"),
-                format!("{head}{one}{one}{rest}"),
+                format!("{head}{character}{character}{rest}"),
                 head.to_owned(),
                 String::from_utf8(swapped).unwrap(),
             ];
@@ -170,7 +171,7 @@ mod unit {
     }
 
     #[test]
-    fn each_mistake_has_its_own_words() {
+    fn each_mistake_has_its_own_error() {
         let text = Token::new(Fingerprint::of(b"ca")).reveal();
         assert_eq!("".parse::<Token>(), Err(TokenError::NoToken));
         assert_eq!("K10abcdef::server".parse::<Token>(), Err(TokenError::NoToken));
@@ -180,7 +181,7 @@ mod unit {
     }
 
     #[test]
-    fn a_debugged_token_keeps_its_secret() {
+    fn debug_output_omits_the_secret() {
         let token = Token::new(Fingerprint::of(b"ca"));
         let shown = format!("{token:?}");
         assert!(!shown.contains(&hex(&token.secret)) && !shown.contains(&token.secret_hash()));

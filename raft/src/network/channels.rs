@@ -72,19 +72,19 @@ impl Connections {
         &self,
         node: NodeId,
         address: &str,
-        silence: Duration,
+        timeout: Duration,
     ) -> Result<Transport, ChannelError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let address = self.channels.place(node, address);
-        if let Some((at, tuned_with, way)) = open.get(&node)
-            && (at, *tuned_with) == (&address, silence)
+        if let Some((at, tuned_with, transport)) = open.get(&node)
+            && (at, *tuned_with) == (&address, timeout)
         {
-            return Ok(way.clone());
+            return Ok(transport.clone());
         }
-        let endpoint = (self.tune)(self.channels.endpoint(node, &address)?, silence);
-        let way = self.channels.connect(node, endpoint);
-        open.insert(node, (address, silence, way.clone()));
-        Ok(way)
+        let endpoint = (self.tune)(self.channels.endpoint(node, &address)?, timeout);
+        let transport = self.channels.connect(node, endpoint);
+        open.insert(node, (address, timeout, transport.clone()));
+        Ok(transport)
     }
 
     /// Drops the connections to the peers for which `which` is true. Calls in progress continue.
@@ -117,9 +117,13 @@ pub(crate) struct Peers {
 impl Peers {
     /// A connection is closed after `timeout` without a response. A peer that loses power does not
     /// close its connections, and TCP alone would wait for minutes.
-    pub(crate) fn new(channels: Arc<dyn Channels>, silence: Duration) -> Arc<Self> {
+    pub(crate) fn new(channels: Arc<dyn Channels>, timeout: Duration) -> Arc<Self> {
         let lane = |_| Connections::new(channels.clone(), tuned);
-        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane), silence })
+        Arc::new(Self {
+            runtime: Handle::current(),
+            lanes: std::array::from_fn(lane),
+            silence: timeout,
+        })
     }
 
     pub(crate) fn channel(
@@ -147,13 +151,13 @@ impl std::fmt::Debug for Peers {
 /// Configures a connection between nodes: a connect timeout, keepalive pings while a call is
 /// pending, and `TCP_NODELAY`. An idle connection is pinged when it is next used.
 #[must_use]
-pub fn tuned(endpoint: Endpoint, silence: Duration) -> Endpoint {
+pub fn tuned(endpoint: Endpoint, timeout: Duration) -> Endpoint {
     endpoint
-        .connect_timeout(silence)
+        .connect_timeout(timeout)
         // Longer than the heartbeat interval, so a connection that carries heartbeats needs no
         // pings.
-        .http2_keep_alive_interval(silence * 3 / 4)
-        .keep_alive_timeout(silence)
+        .http2_keep_alive_interval(timeout * 3 / 4)
+        .keep_alive_timeout(timeout)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(10)))
         .initial_stream_window_size(4 << 20)

@@ -85,8 +85,8 @@ pub(crate) struct Client {
 
 impl Client {
     fn way(&self, lane: Lane) -> Result<Transport, RpcError> {
-        let way = self.peers.channel(self.target, &self.address, lane);
-        way.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
+        let transport = self.peers.channel(self.target, &self.address, lane);
+        transport.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
     fn service(&self, lane: Lane) -> Result<RaftClient<Transport>, RpcError> {
@@ -106,11 +106,11 @@ impl Client {
             return Ok(self.message(payload));
         }
         let failed = |status| self.refusal(action, self.append_limit, &status);
-        let (parcel, payload) = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
-        let upload = parcel.upload(self.way(self.lane)?, self.pace, self.append_limit);
+        let (chunked, payload) = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
+        let upload = chunked.upload(self.way(self.lane)?, self.pace, self.append_limit);
         Ok(match upload.await.map_err(failed)? {
             None => self.message(payload),
-            parcel => RaftMessage { parcel, ..self.message(Vec::new()) },
+            id => RaftMessage { parcel: id, ..self.message(Vec::new()) },
         })
     }
 
@@ -284,7 +284,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
             }
             let body = self.carry(RPCTypes::InstallSnapshot, bytes).await?;
             let mut all = vec![self.message(head)];
-            all.extend(body.payload.chunks(SNAPSHOT_CHUNK).map(|one| self.message(one.to_vec())));
+            all.extend(
+                body.payload.chunks(SNAPSHOT_CHUNK).map(|chunk| self.message(chunk.to_vec())),
+            );
             all.extend(Some(body).filter(|body| body.parcel.is_some()));
             let mut service = self.service(Lane::Snapshot)?;
             let call = service.snapshot(stream::iter(all));

@@ -77,8 +77,8 @@ impl Served {
 
     /// If the message refers to a chunked upload, sets its payload to the uploaded data.
     async fn unwrap_parcel(&self, message: &mut RaftMessage) -> Result<(), Status> {
-        if let Some(parcel) = message.parcel {
-            message.payload = self.inbox.collect(parcel).await?;
+        if let Some(id) = message.parcel {
+            message.payload = self.inbox.collect(id).await?;
         }
         Ok(())
     }

@@ -91,11 +91,11 @@ impl ChunkedUpload {
     /// not support chunked uploads. `limit` is the timeout for each piece.
     pub(crate) async fn upload(
         &self,
-        way: Transport,
+        transport: Transport,
         mut pace: Pace,
         limit: Duration,
     ) -> Result<Option<u64>, Status> {
-        let mut peer = RaftClient::new(way);
+        let mut peer = RaftClient::new(transport);
         let mut offset = 0;
         while let Some(rest) = self.bytes.get(offset..).filter(|rest| !rest.is_empty()) {
             let bytes = rest[..rest.len().min(pace.piece)].to_vec();
@@ -136,9 +136,9 @@ impl Inbox {
     }
 
     /// Removes an upload, and returns the decompressed message.
-    pub(crate) async fn collect(&self, parcel: u64) -> Result<Vec<u8>, Status> {
+    pub(crate) async fn collect(&self, id: u64) -> Result<Vec<u8>, Status> {
         let missing = || Status::unavailable("the upload is missing or incomplete; try again");
-        let (bytes, _) = self.lock().remove(&parcel).ok_or_else(missing)?;
+        let (bytes, _) = self.lock().remove(&id).ok_or_else(missing)?;
         let unpack = move || Ok(decompress_to_vec_zlib_with_limit(&bytes, LIMIT).ok());
         blocking(unpack).await?.ok_or_else(missing)
     }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_grow_on_a_wide_link_and_never_fill_a_heartbeat_on_a_narrow_one() {
+    fn pieces_grow_on_a_fast_link_and_take_less_than_a_heartbeat_on_a_slow_one() {
         let heartbeat = Duration::from_millis(50);
         let largest_on = |mbit: u64| {
             let mut pace = Pace::new(heartbeat);

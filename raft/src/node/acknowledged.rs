@@ -61,7 +61,7 @@ impl Acknowledged {
     /// A majority of every voter set has answered.
     #[must_use]
     pub fn is_enough(&self) -> bool {
-        is_quorum(&self.voter_sets, |node| self.answers.iter().any(|one| one.node == node))
+        is_quorum(&self.voter_sets, |node| self.answers.iter().any(|answer| answer.node == node))
     }
 }
 
@@ -104,8 +104,8 @@ impl RaftNode {
         let members = self.members();
         for (node, peer) in members.voters.into_iter().chain(members.learners) {
             if voter_sets.iter().any(|set| set.contains(&node)) {
-                let group = self.clone();
-                asking.spawn(async move { group.ask(node, &peer.address, term).await });
+                let raft = self.clone();
+                asking.spawn(async move { raft.ask(node, &peer.address, term).await });
             }
         }
         let mut collected = Acknowledged { term, voter_sets, answers: Vec::new() };

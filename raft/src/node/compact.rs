@@ -44,9 +44,9 @@ pub(super) async fn run(
 /// Whether this node leads, and a responding member still lacks the entry at `index`.
 fn is_being_fetched(raft: &Raft, index: u64) -> bool {
     let metrics = raft.data_metrics().borrow_watched().clone();
-    let heard = |node| metrics.heartbeat.as_ref()?.get(node).copied()?;
+    let last_reply = |node| metrics.heartbeat.as_ref()?.get(node).copied()?;
     metrics.replication.iter().flatten().any(|(node, matched)| {
         matched.map(|id| id.index) < Some(index)
-            && heard(node).is_some_and(|at| at.into_inner().elapsed() < PAUSE)
+            && last_reply(node).is_some_and(|at| at.into_inner().elapsed() < PAUSE)
     })
 }

@@ -25,9 +25,8 @@ impl RaftNode {
         let members = self.members();
         let mut probes = JoinSet::new();
         for (node, peer) in members.voters {
-            let (group, own) = (self.clone(), own.clone());
-            probes
-                .spawn(async move { group.probe(node, &peer.address, &own).await.map(|()| node) });
+            let (raft, own) = (self.clone(), own.clone());
+            probes.spawn(async move { raft.probe(node, &peer.address, &own).await.map(|()| node) });
         }
         let enough = async {
             let mut quick = BTreeSet::new();

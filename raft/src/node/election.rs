@@ -126,7 +126,7 @@ impl RaftNode {
             .map_err(|_| ElectionError::Stopped)?
             .map_err(|refusal| ElectionError::Refused(refusal.to_string()))?;
         let term = vote.leader_id.term;
-        self.elected(|one| one.term > term && one.leader.is_some()).await
+        self.elected(|leadership| leadership.term > term && leadership.leader.is_some()).await
     }
 
     /// The best target for a leadership transfer: the voter that replied most recently, excluding
@@ -136,14 +136,14 @@ impl RaftNode {
         let me = self.node();
         let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
-        let heard = |id: &NodeId| {
+        let last_reply = |id: &NodeId| {
             let all = metrics.heartbeat.as_ref()?;
             all.get(&id.0)?.as_ref().map(|at| **at)
         };
         let state = self.inner.state.borrow();
-        let stays = |id: &NodeId| state.members.get(id).is_none_or(|one| one.votes);
+        let stays = |id: &NodeId| state.members.get(id).is_none_or(|member| member.votes);
         let others = self.members().voters.into_keys().filter(|id| *id != me && stays(id));
-        others.max_by_key(heard)
+        others.max_by_key(last_reply)
     }
 
     /// Transfers leadership to `to` and waits for a new leader. From this call on, this node
@@ -161,13 +161,14 @@ impl RaftNode {
             return Err(ElectionError::NotVoter(to));
         }
         raft.trigger().transfer_leader(to.0).await.map_err(|_| ElectionError::Stopped)?;
-        self.elected(|one| one.term > before.term && one.leader.is_some()).await
+        self.elected(|leadership| leadership.term > before.term && leadership.leader.is_some())
+            .await
     }
 
     async fn elected(&self, wanted: impl Fn(&Leadership) -> bool) -> Result<(), ElectionError> {
         let limit = self.engine().settings.election_limit();
         let mut leadership = self.leadership();
-        match tokio::time::timeout(limit, leadership.wait_for(|one| wanted(one))).await {
+        match tokio::time::timeout(limit, leadership.wait_for(|current| wanted(current))).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ElectionError::Stopped),
             Err(_) => Err(ElectionError::Undecided(limit)),

@@ -96,7 +96,7 @@ impl Frame {
         let watch_leadership = election::watch(&raft, settings.node, self.leadership.clone());
         let (stalled, watch_progress) = progress::watch(&raft, &settings);
         let (acks, removed) = (Arc::clone(&self.acks), self.removed.clone());
-        let watch_reach =
+        let discover_leader =
             leader_discovery::watch(&raft, &settings, &peers, &acks, &self.reach, removed);
         let (last, leadership) = (LastRound::new(), self.leadership.subscribe());
         let beat = heartbeat::run(raft.clone(), leadership, last.clone(), timing.round_interval());
@@ -109,7 +109,7 @@ impl Frame {
         let tasks = vec![
             tokio::spawn(watch_leadership).abort_handle(),
             tokio::spawn(watch_progress).abort_handle(),
-            tokio::spawn(watch_reach).abort_handle(),
+            tokio::spawn(discover_leader).abort_handle(),
             tokio::spawn(beat).abort_handle(),
             tokio::spawn(compact::run(raft.clone(), self.compact.clone())).abort_handle(),
             tokio::spawn(serve_confirms).abort_handle(),
@@ -132,11 +132,11 @@ impl Frame {
     /// dropped, and [`RaftNode::fatal`] resolves.
     pub(super) async fn follow_timing(
         mut self,
-        group: Weak<Inner>,
+        inner: Weak<Inner>,
         engines: watch::Sender<Arc<Engine>>,
         mut returned: oneshot::Receiver<StateMachine>,
     ) -> Option<()> {
-        let mut state = group.upgrade()?.state.clone();
+        let mut state = inner.upgrade()?.state.clone();
         loop {
             let old = engines.borrow().clone();
             let running = old.settings.timing;
@@ -146,7 +146,7 @@ impl Frame {
             // restarts.
             let pause = running.election_max.max(wanted.election_max);
             tokio::time::sleep(pause).await;
-            RaftNode { inner: group.upgrade()? }.make_way(pause).await;
+            RaftNode { inner: inner.upgrade()? }.make_way(pause).await;
             let timing = state.borrow().timing(running);
             if timing == running {
                 continue;

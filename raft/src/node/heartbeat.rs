@@ -35,7 +35,7 @@ pub(super) async fn run(
     every: Duration,
 ) -> Option<()> {
     loop {
-        leadership.wait_for(|one| one.is_leader).await.map(drop).ok()?;
+        leadership.wait_for(|current| current.is_leader).await.map(drop).ok()?;
         let due = *last.lock() + every;
         if Instant::now() < due {
             tokio::time::sleep_until(due).await;

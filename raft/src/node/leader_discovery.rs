@@ -82,7 +82,7 @@ pub(super) fn watch(
     settings: &RaftSettings,
     peers: &Arc<Peers>,
     acks: &Arc<Acks>,
-    reach: &Arc<LeaderDiscovery>,
+    discovery: &Arc<LeaderDiscovery>,
     removed: watch::Sender<bool>,
 ) -> impl Future<Output = ()> + Send + 'static + use<> {
     let asker = Asker {
@@ -90,7 +90,7 @@ pub(super) fn watch(
         me: settings.node,
         peers: Arc::clone(peers),
         acks: Arc::clone(acks),
-        reach: Arc::clone(reach),
+        reach: Arc::clone(discovery),
         patience: settings.election_limit(),
     };
     async move {
@@ -117,20 +117,21 @@ impl Asker {
     /// Ends when this node has been removed.
     async fn run(&self) {
         loop {
-            let told = tokio::time::timeout(self.patience / 2, self.reach.unreached.notified());
-            if told.await.is_err() && self.is_led() && self.reach.silent.borrow().is_empty() {
+            let requested =
+                tokio::time::timeout(self.patience / 2, self.reach.unreached.notified());
+            if requested.await.is_err() && self.is_led() && self.reach.silent.borrow().is_empty() {
                 continue;
             }
-            let (mut asking, mut silent) = (self.ask_all(), BTreeSet::new());
+            let (mut asking, mut unresponsive) = (self.ask_all(), BTreeSet::new());
             while let Some(answer) = asking.join_next().await {
                 match answer {
                     Ok((_, Some(Place::Removed))) => return,
                     Ok((peer, Some(Place::Follows(vote)))) => self.follow(peer, vote).await,
-                    Ok((peer, None)) => drop(silent.insert(peer)),
+                    Ok((peer, None)) => drop(unresponsive.insert(peer)),
                     Err(_) => {}
                 }
             }
-            self.reach.silent.send_replace(silent);
+            self.reach.silent.send_replace(unresponsive);
         }
     }
 
@@ -177,7 +178,7 @@ impl Asker {
             return;
         }
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let name = members.membership().get_node(&leader.0).map(|one| one.name.as_str());
+        let name = members.membership().get_node(&leader.0).map(|member| member.name.as_str());
         tracing::info!(leader = name, "found the leader by asking another member");
         let heartbeat = AppendEntriesRequest {
             vote,
@@ -224,8 +225,8 @@ impl RaftNode {
     /// Whether the leader of `term` has sent this node a message during the last `within`.
     #[must_use]
     pub fn is_told(&self, term: u64, within: Duration) -> bool {
-        let told = self.inner.acks.latest_of(term);
-        told.is_some_and(|at| boot_now().since(at) < within)
+        let last_message = self.inner.acks.latest_of(term);
+        last_message.is_some_and(|at| boot_now().since(at) < within)
     }
 
     /// The members that have asked this node who leads since the time `from`.

@@ -29,7 +29,7 @@ impl RaftNode {
     async fn stay_reachable_until_retimed(&self) {
         let timing = self.timing();
         let leadership = self.leadership();
-        let mut hearing = LeaderReachability::new(timing.ttl);
+        let mut reachability = LeaderReachability::new(timing.ttl);
         let mut ticks = tokio::time::interval(timing.renew_interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -46,7 +46,7 @@ impl RaftNode {
                 continue;
             }
             let (sets, contacts) = (self.members().voter_sets, self.contacts());
-            if let Some(to) = hearing.look(leader.term, &sets, &contacts, now) {
+            if let Some(to) = reachability.look(leader.term, &sets, &contacts, now) {
                 tracing::error!(
                     to = %self.state().borrow().name_of(to),
                     "transferring the leadership, because running members cannot reach this \
@@ -81,9 +81,12 @@ impl RaftNode {
         let calls = self.inner.reach.calls();
         let answered = self.answered();
         let contact = |node: &NodeId| {
-            let (heard, hears) = calls.get(node).cloned().unzip();
+            let (last_request, queried_by) = calls.get(node).cloned().unzip();
             let answered = answered.get(node).copied();
-            (*node, Contact { answered, heard, hears: hears.unwrap_or_default() })
+            (
+                *node,
+                Contact { answered, heard: last_request, hears: queried_by.unwrap_or_default() },
+            )
         };
         let state = self.inner.state.borrow();
         state.members.keys().filter(|node| **node != self.node()).map(contact).collect()
@@ -97,7 +100,7 @@ impl RaftNode {
 
     /// Records a renewal from `from`. `queried_by` lists the members that recently asked `from` who
     /// leads.
-    pub fn note_call(&self, from: NodeId, hears: BTreeSet<NodeId>) {
-        self.inner.reach.calls().insert(from, (boot_now(), hears));
+    pub fn note_call(&self, from: NodeId, queried_by: BTreeSet<NodeId>) {
+        self.inner.reach.calls().insert(from, (boot_now(), queried_by));
     }
 }

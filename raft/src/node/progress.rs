@@ -138,7 +138,7 @@ async fn step_down(raft: &Raft, recent: Duration, why: Stall) {
     if metrics.current_leader != Some(metrics.id) {
         return;
     }
-    let heard = metrics.last_quorum_acked.is_some_and(|at| at.into_inner().elapsed() < recent);
+    let has_quorum = metrics.last_quorum_acked.is_some_and(|at| at.into_inner().elapsed() < recent);
     let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
     let target = metrics
         .replication
@@ -147,7 +147,7 @@ async fn step_down(raft: &Raft, recent: Duration, why: Stall) {
         .filter(|(id, _)| **id != metrics.id && voters.contains(id))
         .max_by_key(|(_, matched)| matched.as_ref().map(|id| id.index));
     match target {
-        Some((to, _)) if heard => {
+        Some((to, _)) if has_quorum => {
             tracing::error!(to, "stepping down as leader, because the Raft log is stalled: {why}");
             if let Err(error) = raft.trigger().transfer_leader(*to).await {
                 tracing::error!(%error, "cannot step down as leader");
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_was_cut_off_is_not_waited_for() {
+    fn a_truncated_entry_is_not_waited_for() {
         let start = Instant::now();
         let mut oldest = Oldest::default();
         oldest.handle_progress(Some(9), Some(5), start);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_is_blamed_only_for_what_it_has_not_written() {
+    fn the_disk_is_the_cause_only_for_an_unwritten_entry() {
         let oldest = Oldest(Some((6, Instant::now())));
         assert_eq!(oldest.cause(Some(5), Some(6)), Stall::Disk);
         assert_eq!(oldest.cause(Some(6), Some(5)), Stall::Peers);

@@ -87,10 +87,11 @@ impl RaftNode {
         let mut leadership = self.leadership();
         let mut last = "no leader is known".to_owned();
         loop {
-            let known = leadership.wait_for(|one| one.leader.is_some());
-            let known = timeout_at(until, known).await.map(|known| known.map(|one| one.clone()));
+            let known = leadership.wait_for(|current| current.leader.is_some());
+            let known =
+                timeout_at(until, known).await.map(|known| known.map(|current| current.clone()));
             let (leader, address) = match known {
-                Ok(Ok(one)) => (one.leader, one.leader_address),
+                Ok(Ok(current)) => (current.leader, current.leader_address),
                 Ok(Err(_)) => return Err(ProposeError::Rejected("Raft has stopped".to_owned())),
                 Err(_) => return Err(ProposeError::NoLeader { waited, last }),
             };

@@ -64,14 +64,16 @@ impl RaftNode {
         message: Vec<u8>,
     ) -> Result<Option<u64>, Status> {
         let settings = &self.engine().settings;
-        let way = self.engine().peers.channel(to, address, Lane::Snapshot);
-        let way = way.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (parcel, _) = ChunkedUpload::of(message, rand::random()).await?;
-        parcel.upload(way, Pace::new(settings.timing.heartbeat), settings.propose_limit()).await
+        let transport = self.engine().peers.channel(to, address, Lane::Snapshot);
+        let transport = transport.map_err(|error| Status::unavailable(error.to_string()))?;
+        let (chunked, _) = ChunkedUpload::of(message, rand::random()).await?;
+        chunked
+            .upload(transport, Pace::new(settings.timing.heartbeat), settings.propose_limit())
+            .await
     }
 
     /// Takes a message that a member has [uploaded](Self::upload).
-    pub async fn collect(&self, parcel: u64) -> Result<Vec<u8>, Status> {
-        self.inner.inbox.collect(parcel).await
+    pub async fn collect(&self, id: u64) -> Result<Vec<u8>, Status> {
+        self.inner.inbox.collect(id).await
     }
 }

@@ -55,8 +55,8 @@ impl Round {
             LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.limit);
         let linearizer =
             self.raft.get_read_linearizer(read_index).await.map_err(|error| match error {
-                RaftError::APIError(LinearizableReadError::ForwardToLeader(other)) => {
-                    NotLeader::Follows { leader: other.leader_id.map(NodeId) }
+                RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
+                    NotLeader::Follows { leader: forward.leader_id.map(NodeId) }
                 }
                 RaftError::APIError(_) => NotLeader::no_quorum(self.limit),
                 RaftError::Fatal(_) => NotLeader::stopped(),

@@ -60,8 +60,8 @@ impl RaftNode {
             return self.status().millis_since_quorum_ack.map(Duration::from_millis);
         }
         // A leader that cannot connect to this node may still answer its requests.
-        let heard = self.inner.acks.latest_before(u64::MAX).max(self.leader_answered());
-        leadership.leader.map(|_| boot_now().since(heard))
+        let last_contact = self.inner.acks.latest_before(u64::MAX).max(self.leader_answered());
+        leadership.leader.map(|_| boot_now().since(last_contact))
     }
 }
 

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_has_room_to_double_without_being_longer() {
+    fn space_to_double_is_reserved_without_changing_the_length() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(1 << 20).unwrap();
         assert!(reserve(&file).unwrap() > 0);
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_left_to_others() {
+    fn nothing_is_reserved_if_the_reserve_does_not_fit() {
         let file = tempfile::tempfile().unwrap();
         // A sparse file that is far larger than the disk.
         file.set_len(1 << 43).unwrap();

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_a_log_ends_follows_what_is_done_to_it() {
+    fn the_end_of_the_log_follows_each_operation() {
         let after = |end: u64, ops: &[Op]| ops.iter().fold(end, Op::end_after);
         let append = |index| Op::Append { index, record: Vec::new() };
         assert_eq!(after(0, &[append(0), append(1)]), 2);

@@ -179,7 +179,7 @@ pub(super) fn create(dir: &Path) -> Result<PathBuf, StoreError> {
 fn keep_names(dir: &Path) -> Result<(), StoreError> {
     let io = |path: &Path| StoreError::io(path, "sync the directory");
     let whole = dir.canonicalize().map_err(io(dir))?;
-    let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).map_err(io(path));
+    let device = |path: &Path| fs::metadata(path).map(|meta| meta.dev()).map_err(io(path));
     let parent = match whole.parent() {
         // Skip the parent of a mount point, whose directory entry cannot be new.
         Some(parent) if device(parent)? == device(&whole)? => Some(parent),

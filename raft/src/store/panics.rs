@@ -62,17 +62,17 @@ mod tests {
 
     #[test]
     fn only_a_panic_inside_the_engine_is_damage() {
-        let told = advice_within(&Origin::file(Path::new("/log")));
+        let message = advice_within(&Origin::file(Path::new("/log")));
         let expected =
             "/log: the store is damaged: the storage engine panicked: left: 1 right: 2; keep";
-        assert!(told.starts_with(expected), "{told}");
+        assert!(message.starts_with(expected), "{message}");
         Origin::file(Path::new("/log")).enter(|| ());
         assert!(take_damage_behind_panic("elsewhere").is_none());
     }
 
     #[test]
     fn damage_that_may_be_only_in_the_page_cache_asks_for_a_reboot() {
-        let told = advice_within(&Origin::doubtful_file(Path::new("/log")));
-        assert!(told.contains("reboot the machine"), "{told}");
+        let message = advice_within(&Origin::doubtful_file(Path::new("/log")));
+        assert!(message.contains("reboot the machine"), "{message}");
     }
 }

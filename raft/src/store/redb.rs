@@ -193,7 +193,7 @@ impl From<redb::Error> for EngineError {
             }
             // All other errors concern the file's content: missing or mistyped tables, checksums
             // and versions.
-            other => Self::Corrupt(other.to_string()),
+            error => Self::Corrupt(error.to_string()),
         }
     }
 }

@@ -85,9 +85,9 @@ impl Committed {
 
     /// Takes the commit index if the local log reaches it: a quorum may commit entries before they
     /// are written here. `will_poll` records for `put` whether the writer will poll again.
-    fn take(&self, end: u64, will_look: bool) -> Option<LogId> {
+    fn take(&self, end: u64, will_poll: bool) -> Option<LogId> {
         let mut latest = self.lock();
-        latest.will_look = will_look;
+        latest.will_look = will_poll;
         latest.id.take_if(|id| id.index < end)
     }
 
@@ -167,18 +167,18 @@ impl Writer {
 
     /// Runs the queued jobs. Returns whether a new commit index is pending or expected soon.
     fn serve(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) -> bool {
-        let mut look = false;
+        let mut must_poll = false;
         let mut batch = Batch::default();
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
                 Job::Write { ops, done } => batch.add(ops, done),
-                Job::Committed => look = true,
+                Job::Committed => must_poll = true,
                 Job::Read { from, to, done } => {
                     // The read was queued after these writes, so it must see them.
                     if !batch.waiting.is_empty() {
                         self.commit(std::mem::take(&mut batch), true);
-                        look = true;
+                        must_poll = true;
                     }
                     drop(done.send(self.read(from, to)));
                 }
@@ -188,14 +188,14 @@ impl Writer {
         if !batch.waiting.is_empty() {
             // These entries will be committed soon, so check the commit index again.
             self.commit(batch, true);
-            look = true;
+            must_poll = true;
         }
-        look
+        must_poll
     }
 
-    fn commit(&mut self, mut batch: Batch, will_look: bool) {
+    fn commit(&mut self, mut batch: Batch, will_poll: bool) {
         self.end = batch.ops.iter().fold(self.end, Op::end_after);
-        let committed = self.committed.take(self.end, will_look);
+        let committed = self.committed.take(self.end, will_poll);
         if (!batch.ops.is_empty() || committed.is_some())
             && self.failed.is_none()
             && let Err(error) = self.write(&mut batch.ops, committed)
@@ -268,21 +268,21 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_called_committed_before_it_is_written() {
+    fn the_commit_index_is_not_taken_before_its_entry_is_written() {
         let committed = Committed::default();
-        assert!(committed.put(id(5)), "nobody looks yet");
+        assert!(committed.put(id(5)), "no poll is scheduled yet");
         assert_eq!(committed.take(5, true), None, "the log ends with entry 4");
         assert_eq!(committed.take(6, false), Some(id(5)));
         assert_eq!(committed.take(6, false), None, "once");
     }
 
     #[test]
-    fn a_writer_that_will_look_is_not_told() {
+    fn a_writer_that_will_poll_is_not_woken() {
         let committed = Committed::default();
         assert!(committed.put(id(1)));
-        assert!(!committed.put(id(2)), "it was told");
+        assert!(!committed.put(id(2)), "the writer was already woken");
         assert_eq!(committed.take(9, true), Some(id(2)));
-        assert!(!committed.put(id(3)), "it will look");
+        assert!(!committed.put(id(3)), "the writer will poll");
         assert_eq!(committed.take(9, false), Some(id(3)));
         assert!(committed.put(id(4)));
     }
@@ -290,7 +290,7 @@ mod tests {
     /// When a read forces the preceding writes out, the writer must still poll the commit index
     /// afterwards.
     #[test]
-    fn a_write_before_a_read_is_followed_by_a_look() {
+    fn a_write_before_a_read_is_followed_by_a_poll() {
         let dir = tempfile::tempdir().unwrap();
         let (mark, _) = Mark::open(dir.path()).unwrap();
         let committed = Arc::<Committed>::default();
@@ -303,7 +303,7 @@ mod tests {
         let (done, _) = oneshot::channel();
         let ops = vec![Op::Append { index: 0, record: Vec::new() }];
         assert!(writer.serve(Job::Write { ops, done: Done::Waiter(done) }, &mut jobs));
-        assert!(!committed.put(id(0)), "it will look");
+        assert!(!committed.put(id(0)), "the writer will poll");
         let (done, _) = oneshot::channel();
         assert!(
             !writer.serve(Job::Read { from: 0, to: 1, done }, &mut jobs),

@@ -27,7 +27,7 @@ const KILLS: u64 = 40;
 fn writer(dir: &Path, steps: usize, seed: u64) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--exact", "promises_are_kept_through_kill_9", "--nocapture", "--test-threads=1"])
+        .args(["--exact", "acknowledged_writes_survive_kill_9", "--nocapture", "--test-threads=1"])
         .env("CRASH_WRITER", format!("{steps} {seed}"))
         .env("CRASH_STORE", dir)
         .stdout(Stdio::piped());
@@ -49,19 +49,19 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// Kills the writer after it has printed a random number of lines. Returns all its output.
 fn kill_later(mut child: Child, random: &mut Random) -> String {
-    let mut said = String::new();
+    let mut output = String::new();
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     for _ in 0..10 + random.below(300) {
-        stdout.read_line(&mut said).unwrap();
+        stdout.read_line(&mut output).unwrap();
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    stdout.read_to_string(&mut said).unwrap();
-    said
+    stdout.read_to_string(&mut output).unwrap();
+    output
 }
 
 #[test]
-fn promises_are_kept_through_kill_9() {
+fn acknowledged_writes_survive_kill_9() {
     if let Ok(orders) = std::env::var("CRASH_WRITER") {
         return write_as_child(&orders);
     }
@@ -98,7 +98,7 @@ fn record(steps: usize, seed: u64) -> (PathBuf, Vec<Event>) {
 }
 
 fn heard(events: &[Event]) -> Promises {
-    let said = |event: &Event| match event {
+    let output = |event: &Event| match event {
         Event::Say { text } => Some(text.clone()),
         Event::Write { .. }
         | Event::Truncate { .. }
@@ -110,7 +110,7 @@ fn heard(events: &[Event]) -> Promises {
         | Event::Unlink { .. } => None,
     };
     let mut promises = Promises::default();
-    promises.hear(&events.iter().filter_map(said).collect::<String>());
+    promises.hear(&events.iter().filter_map(output).collect::<String>());
     promises
 }
 
@@ -120,7 +120,7 @@ fn power_cuts() -> u64 {
 }
 
 #[test]
-fn promises_are_kept_through_power_cuts() {
+fn acknowledged_writes_survive_power_cuts() {
     for trace_seed in 0..3 {
         let (root, events) = record(60, trace_seed);
         for seed in 0..power_cuts() / 3 {
@@ -138,7 +138,7 @@ fn promises_are_kept_through_power_cuts() {
 
 /// Tests the checker: a disk that confirms syncs without doing them must lose acknowledged writes.
 #[test]
-fn a_disk_that_lies_about_syncs_is_found_out() {
+fn a_disk_that_ignores_syncs_is_detected() {
     let (root, mut events) = record(40, 0);
     let begun = events
         .iter()

@@ -20,8 +20,8 @@ pub(crate) struct Promises {
 
 impl Promises {
     /// Parses the writer's output. A line truncated by the kill is ignored.
-    pub(crate) fn hear(&mut self, said: &str) {
-        let whole = said.rsplit_once('\n').map_or("", |(whole, _)| whole);
+    pub(crate) fn hear(&mut self, output: &str) {
+        let whole = output.rsplit_once('\n').map_or("", |(whole, _)| whole);
         for line in whole.lines() {
             let mut words = line.split(' ');
             let verb = words.next().unwrap_or_default();

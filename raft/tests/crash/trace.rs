@@ -52,7 +52,7 @@ pub(crate) fn read(file: &Path) -> Vec<Event> {
             7 => Event::Rename { from: path, to: PathBuf::from(text(data)) },
             8 => Event::Unlink { path },
             9 => Event::Say { text: text(data) },
-            other => panic!("the shim recorded an event of kind {other}"),
+            kind => panic!("the shim recorded an event of kind {kind}"),
         });
     }
     events

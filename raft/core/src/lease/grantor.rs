@@ -167,11 +167,12 @@ impl Grantor {
             self.commands.push_back(GrantorCommand::Refuse { request });
             return;
         };
-        let mut same = leading.waiting.iter().filter(|one| one.from == from).map(|one| one.id);
+        let mut same =
+            leading.waiting.iter().filter(|waiting| waiting.from == from).map(|waiting| waiting.id);
         if let Some(oldest) = same.next()
             && same.count() + 1 >= WAITING_PER_NODE_MAX
         {
-            leading.waiting.retain(|one| one.id != oldest);
+            leading.waiting.retain(|waiting| waiting.id != oldest);
             self.commands.push_back(GrantorCommand::Refuse { request: oldest });
         }
         leading.waiting.push(Request { id: request, from, leases, arrived: now });
@@ -182,7 +183,7 @@ impl Grantor {
     pub fn handle_confirm_result(&mut self, round: u64, ok: bool, state: &State, now: BootNanos) {
         let Some(leading) = &mut self.leading else { return };
         // Ignore a round from an earlier leadership: it does not confirm the current one.
-        let Some(done) = leading.round.take_if(|one| one.id == round) else { return };
+        let Some(done) = leading.round.take_if(|current| current.id == round) else { return };
         for request in done.requests {
             if !ok {
                 self.commands.push_back(GrantorCommand::Refuse { request: request.id });
@@ -258,10 +259,10 @@ impl Grantor {
         if self.leading.is_none() {
             return Vec::new();
         }
-        let done = |one: &&Retiring| {
-            let dropped = programmed.get(&one.holder).is_some_and(|index| *index >= one.index);
-            let in_force = state.is_held(one.group, one.epoch, one.holder);
-            dropped || (!in_force && self.is_over(one.group, one.epoch, now))
+        let done = |item: &&Retiring| {
+            let dropped = programmed.get(&item.holder).is_some_and(|index| *index >= item.index);
+            let in_force = state.is_held(item.group, item.epoch, item.holder);
+            dropped || (!in_force && self.is_over(item.group, item.epoch, now))
         };
         state.retiring.iter().filter(done).cloned().collect()
     }
@@ -279,7 +280,7 @@ impl Grantor {
     pub fn handle_timeout(&mut self, now: BootNanos) {
         let Some(leading) = &mut self.leading else { return };
         leading.woken = leading.woken.max(now);
-        if let Some(lost) = leading.round.take_if(|one| one.lost_at <= now) {
+        if let Some(lost) = leading.round.take_if(|round| round.lost_at <= now) {
             for request in lost.requests {
                 self.commands.push_back(GrantorCommand::Refuse { request: request.id });
             }
@@ -296,7 +297,7 @@ impl Grantor {
         }
         // The round begins when the caller takes this command, which is after every waiting renewal
         // arrived.
-        let latest = leading.waiting.iter().map(|one| one.arrived).max()?;
+        let latest = leading.waiting.iter().map(|request| request.arrived).max()?;
         let id = self.next_round;
         self.next_round += 1;
         leading.round = Some(Round {

@@ -310,7 +310,7 @@ impl Holder {
 
     fn is_closed(&self, group: GroupId, epoch: Epoch) -> bool {
         let found = self.leases.get(&group);
-        found.is_some_and(|one| one.epoch == epoch && one.phase == Phase::Closed)
+        found.is_some_and(|holding| holding.epoch == epoch && holding.phase == Phase::Closed)
     }
 
     fn close_expired(&mut self, now: BootNanos) {
@@ -348,11 +348,11 @@ impl Holder {
         // Usually no `OpenUntil` is queued, so closing many leases at once needs no scan.
         if self.openings > 0 {
             self.commands.retain(
-                |command| !matches!(command, HolderCommand::OpenUntil { group: one, .. } if *one == group),
+                |command| !matches!(command, HolderCommand::OpenUntil { group: id, .. } if *id == group),
             );
             let left = self.commands.iter();
             self.openings =
-                left.filter(|one| matches!(one, HolderCommand::OpenUntil { .. })).count();
+                left.filter(|command| matches!(command, HolderCommand::OpenUntil { .. })).count();
         }
         self.commands.push_back(HolderCommand::Close { group, epoch, why });
     }

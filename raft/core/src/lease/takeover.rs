@@ -45,7 +45,7 @@ pub fn takeover(
         .filter(|(node, _)| voters.iter().any(|set| set.contains(node)))
         // Scale `ago` down, because the voter's clock may run faster than ours. The voter replied
         // before `received_at`, so the result is an upper bound.
-        .map(|(_, one)| one.received_at.before(timing.shrunk(one.ago)))
+        .map(|(_, reply)| reply.received_at.before(timing.shrunk(reply.ago)))
         .max()
 }
 

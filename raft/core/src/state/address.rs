@@ -9,7 +9,7 @@ impl State {
     #[must_use]
     pub fn address_taken(&self, node: NodeId, address: &str) -> Option<String> {
         let mut others = self.members.iter().filter(|(id, _)| **id != node);
-        let (_, owner) = others.find(|(_, one)| one.address == address)?;
+        let (_, owner) = others.find(|(_, member)| member.address == address)?;
         Some(format!("{address} is already the address of {}", owner.name))
     }
 

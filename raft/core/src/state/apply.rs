@@ -42,7 +42,7 @@ impl State {
                 self.handover(*group, *epoch, *to, *cause)
             }
             Command::Leases { changes } => {
-                Outcome::Each(changes.iter().map(|one| self.change(index, at, one)).collect())
+                Outcome::Each(changes.iter().map(|change| self.change(index, at, change)).collect())
             }
             Command::Pin { group, node } => self.pin(*group, *node),
             Command::Unpin { group } => {
@@ -70,7 +70,7 @@ impl State {
             Command::Asked { command, .. } => self.change(index, at, command),
             Command::Record { news } => {
                 let journal = Arc::make_mut(&mut self.journal);
-                news.iter().for_each(|one| journal.record(one));
+                news.iter().for_each(|record| journal.record(record));
                 Outcome::Done
             }
             Command::Retime { from, to, choice } => self.retime(index, (**from, **to), *choice),
@@ -285,7 +285,7 @@ impl State {
     }
 
     fn end_of(&mut self, group: GroupId, epoch: Epoch) {
-        self.retiring.retain(|one| (one.group, one.epoch) != (group, epoch));
+        self.retiring.retain(|item| (item.group, item.epoch) != (group, epoch));
     }
 
     fn handover(&mut self, group: GroupId, epoch: Epoch, to: NodeId, cause: Cause) -> Outcome {
@@ -321,9 +321,10 @@ impl State {
     fn retired(&mut self, items: &[Retiring]) -> Outcome {
         // Ignore the zone, which the first release omits. An address that left a group in one entry
         // is retired in all zones together.
-        let named = |one: &Retiring| (one.vip.address, one.group, one.epoch, one.holder, one.index);
+        let named =
+            |item: &Retiring| (item.vip.address, item.group, item.epoch, item.holder, item.index);
         let items: BTreeSet<_> = items.iter().map(named).collect();
-        self.retiring.retain(|one| !items.contains(&named(one)));
+        self.retiring.retain(|item| !items.contains(&named(item)));
         Outcome::Done
     }
 
@@ -358,7 +359,7 @@ impl State {
                 handover: None,
             };
         }
-        self.retiring.retain(|one| one.holder != node);
+        self.retiring.retain(|item| item.holder != node);
         Outcome::Done
     }
 
@@ -374,7 +375,8 @@ impl State {
     }
 
     fn vote(&mut self, node: NodeId, votes: bool) -> Outcome {
-        let others = self.members.iter().filter(|(id, one)| **id != node && one.votes).count();
+        let others =
+            self.members.iter().filter(|(id, member)| **id != node && member.votes).count();
         let Some(member) = self.members.get_mut(&node) else {
             return Outcome::Refused(format!("node {node} is not a member"));
         };
@@ -420,7 +422,7 @@ impl State {
     }
 
     fn remove(&mut self, index: u64, at: u64, node: NodeId) -> Outcome {
-        if !self.members.iter().any(|(id, one)| *id != node && one.votes) {
+        if !self.members.iter().any(|(id, member)| *id != node && member.votes) {
             return Outcome::Refused("the last voter cannot be removed".to_owned());
         }
         if self.members.remove(&node).is_none() {

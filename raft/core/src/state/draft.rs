@@ -76,11 +76,12 @@ impl State {
     /// single item is. Sets `note.bytes`; the proposer must set [`Part::follows`].
     #[must_use]
     pub fn parts(&self, next: &Config, mut note: Note, limit: u64) -> Vec<Part> {
-        let changed = next.virtual_servers.since(&self.config.virtual_servers).map(|one| one.key);
+        let changed =
+            next.virtual_servers.since(&self.config.virtual_servers).map(|change| change.key);
         // JSON omits an empty list. For the lengths to add up, an excerpt must include a virtual
         // server whenever its document has one.
-        let any = next.virtual_servers.iter().next().map(|one| one.key());
-        let old = self.config.virtual_servers.iter().next().map(|one| one.key());
+        let any = next.virtual_servers.iter().next().map(|server| server.key());
+        let old = self.config.virtual_servers.iter().next().map(|server| server.key());
         let keys: BTreeSet<_> = changed.chain(any).chain(old).collect();
         let unshared_bytes = json_length(&self.config.excerpt(&keys));
         let known = self.in_force().origin.map(|origin| origin.note.bytes);

@@ -95,31 +95,31 @@ fn format_of(config: &Config) -> u8 {
     let mut seen = BTreeSet::new();
     // The first release would treat an address on two links as one address, and open it for either
     // lease.
-    let is_first = |one: &Instance| {
-        one.track_gateway.is_empty() && one.vips().all(|vip| seen.insert(vip.address))
+    let is_first = |instance: &Instance| {
+        instance.track_gateway.is_empty() && instance.vips().all(|vip| seen.insert(vip.address))
     };
     if config.instances.values().all(is_first) { FIRST } else { 2 }
 }
 
 fn has_shared(config: &Config) -> bool {
-    config.instances.values().any(|one| one.shared)
+    config.instances.values().any(|instance| instance.shared)
 }
 
 /// Whether an earlier version could not decode `config`, or would refuse every edit of it.
 fn breaks_earlier_rules(config: &Config) -> bool {
-    let is_new = |one: &Instance| {
+    let is_new = |instance: &Instance| {
         let is_free = |vip: &Vip| {
-            let interface = vip.dev.as_ref().unwrap_or(&one.interface);
+            let interface = vip.dev.as_ref().unwrap_or(&instance.interface);
             vip.label.as_ref().is_some_and(|label| !label.starts_with(interface))
         };
-        one.virtual_ipaddress.is_empty() || one.vips().any(is_free)
+        instance.virtual_ipaddress.is_empty() || instance.vips().any(is_free)
     };
     let (mut services, mut destinations, mut serves_itself) = (0, 0, false);
     for server in &config.virtual_servers {
-        for entrance in config.entrances(server) {
+        for service in config.entrances(server) {
             services += 1;
             destinations += server.real_servers.len() + usize::from(server.sorry_server.is_some());
-            let ServiceMatch::Address { address, .. } = entrance else { continue };
+            let ServiceMatch::Address { address, .. } = service else { continue };
             serves_itself |= server.real_servers.iter().any(|real| real.address.ip() == address);
         }
     }
@@ -133,16 +133,16 @@ fn breaks_earlier_rules(config: &Config) -> bool {
 /// Whether `config` has an instance or VIP on `lo`, which earlier versions refuse, or runs
 /// `leasehold bfd`, which would always fail there.
 fn uses_routing(config: &Config) -> bool {
-    let is_on_lo = |one: &Instance| {
-        let own = one.directors.values().filter_map(|own| own.interface.as_ref());
-        let devs = one.vips().filter_map(|vip| vip.dev.as_ref());
-        own.chain(devs).chain([&one.interface]).any(|name| name == "lo")
+    let is_on_lo = |instance: &Instance| {
+        let own = instance.directors.values().filter_map(|own| own.interface.as_ref());
+        let devs = instance.vips().filter_map(|vip| vip.dev.as_ref());
+        own.chain(devs).chain([&instance.interface]).any(|name| name == "lo")
     };
     let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
     let checks = reals.flat_map(|real| &real.checks).filter_map(|check| {
         if let CheckKind::Misc(misc) = &check.kind { Some(&misc.script) } else { None }
     });
-    let mut scripts = config.scripts.values().map(|one| &one.script).chain(checks);
+    let mut scripts = config.scripts.values().map(|tracked| &tracked.script).chain(checks);
     config.instances.values().any(is_on_lo)
         || scripts.any(|script| script.command.starts_with("leasehold bfd "))
 }

@@ -169,14 +169,14 @@ impl History {
     /// Drops the newest past document that has no note, and all older documents. The size of a
     /// document without a note is unknown, so at most one is kept.
     fn drop_to_uncounted(&mut self) {
-        let Some(at) = self.past.iter().rposition(|one| one.origin.is_none()) else { return };
+        let Some(at) = self.past.iter().rposition(|past| past.origin.is_none()) else { return };
         self.dropped = self.past[at].revision;
         self.past.drain(..=at);
     }
 
     fn trim(&mut self) {
-        let whole = |one: &Past| one.origin.as_ref().map_or(0, |origin| origin.note.bytes);
-        let bytes = |one: &Arc<Past>| one.unshared_bytes.unwrap_or_else(|| whole(one));
+        let whole = |past: &Past| past.origin.as_ref().map_or(0, |origin| origin.note.bytes);
+        let bytes = |past: &Arc<Past>| past.unshared_bytes.unwrap_or_else(|| whole(past));
         let mut total = self.past.iter().map(bytes).fold(0, u64::saturating_add);
         while self.past.len() > REVISIONS_KEPT || total > BYTES_KEPT {
             let Some(oldest) = self.past.pop_front() else { return };
@@ -213,10 +213,10 @@ impl State {
 
     /// Every revision that is kept, from the oldest to the current one.
     pub fn revisions(&self) -> impl DoubleEndedIterator<Item = Revised<'_>> {
-        let past = self.history.past.iter().map(|one| Revised {
-            revision: one.revision,
-            origin: one.origin.as_ref(),
-            config: &one.config,
+        let past = self.history.past.iter().map(|past| Revised {
+            revision: past.revision,
+            origin: past.origin.as_ref(),
+            config: &past.config,
         });
         past.chain((self.revision > Revision(0)).then(|| self.in_force()))
     }
@@ -233,14 +233,14 @@ impl State {
 
     pub fn revised(&self, asked: Revision) -> Result<Revised<'_>, NotKept> {
         let (mut below, mut above) = (None, None);
-        for one in self.revisions() {
-            if one.revision == asked {
-                return Ok(one);
+        for kept in self.revisions() {
+            if kept.revision == asked {
+                return Ok(kept);
             }
-            if one.revision < asked {
-                below = Some(one.revision);
+            if kept.revision < asked {
+                below = Some(kept.revision);
             } else if above.is_none() {
-                above = Some(one.revision);
+                above = Some(kept.revision);
             }
         }
         Err(match (below, above) {

@@ -126,20 +126,20 @@ impl Journal {
             false => (&mut self.events, EVENTS_KEPT),
         };
         events.push_back(Arc::new(event));
-        let mut names: usize = events.iter().map(|one| one.what.instances().len()).sum();
+        let mut names: usize = events.iter().map(|event| event.what.instances().len()).sum();
         while events.len() > kept || (names > NAMES_KEPT && events.len() > 1) {
             names -= events.pop_front().map_or(0, |oldest| oldest.what.instances().len());
         }
     }
 
     fn account(&mut self, epoch: Epoch, instance: &String, account: &Account) {
-        let is_it = |event: &&mut Arc<Event>| {
+        let is_target = |event: &&mut Arc<Event>| {
             event
                 .as_move()
-                .is_some_and(|one| one.epoch == epoch && one.instances.contains(instance))
+                .is_some_and(|moved| moved.epoch == epoch && moved.instances.contains(instance))
         };
-        let found = self.events.iter_mut().rev().find(is_it);
-        let Some(event) = found.filter(|one| one.account == Account::default()) else { return };
+        let found = self.events.iter_mut().rev().find(is_target);
+        let Some(event) = found.filter(|event| event.account == Account::default()) else { return };
         Arc::make_mut(event).account = account.clone();
         if let Some(silent_ms) = account.silent_ms {
             let count = event.what.instances().len() as u64;
@@ -197,7 +197,7 @@ impl State {
         let epoch = Epoch(self.applied);
         before
             .holders
-            .retain(|group, _| self.leases.get(group).is_some_and(|one| one.epoch == epoch));
+            .retain(|group, _| self.leases.get(group).is_some_and(|lease| lease.epoch == epoch));
         if before.holders.is_empty() {
             return;
         }
@@ -206,7 +206,8 @@ impl State {
             if let Some(from) = before.holders.get(group) {
                 let lease = &self.leases[group];
                 let shares = self.shares.get(instance);
-                let is_free = |share| self.leases.get(share).is_none_or(|one| one.holder.is_none());
+                let is_free =
+                    |share| self.leases.get(share).is_none_or(|lease| lease.holder.is_none());
                 let last = shares.is_some_and(|all| all.values().all(is_free));
                 moves
                     .entry((*from, lease.holder, lease.cause, shares.is_some(), last))
@@ -224,7 +225,7 @@ impl State {
 
     fn act(&self, command: &Command) -> Option<Act> {
         let instances = |group: &GroupId| {
-            let of_group = self.groups.iter().filter(|(_, one)| *one == group);
+            let of_group = self.groups.iter().filter(|(_, id)| *id == group);
             let names: Vec<String> = of_group.map(|(name, _)| name.clone()).collect();
             (!names.is_empty()).then_some(names)
         };

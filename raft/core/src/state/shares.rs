@@ -47,16 +47,17 @@ impl State {
     /// The director that owns `group`, if the group is a share.
     #[must_use]
     pub fn owner(&self, group: GroupId) -> Option<NodeId> {
-        self.shares.values().flatten().find(|(_, one)| **one == group).map(|(node, _)| *node)
+        self.shares.values().flatten().find(|(_, share)| **share == group).map(|(node, _)| *node)
     }
 
     /// The shares that `next` needs for the current directors. Existing shares keep their group
     /// numbers.
     pub(super) fn shares_of(&mut self, next: &Config) -> Shares {
         let mut shares = Shares::new();
-        for (name, _) in next.instances.iter().filter(|(_, one)| one.shared) {
+        for (name, _) in next.instances.iter().filter(|(_, instance)| instance.shared) {
             let of_instance = shares.entry(name.clone()).or_default();
-            for (node, _) in self.members.iter().filter(|(_, one)| one.role == Role::Director) {
+            for (node, _) in self.members.iter().filter(|(_, member)| member.role == Role::Director)
+            {
                 let had = self.shares.get(name).and_then(|all| all.get(node)).copied();
                 let group = had.unwrap_or_else(|| {
                     self.next_group += 1;
@@ -73,6 +74,6 @@ pub(super) fn all<'a>(
     groups: &'a BTreeMap<String, GroupId>,
     shares: &'a Shares,
 ) -> impl Iterator<Item = (&'a String, &'a GroupId)> {
-    let shares = shares.iter().flat_map(|(name, all)| all.values().map(move |one| (name, one)));
+    let shares = shares.iter().flat_map(|(name, all)| all.values().map(move |group| (name, group)));
     groups.iter().chain(shares)
 }

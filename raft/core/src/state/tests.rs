@@ -74,7 +74,7 @@ impl Log {
 
     fn vips(&self, node: NodeId) -> Vec<String> {
         let held = self.state.held_by(node);
-        let vips = held.iter().flat_map(|one| one.vips.iter());
+        let vips = held.iter().flat_map(|instance| instance.vips.iter());
         vips.map(|vip| vip.address.to_string()).collect()
     }
 }
@@ -137,7 +137,7 @@ fn a_grant_replaces_the_epoch_it_names_and_no_other() {
 }
 
 #[test]
-fn nobody_is_granted_what_is_gone_or_is_granted_while_unknown() {
+fn a_grant_of_an_unknown_group_or_to_an_unknown_node_is_stale() {
     let (mut log, _) = log();
     let mut grant = |group, holder| {
         log.apply(Command::Grant { group, holder, replaces: Epoch(0), cause: Cause::Created })
@@ -160,7 +160,7 @@ fn a_release_ends_its_own_epoch_only_and_once() {
 }
 
 #[test]
-fn a_start_ends_what_earlier_starts_held_and_a_copy_of_it_nothing() {
+fn a_start_ends_earlier_leases_and_a_duplicate_ends_none() {
     let (mut log, b) = log();
     let epoch = log.grant(WEB, A);
     log.grant(MAIL, b);
@@ -168,7 +168,7 @@ fn a_start_ends_what_earlier_starts_held_and_a_copy_of_it_nothing() {
     assert_eq!(log.apply(started.clone()), Outcome::Done);
     assert_eq!(log.holder(WEB), (None, Epoch(log.index)));
     assert_eq!(log.holder(MAIL).0, Some(b));
-    assert_eq!(log.release(WEB, epoch, Some(b)), Outcome::Stale, "its guard's word, late");
+    assert_eq!(log.release(WEB, epoch, Some(b)), Outcome::Stale, "the guard's late release");
     let again = log.grant(WEB, A);
     assert_eq!(log.apply(started), Outcome::Stale);
     assert_eq!(log.holder(WEB), (Some(A), again));
@@ -260,7 +260,7 @@ fn an_address_opens_in_its_new_group_only_after_the_old_holder_let_go() {
 }
 
 #[test]
-fn the_end_of_the_old_epoch_lets_go_however_it_ends() {
+fn any_end_of_the_old_epoch_retires_its_addresses() {
     let (_, b, epoch) = moved();
     let ends = [
         Command::Grant { group: WEB, holder: b, replaces: epoch, cause: Cause::Expired },
@@ -282,11 +282,11 @@ fn the_end_of_the_old_epoch_lets_go_however_it_ends() {
 
 /// A delayed `Retired` for an address's first removal must not cover its second removal.
 #[test]
-fn letting_go_once_is_not_letting_go_twice() {
+fn retiring_one_removal_does_not_retire_a_later_one() {
     let (mut log, b, epoch) = moved();
     let first: Vec<Retiring> = log.state.retiring.clone();
     log.configure(&[("a-web", &["192.0.2.1", "192.0.2.2"]), ("b-mail", &["192.0.2.3"])]);
-    let back = log.state.retiring.iter().filter(|one| one.holder == b).cloned().collect();
+    let back = log.state.retiring.iter().filter(|item| item.holder == b).cloned().collect();
     log.apply(Command::Retired { items: back });
     assert_eq!(log.vips(A), ["192.0.2.1", "192.0.2.2"]);
     log.configure(&[("a-web", &["192.0.2.2"]), ("b-mail", &["192.0.2.1", "192.0.2.3"])]);
@@ -299,7 +299,7 @@ fn letting_go_once_is_not_letting_go_twice() {
 }
 
 #[test]
-fn a_removed_member_holds_nothing_it_could_renew_but_its_lease_must_run_out() {
+fn a_removed_member_cannot_renew_but_its_lease_must_expire() {
     let (mut log, b) = log();
     let epoch = log.grant(WEB, b);
     assert_eq!(log.apply(Command::Remove { node: b }), Outcome::Done);
@@ -309,7 +309,7 @@ fn a_removed_member_holds_nothing_it_could_renew_but_its_lease_must_run_out() {
 }
 
 #[test]
-fn a_group_that_comes_back_is_another_group() {
+fn a_recreated_instance_gets_a_new_group() {
     let (mut log, _) = log();
     log.grant(WEB, A);
     log.configure(&[("b-mail", &["192.0.2.3"])]);
@@ -439,7 +439,7 @@ fn command() -> impl Strategy<Value = Command> {
 proptest! {
     /// Invariants: each group has one lease, no address is on two nodes, and epochs only grow.
     #[test]
-    fn the_state_stays_whole(commands in proptest::collection::vec(command(), 1..60)) {
+    fn the_invariants_always_hold(commands in proptest::collection::vec(command(), 1..60)) {
         let (mut log, b) = log();
         log.grant(WEB, A);
         log.grant(MAIL, b);
@@ -456,11 +456,12 @@ proptest! {
                     prop_assert!(lease.epoch > old.epoch || lease.holder == old.holder);
                 }
             }
-            for (one, other) in [(A, b), (b, A)] {
-                for vip in log.vips(one) {
-                    prop_assert!(!log.vips(other).contains(&vip), "{} at both", vip);
+            for (node, peer) in [(A, b), (b, A)] {
+                for vip in log.vips(node) {
+                    prop_assert!(!log.vips(peer).contains(&vip), "{} at both", vip);
                     let vip = Zoned::new(vip.parse().unwrap(), "eth0");
-                    prop_assert!(state.retiring.iter().all(|it| it.holder == one || it.vip != vip));
+                    let mut retiring = state.retiring.iter();
+                    prop_assert!(retiring.all(|item| item.holder == node || item.vip != vip));
                 }
             }
         }
@@ -468,7 +469,7 @@ proptest! {
 }
 
 #[test]
-fn a_recovered_state_keeps_the_configuration_and_forgets_the_lost() {
+fn a_recovered_state_keeps_the_configuration_and_drops_the_other_members() {
     let (mut log, b) = log();
     let held = log.grant(WEB, b);
     log.apply(Command::Pin { group: WEB, node: b });
@@ -491,7 +492,8 @@ fn a_recovered_state_keeps_the_configuration_and_forgets_the_lost() {
     assert!(survivor.votes && !survivor.drained);
     let first = applied + RECOVERY_GAP;
     assert_eq!(new.applied, first, "the log goes on where no entry of the lost can be");
-    let lost = new.leases.values().all(|one| one.holder == Some(LOST) && one.epoch == Epoch(first));
+    let lost =
+        new.leases.values().all(|lease| lease.holder == Some(LOST) && lease.epoch == Epoch(first));
     assert!(lost, "whoever held it may answer until its ttl is over");
     assert!(Epoch(first) > held);
     assert!(new.retiring.is_empty() && new.pins.is_empty() && new.tokens.is_empty());

@@ -35,14 +35,14 @@ impl State {
     /// The timing that holders and Raft use. `first` applies until the log changes it.
     #[must_use]
     pub fn timing(&self, first: Timing) -> Timing {
-        self.retimed.map_or(first, |one| one.timing)
+        self.retimed.map_or(first, |change| change.timing)
     }
 
     /// The timing with the longest ttl that a holder may still use. The leader expires leases by
     /// this timing.
     #[must_use]
     pub fn longest_timing(&self, first: Timing) -> Timing {
-        self.retimed.map_or(first, |one| one.longer.unwrap_or(one.timing))
+        self.retimed.map_or(first, |change| change.longer.unwrap_or(change.timing))
     }
 
     pub(super) fn retime(
@@ -51,7 +51,7 @@ impl State {
         (first, timing): (Timing, Timing),
         choice: Choice,
     ) -> Outcome {
-        if choice == Choice::Measured && !self.retimed.is_some_and(|one| one.auto) {
+        if choice == Choice::Measured && !self.retimed.is_some_and(|change| change.auto) {
             return Outcome::Refused("automatic timing has been turned off".to_owned());
         }
         if let Some(broken) = timing.check().err().and_then(|all| all.into_iter().next()) {

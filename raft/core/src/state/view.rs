@@ -45,8 +45,8 @@ impl State {
         // Both maps are sorted by name, so one walk pairs them.
         let mut groups = self.groups.iter().peekable();
         self.config.instances.iter().filter_map(move |(name, instance)| {
-            while groups.next_if(|(other, _)| *other < name).is_some() {}
-            let (_, &group) = groups.next_if(|(other, _)| *other == name)?;
+            while groups.next_if(|(key, _)| *key < name).is_some() {}
+            let (_, &group) = groups.next_if(|(key, _)| *key == name)?;
             Some((name.as_str(), group, instance, self.leases.get(&group)?))
         })
     }
@@ -77,7 +77,7 @@ impl State {
     /// The group of the named instance or sync group. For a shared instance, its first share.
     #[must_use]
     pub fn group_named(&self, name: &str) -> Option<GroupId> {
-        let of_group = || self.units().find(|(unit, ..)| unit.name == name).map(|one| one.1);
+        let of_group = || self.units().find(|(unit, ..)| unit.name == name).map(|found| found.1);
         self.groups.get(name).copied().or_else(of_group)
     }
 
@@ -100,8 +100,9 @@ impl State {
     #[must_use]
     pub fn retiring_elsewhere(&self, node: NodeId) -> Elsewhere {
         let vips = |shared| {
-            let all = self.retiring.iter().filter(|one| one.holder != node && one.shared == shared);
-            all.map(|one| one.vip).collect()
+            let all =
+                self.retiring.iter().filter(|item| item.holder != node && item.shared == shared);
+            all.map(|item| item.vip).collect()
         };
         Elsewhere { exclusive: vips(false), shared: vips(true) }
     }
@@ -116,12 +117,15 @@ impl State {
 
     #[must_use]
     pub fn node_named(&self, name: &str) -> Option<(NodeId, &Member)> {
-        self.members.iter().find(|(_, member)| member.name == name).map(|(id, one)| (*id, one))
+        self.members
+            .iter()
+            .find(|(_, member)| member.name == name)
+            .map(|(id, member)| (*id, member))
     }
 
     /// The member's name, or its number if it has been removed.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
-        self.members.get(&node).map_or_else(|| format!("node {node}"), |one| one.name.clone())
+        self.members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.clone())
     }
 }

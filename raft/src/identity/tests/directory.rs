@@ -17,7 +17,7 @@ fn refusal(dir: &Path) -> String {
 }
 
 #[test]
-fn a_node_is_found_again_as_it_was_made() {
+fn a_reopened_directory_has_the_same_settings_and_identity() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("a/b");
     let Founded { cluster, node, directory } = found_in(&dir);
@@ -38,7 +38,7 @@ fn a_node_is_found_again_as_it_was_made() {
 }
 
 #[test]
-fn only_the_owner_can_look_inside() {
+fn only_the_owner_can_read_the_directory() {
     let temp = tempfile::tempdir().unwrap();
     fs::set_permissions(temp.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let founded = found_in(temp.path());
@@ -82,7 +82,7 @@ fn a_node_is_never_overwritten() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_left_alone() {
+fn a_directory_with_foreign_files_is_left_alone() {
     let temp = tempfile::tempdir().unwrap();
     fs::write(temp.path().join("photo.jpg"), "").unwrap();
     let error = found(temp.path(), "ds1", "192.0.2.1:7400", json!(null)).unwrap_err();
@@ -91,7 +91,7 @@ fn a_directory_of_something_else_is_left_alone() {
 }
 
 #[test]
-fn an_attempt_that_did_not_end_does_not_stand_in_the_way() {
+fn leftovers_of_an_unfinished_attempt_do_not_block_founding() {
     let temp = tempfile::tempdir().unwrap();
     for name in ["lock", "node-key.pem", ".node.json.tmp", ".node.pem.tmp"] {
         fs::write(temp.path().join(name), "").unwrap();
@@ -115,13 +115,13 @@ fn a_node_without_its_settings_is_damaged_not_new() {
 }
 
 #[test]
-fn nothing_there_names_the_commands_that_make_a_node() {
+fn the_error_for_a_missing_node_names_init_and_join() {
     let expected = "no node in /nonexistent; run `leasehold init` or `leasehold join` first";
     assert_eq!(refusal(Path::new("/nonexistent")), expected);
 }
 
 #[test]
-fn a_place_that_cannot_be_written_is_named() {
+fn the_error_for_an_unwritable_path_names_it() {
     let temp = tempfile::tempdir().unwrap();
     let file = temp.path().join("file");
     fs::write(&file, "").unwrap();
@@ -133,10 +133,10 @@ fn a_place_that_cannot_be_written_is_named() {
 }
 
 #[test]
-fn each_damage_is_told_by_file_and_line() {
-    let other = tempfile::tempdir().unwrap();
-    drop(found_in(other.path()));
-    let foreign = |name: &str| fs::read_to_string(other.path().join(name)).unwrap();
+fn damage_is_reported_with_its_file_and_line() {
+    let other_dir = tempfile::tempdir().unwrap();
+    drop(found_in(other_dir.path()));
+    let foreign = |name: &str| fs::read_to_string(other_dir.path().join(name)).unwrap();
     let cases: Vec<(&str, Damage<'_>, &str)> = vec![
         (
             "node.json",

@@ -122,15 +122,15 @@ async fn refused(endpoint: Endpoint) -> String {
     let mut text = String::new();
     let error = endpoint.connect().await.expect_err("the handshake should fail");
     let mut cause: Option<&dyn std::error::Error> = Some(&error);
-    while let Some(one) = cause {
-        text.push_str(&format!("{one}: "));
-        cause = one.source();
+    while let Some(error) = cause {
+        text.push_str(&format!("{error}: "));
+        cause = error.source();
     }
     text
 }
 
 #[tokio::test]
-async fn a_member_is_let_in_by_its_number() {
+async fn a_member_is_authenticated_by_its_node_id() {
     let node = serve(true).await;
     let endpoint = node.member(7).endpoint(NodeId(1), &node.address()).unwrap();
     renew(endpoint.connect().await.unwrap()).await.unwrap();
@@ -138,7 +138,7 @@ async fn a_member_is_let_in_by_its_number() {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_out_on_its_open_connection_too() {
+async fn a_removed_member_is_refused_even_on_an_open_connection() {
     let node = serve(true).await;
     let endpoint = node.member(7).endpoint(NodeId(1), &node.address()).unwrap();
     let channel = endpoint.connect().await.unwrap();
@@ -158,16 +158,16 @@ async fn another_node_at_the_address_is_noticed() {
 }
 
 #[tokio::test]
-async fn two_clusters_never_speak() {
-    let (node, stranger) = (serve(true).await, serve(true).await);
-    let there = node.identity.endpoint(NodeId(1), &stranger.address()).unwrap();
+async fn nodes_of_different_clusters_refuse_each_other() {
+    let (node, foreign) = (serve(true).await, serve(true).await);
+    let there = node.identity.endpoint(NodeId(1), &foreign.address()).unwrap();
     assert!(refused(there).await.contains("certificate"));
 
     // A client from another cluster is refused even if it trusts the server's CA.
     let forged = ClientCertificate {
         ca_pem: node.identity.ca_pem.clone(),
-        certificate_pem: stranger.identity.certificate_pem.clone(),
-        key_pem: stranger.identity.key_pem.clone(),
+        certificate_pem: foreign.identity.certificate_pem.clone(),
+        key_pem: foreign.identity.key_pem.clone(),
     };
     let endpoint = forged.endpoint(&node.address()).unwrap();
     // In TLS 1.3, a client learns of the refusal only after its side of the handshake is complete.
@@ -183,8 +183,8 @@ async fn two_clusters_never_speak() {
 async fn the_same_ca_under_another_name_is_another_cluster() {
     let node = serve(false).await;
     let key = node.identity.authority().unwrap().key_pem();
-    let other = Authority::load("0123456789abcdef", &node.identity.ca_pem, &key).unwrap();
-    let client = other.issue_client("ops", Rights::Administer).unwrap();
+    let foreign = Authority::load("0123456789abcdef", &node.identity.ca_pem, &key).unwrap();
+    let client = foreign.issue_client("ops", Rights::Administer).unwrap();
     let channel = client.endpoint(&node.address()).unwrap().connect().await.unwrap();
     let status = renew(channel).await.unwrap_err();
     assert_eq!(status.code(), Code::Unauthenticated);
@@ -192,7 +192,7 @@ async fn the_same_ca_under_another_name_is_another_cluster() {
 }
 
 #[tokio::test]
-async fn a_stranger_can_join_and_do_nothing_else() {
+async fn an_unauthenticated_caller_can_only_join() {
     let node = serve(true).await;
     let temp = tempfile::tempdir().unwrap();
     let token = Token::new(node.identity.ca_fingerprint());
@@ -208,9 +208,9 @@ async fn a_stranger_can_join_and_do_nothing_else() {
 
 #[tokio::test]
 async fn a_token_of_another_cluster_stops_at_the_handshake() {
-    let (node, other) = (serve(true).await, serve(true).await);
+    let (node, foreign) = (serve(true).await, serve(true).await);
     let temp = tempfile::tempdir().unwrap();
-    let token = Token::new(other.identity.ca_fingerprint());
+    let token = Token::new(foreign.identity.ca_fingerprint());
     let pending = prepare_join(temp.path(), "ds2", "192.0.2.2:7400", token).unwrap();
     let why = refused(pending.endpoint(&node.address()).unwrap()).await;
     assert!(why.contains("it presented a different CA"), "{why}");
@@ -219,7 +219,7 @@ async fn a_token_of_another_cluster_stops_at_the_handshake() {
 /// An impostor can present the real CA's certificate, which is public, together with its own leaf
 /// certificate.
 #[tokio::test]
-async fn showing_the_right_ca_is_not_enough() {
+async fn presenting_the_right_ca_certificate_is_not_enough() {
     let right = serve(true).await.identity;
     let temp = tempfile::tempdir().unwrap();
     let wrong = found_in(temp.path()).directory.identity();
@@ -277,7 +277,7 @@ async fn the_control_socket_needs_no_certificate() {
 }
 
 #[tokio::test]
-async fn plain_text_gets_nowhere() {
+async fn a_connection_without_tls_is_refused() {
     let node = serve(false).await;
     let endpoint = Endpoint::from_shared(format!("http://{}", node.address())).unwrap();
     if let Ok(channel) = endpoint.connect().await {

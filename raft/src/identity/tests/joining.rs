@@ -28,7 +28,7 @@ fn a_director_can_admit_others_and_a_witness_cannot() {
 }
 
 #[test]
-fn an_answer_that_the_token_does_not_vouch_for_makes_no_node() {
+fn an_invalid_join_response_creates_no_node() {
     let temp = tempfile::tempdir().unwrap();
     let right = found_in(&temp.path().join("right")).directory.identity();
     let wrong = found_in(&temp.path().join("wrong")).directory.identity();
@@ -59,7 +59,7 @@ fn an_answer_that_the_token_does_not_vouch_for_makes_no_node() {
 }
 
 #[test]
-fn a_request_gives_its_key_and_none_of_its_names() {
+fn names_in_a_signing_request_are_ignored() {
     let temp = tempfile::tempdir().unwrap();
     let first = found_in(temp.path()).directory.identity();
     let key = authority::new_key().unwrap();
@@ -80,14 +80,14 @@ fn a_request_gives_its_key_and_none_of_its_names() {
     der[last] ^= 1;
     assert!(SigningRequest::parse(&der).is_err(), "somebody else's key");
     assert!(SigningRequest::parse(b"").is_err());
-    let other = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
-    let der = rcgen::CertificateParams::default().serialize_request(&other).unwrap();
+    let ed25519 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+    let der = rcgen::CertificateParams::default().serialize_request(&ed25519).unwrap();
     assert!(SigningRequest::parse(der.der()).is_err(), "another curve");
 }
 
 /// Builds with a later rcgen used P-384 keys, both to found clusters and to join them.
 #[test]
-fn keys_on_the_curve_of_later_builds_are_as_good() {
+fn p384_keys_are_accepted() {
     let p384 = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
     let cluster = "0123456789abcdef";
     let founded = Authority::found_on(cluster, p384()).unwrap();
@@ -102,7 +102,7 @@ fn keys_on_the_curve_of_later_builds_are_as_good() {
 }
 
 #[test]
-fn keys_are_made_on_the_curve_that_every_version_signs_for() {
+fn keys_are_generated_on_p256() {
     let temp = tempfile::tempdir().unwrap();
     let founded = found_in(&temp.path().join("1")).directory.identity();
     let joined = join_in(&temp.path().join("2"), &founded, NodeId(7), Role::Director).identity();

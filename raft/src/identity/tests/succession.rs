@@ -5,18 +5,18 @@ use std::fs;
 use super::*;
 
 /// Whether the two nodes trust each other's certificates.
-fn meet(one: &Directory, other: &Directory) -> bool {
-    let believes = |this: &Identity, that: &Identity| {
+fn meet(left: &Directory, right: &Directory) -> bool {
+    let trusts = |this: &Identity, that: &Identity| {
         let key = rcgen::KeyPair::from_pem(&that.key_pem).unwrap();
         let shown = &that.certificate_pem;
         tls::check_certificate(shown, &key, &this.ca_pem, this.cluster(), that.node()).is_ok()
     };
-    let (one, other) = (one.identity(), other.identity());
-    believes(&one, &other) && believes(&other, &one)
+    let (left, right) = (left.identity(), right.identity());
+    trusts(&left, &right) && trusts(&right, &left)
 }
 
 #[test]
-fn members_meet_in_the_midst_of_every_step() {
+fn members_trust_each_other_during_every_step() {
     let (temp, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut founder = found_in(temp.path()).directory;
     let first = founder.identity();
@@ -49,15 +49,15 @@ fn members_meet_in_the_midst_of_every_step() {
     assert!(meet(&joined, &witness));
     let old = first.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let key = rcgen::KeyPair::from_pem(&old.key_pem).unwrap();
-    let believed = &founder.identity().ca_pem;
+    let trusted = &founder.identity().ca_pem;
     let why =
-        tls::check_certificate(&old.certificate_pem, &key, believed, first.cluster(), NodeId(1));
+        tls::check_certificate(&old.certificate_pem, &key, trusted, first.cluster(), NodeId(1));
     assert!(why.unwrap_err().contains("not signed"), "the old CA counts no more");
 }
 
 /// The file has CRLF line endings and no final newline, as after a Windows editor or a web form.
 #[test]
-fn a_file_with_other_line_ends_is_as_good() {
+fn a_file_with_crlf_line_endings_is_accepted() {
     let temp = tempfile::tempdir().unwrap();
     let mut founder = found_in(temp.path()).directory;
     let file = temp.path().join("successor");
@@ -65,15 +65,15 @@ fn a_file_with_other_line_ends_is_as_good() {
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.trim_end().replace('\n', "\r\n")).unwrap();
     founder.trust_successor(&file).unwrap();
-    let believed = fs::read_to_string(temp.path().join("ca.pem")).unwrap();
-    assert_eq!(believed.matches("-----BEGIN CERTIFICATE-----").count(), 2);
-    assert!(!believed.contains("KEY"), "the key is nobody else's");
+    let trusted = fs::read_to_string(temp.path().join("ca.pem")).unwrap();
+    assert_eq!(trusted.matches("-----BEGIN CERTIFICATE-----").count(), 2);
+    assert!(!trusted.contains("KEY"), "the key is nobody else's");
     founder.adopt_successor(&file).unwrap();
 }
 
 /// Simulates a power failure after the new CA key is written but before the new certificate is.
 #[test]
-fn an_adoption_that_was_interrupted_can_be_taken_again() {
+fn an_interrupted_adoption_can_be_repeated() {
     let temp = tempfile::tempdir().unwrap();
     let mut founder = found_in(temp.path()).directory;
     let file = temp.path().join("successor");

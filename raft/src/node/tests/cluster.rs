@@ -86,15 +86,15 @@ impl Cluster {
             },
         };
         let channels = Plain { me: NodeId(id), wires: Arc::clone(&self.wires) };
-        let group = RaftNode::start(settings, disk.open(), Arc::new(channels)).await.unwrap();
+        let raft = RaftNode::start(settings, disk.open(), Arc::new(channels)).await.unwrap();
         let router = server_builder()
-            .add_service(group.raft_service(None))
-            .add_service(LeaseServer::new(Answers(group.clone())));
+            .add_service(raft.raft_service(None))
+            .add_service(LeaseServer::new(Answers(raft.clone())));
         let server = tokio::spawn(async move {
             router.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
         });
         let peer = Peer { name: format!("ds{id}"), address };
-        self.nodes.insert(NodeId(id), Node { raft: group, disk, peer, server });
+        self.nodes.insert(NodeId(id), Node { raft, disk, peer, server });
     }
 
     pub(super) fn raft(&self, id: u64) -> &RaftNode {
@@ -106,8 +106,8 @@ impl Cluster {
         self.nodes
             .values()
             .map(|node| &node.raft)
-            .filter(|group| group.leadership().borrow().is_leader)
-            .max_by_key(|group| group.leadership().borrow().term)
+            .filter(|raft| raft.leadership().borrow().is_leader)
+            .max_by_key(|raft| raft.leadership().borrow().term)
             .expect("someone leads")
     }
 
@@ -120,7 +120,7 @@ impl Cluster {
         let waits = self.nodes.iter().filter(|(id, _)| id.0 != not).map(|(id, node)| {
             let mut leadership = node.raft.leadership();
             Box::pin(async move {
-                leadership.wait_for(|one| one.is_leader).await.unwrap();
+                leadership.wait_for(|current| current.is_leader).await.unwrap();
                 *id
             })
         });

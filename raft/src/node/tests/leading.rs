@@ -46,7 +46,7 @@ async fn a_dead_leader_is_replaced_within_the_detection_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_node_takes_its_place_again() {
+async fn a_restarted_leader_does_not_resume_its_leadership() {
     let mut cluster = Cluster::of(3).await;
     let disk = cluster.kill(1);
     let next = cluster.led_by_another(1).await;
@@ -58,27 +58,27 @@ async fn a_restarted_node_takes_its_place_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_leader_proves_that_it_leads() {
+async fn only_the_leader_can_confirm_leadership() {
     let cluster = Cluster::of(3).await;
     within(cluster.raft(1).confirm()).await.unwrap();
     let mut follows = cluster.raft(2).leadership();
-    within(follows.wait_for(|one| one.leader == Some(NodeId(1)))).await.unwrap();
+    within(follows.wait_for(|current| current.leader == Some(NodeId(1)))).await.unwrap();
     let refusal = within(cluster.raft(2).confirm()).await.unwrap_err();
     assert_eq!(refusal, NotLeader::Follows { leader: Some(NodeId(1)) });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_proofs_at_once_are_all_given() {
+async fn many_concurrent_confirmations_all_succeed() {
     let cluster = Cluster::of(3).await;
-    let group = cluster.raft(1);
-    let proofs = (0..500).map(|_| group.confirm());
+    let raft = cluster.raft(1);
+    let proofs = (0..500).map(|_| raft.confirm());
     for proof in within(futures::future::join_all(proofs)).await {
         proof.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_isolated_leader_proves_nothing_and_others_go_on() {
+async fn an_isolated_leader_cannot_confirm_and_is_replaced() {
     let cluster = Cluster::of(3).await;
     within(cluster.raft(1).confirm()).await.unwrap();
     cluster.wires.isolate(NodeId(1), nodes([2, 3]));
@@ -101,7 +101,7 @@ async fn a_proposal_without_a_quorum_has_an_unknown_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_stands_for_election_leads_at_once() {
+async fn a_requested_election_does_not_wait_for_a_timeout() {
     let mut cluster = Cluster::of(3).await;
     let proposed = within(cluster.raft(1).propose(token(1))).await.unwrap();
     cluster.applied(proposed.index).await;
@@ -116,7 +116,7 @@ async fn one_that_stands_for_election_leads_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_goes_where_it_is_sent() {
+async fn leadership_is_transferred_to_the_named_voter() {
     let cluster = Cluster::of(3).await;
     let start = Instant::now();
     within(cluster.raft(1).transfer_leadership(NodeId(3))).await.unwrap();
@@ -132,20 +132,20 @@ async fn leadership_goes_where_it_is_sent() {
 async fn a_member_that_nobody_reaches_learns_who_leads() {
     let cluster = Cluster::of(3).await;
     cluster.wires.shut(NodeId(1), nodes([2, 3]));
-    let deaf = cluster.raft(1);
+    let firewalled = cluster.raft(1);
     // The new leader's heartbeats do not arrive.
-    let moved = deaf.transfer_leadership(NodeId(3));
-    let mut leadership = deaf.leadership();
+    let moved = firewalled.transfer_leadership(NodeId(3));
+    let mut leadership = firewalled.leadership();
     let follows = leadership.wait_for(|now| now.leader == Some(NodeId(3)));
     let (_, follows) = within(async { tokio::join!(moved, follows) }).await;
     let term = follows.unwrap().term;
     within(async {
-        while !deaf.has_leader() {
+        while !firewalled.has_leader() {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    assert!(!deaf.is_told(term, Duration::from_secs(60)));
+    assert!(!firewalled.is_told(term, Duration::from_secs(60)));
     assert!(cluster.raft(2).is_told(term, Duration::from_secs(60)));
     assert!(!cluster.raft(3).reaches(NodeId(1), Duration::from_secs(60)));
 }
@@ -155,8 +155,8 @@ async fn a_leader_with_a_stalled_disk_gives_up() {
     let cluster = Cluster::of(3).await;
     within(cluster.raft(1).confirm()).await.unwrap();
     cluster.nodes[&NodeId(1)].disk.stall(true);
-    let group = cluster.raft(1).clone();
-    let proposal = tokio::spawn(async move { group.propose_local(token(1)).await });
+    let raft = cluster.raft(1).clone();
+    let proposal = tokio::spawn(async move { raft.propose_local(token(1)).await });
     let next = cluster.led_by_another(1).await;
     within(cluster.raft(1).confirm()).await.unwrap_err();
     within(cluster.raft(next.0).confirm()).await.unwrap();
@@ -179,7 +179,7 @@ async fn a_message_for_another_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_tells_of_older_leaders_only_and_only_once_it_cannot_follow_them() {
+async fn a_voter_reports_older_leaders_only_after_it_has_seen_the_new_term() {
     let cluster = Cluster::of(3).await;
     within(cluster.raft(1).confirm()).await.unwrap();
     let term = cluster.raft(1).leadership().borrow().term;
@@ -197,13 +197,13 @@ async fn a_voter_tells_of_older_leaders_only_and_only_once_it_cannot_follow_them
     within(cluster.raft(1).confirm()).await.unwrap();
     within(cluster.raft(1).transfer_leadership(NodeId(3))).await.unwrap();
     // Node 1 may learn of the new leader before node 3 has published its own leadership.
-    within(cluster.raft(3).leadership().wait_for(|one| one.is_leader)).await.unwrap();
+    within(cluster.raft(3).leadership().wait_for(|current| current.is_leader)).await.unwrap();
     let asked = within(cluster.raft(3).ask_last_acknowledged()).await.unwrap();
     assert!(asked.is_enough());
     assert!(asked.answers.len() >= 2);
     // Every quorum includes a voter that acknowledged node 1 after the last confirmation round
     // began.
-    let latest = asked.answers.iter().map(|one| one.ago).min().unwrap();
+    let latest = asked.answers.iter().map(|answer| answer.ago).min().unwrap();
     assert!(latest <= before.elapsed());
     assert!(cluster.raft(2).last_acknowledged(b"nonsense").is_err());
 }
@@ -237,20 +237,20 @@ async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_decision_of_an_earlier_term_is_refused_though_the_same_node_leads_again() {
     let cluster = Cluster::of(3).await;
-    let group = cluster.raft(1);
-    let earlier = group.leadership().borrow().term;
+    let raft = cluster.raft(1);
+    let earlier = raft.leadership().borrow().term;
     for (from, to) in [(1, 3), (3, 1)] {
         within(cluster.raft(from).transfer_leadership(NodeId(to))).await.unwrap();
-        within(cluster.raft(to).leadership().wait_for(|one| one.is_leader)).await.unwrap();
+        within(cluster.raft(to).leadership().wait_for(|current| current.is_leader)).await.unwrap();
     }
     // Until a quorum has acknowledged it, a new leader refuses proposals of any term.
-    within(group.confirm()).await.unwrap();
-    let refusal = within(group.propose_in(earlier, token(1))).await.unwrap_err();
+    within(raft.confirm()).await.unwrap();
+    let refusal = within(raft.propose_in(earlier, token(1))).await.unwrap_err();
     assert!(matches!(refusal, ProposeError::NotLeader { .. }), "{refusal}");
-    let current = group.leadership().borrow().term;
-    let proposed = within(group.propose_in(current, token(2))).await.unwrap();
+    let current = raft.leadership().borrow().term;
+    let proposed = within(raft.propose_in(current, token(2))).await.unwrap();
     cluster.applied(proposed.index).await;
-    assert_eq!(group.state().borrow().tokens.len(), 1);
+    assert_eq!(raft.state().borrow().tokens.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

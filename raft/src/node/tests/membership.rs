@@ -8,7 +8,7 @@ use super::cluster::{Cluster, token, within};
 use crate::node::MembershipError;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_learns_votes_and_leaves() {
+async fn a_learner_can_be_promoted_demoted_and_removed() {
     let mut cluster = Cluster::of(3).await;
     cluster.join(4).await;
     let members = cluster.raft(1).members();
@@ -40,7 +40,7 @@ async fn only_the_leader_changes_members_and_never_takes_itself_out() {
 async fn outgrow_the_log(cluster: &Cluster) -> u64 {
     let mut last = 0;
     for batch in 0..50 {
-        let some = (0..100).map(|one| cluster.raft(1).propose(token(batch * 100 + one)));
+        let some = (0..100).map(|number| cluster.raft(1).propose(token(batch * 100 + number)));
         for proposed in within(futures::future::join_all(some)).await {
             last = last.max(proposed.unwrap().index);
         }
@@ -49,7 +49,7 @@ async fn outgrow_the_log(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newcomer_gets_a_snapshot_of_what_the_log_no_longer_holds() {
+async fn a_new_member_gets_a_snapshot_of_purged_entries() {
     let mut cluster = Cluster::of(1).await;
     let last = outgrow_the_log(&cluster).await;
     cluster.join(2).await;
@@ -84,11 +84,11 @@ async fn a_change_that_was_interrupted_can_be_finished() {
     cluster.join(4).await;
     // Abort the promotion after the first of its two entries has been appended.
     let alone =
-        |id| cluster.wires.isolate(NodeId(id), (1..=4).filter(|one| *one != id).map(NodeId));
+        |id| cluster.wires.isolate(NodeId(id), (1..=4).filter(|peer| *peer != id).map(NodeId));
     alone(2);
     alone(3);
-    let group = cluster.raft(1).clone();
-    let promoting = tokio::spawn(async move { group.promote(NodeId(4)).await });
+    let raft = cluster.raft(1).clone();
+    let promoting = tokio::spawn(async move { raft.promote(NodeId(4)).await });
     within(async {
         while cluster.raft(1).members().voter_sets.len() < 2 {
             tokio::task::yield_now().await;

@@ -12,8 +12,8 @@ async fn retime(voters: u64) {
     let cluster = Cluster::of(voters).await;
     let (first, to) = (cluster.raft(1), Timing::profile(Profile::Lifetime));
     let ended = tokio::spawn({
-        let group = first.clone();
-        async move { group.fatal().await }
+        let raft = first.clone();
+        async move { raft.fatal().await }
     });
     within(first.propose(token(0))).await.unwrap();
     let (from, choice) = (Box::new(first.timing()), Choice::Manual);

@@ -39,9 +39,9 @@ impl Batches {
 /// spawned.
 fn log(dir: &Path) -> (LogStore, impl Future<Output = ()> + Send + 'static, Batches) {
     let (mark, _) = Mark::open(dir).unwrap();
-    let (told, batches) = mpsc::channel(16);
+    let (sender, batches) = mpsc::channel(16);
     let engine = Writing(move |batch: &[Op]| {
-        told.try_send(batch.to_vec()).map_err(|error| io::Error::other(error).into())
+        sender.try_send(batch.to_vec()).map_err(|error| io::Error::other(error).into())
     });
     let (log, task) =
         LogStore::with_task(Box::new(engine), dir.join("log"), mark, Known::default());
@@ -54,7 +54,7 @@ async fn send(log: &mut LogStore, index: u64) {
 }
 
 #[tokio::test]
-async fn it_rides_along_with_what_is_written_anyway() {
+async fn the_commit_index_is_written_with_the_next_batch() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, task, mut batches) = log(dir.path());
     send(&mut log, 0).await;
@@ -65,20 +65,20 @@ async fn it_rides_along_with_what_is_written_anyway() {
 }
 
 #[tokio::test]
-async fn at_idle_it_is_written_alone() {
+async fn the_commit_index_is_written_alone_when_idle() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, task, mut batches) = log(dir.path());
     tokio::spawn(task);
     log.blocking_append([blank(1, 0), blank(1, 1)]).await.unwrap();
     assert_eq!(batches.next().await, (vec![0, 1], None));
     log.save_committed(Some(id(1, 0))).await.unwrap();
-    assert_eq!(batches.next().await, (vec![], Some(0)), "a look was due");
+    assert_eq!(batches.next().await, (vec![], Some(0)), "a poll was scheduled");
     log.save_committed(Some(id(1, 1))).await.unwrap();
-    assert_eq!(batches.next().await, (vec![], Some(1)), "nobody would have looked");
+    assert_eq!(batches.next().await, (vec![], Some(1)), "no poll was scheduled");
 }
 
 #[tokio::test]
-async fn it_waits_for_the_entries_that_it_names() {
+async fn the_commit_index_is_not_written_before_its_entries() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, task, mut batches) = log(dir.path());
     tokio::spawn(task);

@@ -147,7 +147,7 @@ fn a_snapshot_without_its_log_is_damage_and_no_new_log_is_made() {
 }
 
 #[test]
-fn an_older_copy_of_the_log_is_told_from_the_newest() {
+fn an_older_copy_of_the_log_is_detected() {
     in_a_directory(async |dir| {
         let path = fill(dir).await;
         let older = fs::read(&path).unwrap();

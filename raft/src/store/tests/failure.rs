@@ -10,13 +10,13 @@ use crate::store::log::{Known, LogStore};
 use crate::store::mark::Mark;
 
 #[tokio::test]
-async fn after_a_failed_write_nothing_is_promised_any_more() {
+async fn after_a_failed_write_every_write_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     // The third batch fails. The engine must not be called after that: the counter would underflow.
-    let mut room = 3_u32;
+    let mut batches_left = 3_u32;
     let engine = Writing(move |_: &[Op]| {
-        room -= 1;
-        match room {
+        batches_left -= 1;
+        match batches_left {
             0 => Err(io::Error::from_raw_os_error(nix::libc::ENOSPC).into()),
             _ => Ok(()),
         }
@@ -92,7 +92,7 @@ async fn a_full_disk_ends_in_an_error_that_says_so_and_loses_nothing() {
 }
 
 #[test]
-fn a_read_only_disk_is_refused_by_name() {
+fn a_read_only_disk_is_refused_with_a_remedy() {
     for made_before in [true, false] {
         let Some(disk) = Tmpfs::mount("size=9m") else { return };
         if made_before {

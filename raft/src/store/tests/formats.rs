@@ -9,7 +9,7 @@ use leasehold_raft_core::state::{CHANGES, Command, FIRST, Note, State};
 use super::*;
 
 fn servers(state: &State) -> Vec<usize> {
-    state.revisions().map(|one| one.config.virtual_servers.len()).collect()
+    state.revisions().map(|revision| revision.config.virtual_servers.len()).collect()
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn entries_are_readable_before_they_are_durable() {
 }
 
 #[test]
-fn entries_that_memory_has_let_go_of_are_read_from_disk() {
+fn entries_evicted_from_the_cache_are_read_from_disk() {
     in_a_directory(async |dir| {
         let mut opened = open(dir).unwrap();
         let entries: Vec<_> = (0..3000).map(|index| blank(1, index)).collect();
@@ -113,12 +113,12 @@ fn a_snapshot_is_what_a_restart_begins_from() {
         let current = opened.state_machine.get_current_snapshot().await.unwrap().unwrap();
 
         // Another member installs the snapshot.
-        let other = tempfile::tempdir().unwrap();
-        let mut follower = open(other.path()).unwrap();
+        let follower_dir = tempfile::tempdir().unwrap();
+        let mut follower = open(follower_dir.path()).unwrap();
         follower.state_machine.install_snapshot(&current.meta, current.snapshot).await.unwrap();
         assert_eq!(*follower.state.borrow(), state);
         follower.log.purge(id(1, 2)).await.unwrap();
-        let follower = reopen(follower, other.path());
+        let follower = reopen(follower, follower_dir.path());
         assert_eq!(*follower.state.borrow(), state);
     });
 }

@@ -10,7 +10,7 @@ use crate::store::{last_state, survey, transplant};
 use crate::{Peer, Vote};
 
 #[test]
-fn a_survey_applies_the_snapshot_and_every_entry_after_it() {
+fn inspecting_applies_the_snapshot_and_every_entry_after_it() {
     in_a_directory(async |dir| {
         let mut opened = open(dir).unwrap();
         let entry = |index| if index == 0 { blank(1, 0) } else { long(1, index, 20) };
@@ -38,7 +38,7 @@ fn a_member_that_no_leader_reached_has_an_empty_state_and_nothing_to_recover() {
 }
 
 #[test]
-fn a_transplanted_store_goes_on_after_its_state() {
+fn the_log_of_a_recovered_store_continues_after_its_state() {
     in_a_directory(async |dir| {
         let state = state::State { applied: 41, cluster: "new".to_owned(), ..Default::default() };
         let peer = Peer { name: "ds1".to_owned(), address: "ds1:7400".to_owned() };
@@ -54,7 +54,7 @@ fn a_transplanted_store_goes_on_after_its_state() {
         let (applied, membership) = opened.state_machine.applied_state().await.unwrap();
         assert_eq!(applied, Some(id(7, 41)));
         let nodes: BTreeMap<_, _> =
-            membership.nodes().map(|(id, one)| (*id, one.clone())).collect();
+            membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
         assert_eq!(nodes, BTreeMap::from([(1, peer)]));
         assert_eq!(membership.voter_ids().collect::<Vec<_>>(), [1]);
         append(&mut opened, [blank(8, 42)]).await;

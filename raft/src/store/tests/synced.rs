@@ -20,7 +20,7 @@ fn note(dir: &Path) -> String {
 const IN_USE: &str = "no!\n";
 
 #[test]
-fn a_log_is_written_anew_only_where_it_was_not_closed_in_good_order() {
+fn a_log_is_rewritten_only_if_it_was_not_closed_cleanly() {
     in_a_directory(async |dir| {
         let entries: Vec<_> = (0..50).map(|index| long(1, index, 2000)).collect();
         let mut opened = open(dir).unwrap();
@@ -28,17 +28,17 @@ fn a_log_is_written_anew_only_where_it_was_not_closed_in_good_order() {
         assert_eq!(note(dir), IN_USE);
         let file = file_of(dir);
         let opened = reopen(opened, dir);
-        assert_eq!(file_of(dir), file, "it was closed in good order");
+        assert_eq!(file_of(dir), file, "it was closed cleanly");
         drop(opened);
         assert_eq!(note(dir), "yes\n");
 
-        for said in [IN_USE, "no", "ye", "yes\nand more", ""] {
-            fs::write(dir.join(NOTE), said).unwrap();
+        for marker in [IN_USE, "no", "ye", "yes\nand more", ""] {
+            fs::write(dir.join(NOTE), marker).unwrap();
             // Simulate the leftover of an interrupted rewrite.
             fs::write(dir.join("raft/log.redb.new"), b"half of a log").unwrap();
             let file = file_of(dir);
             let mut opened = open(dir).unwrap();
-            assert_ne!(file_of(dir), file, "{said:?}");
+            assert_ne!(file_of(dir), file, "{marker:?}");
             assert!(!dir.join("raft/log.redb.new").exists());
             assert_eq!(read_all(&mut opened).await, entries);
             drop(opened);
@@ -52,7 +52,7 @@ fn a_log_is_written_anew_only_where_it_was_not_closed_in_good_order() {
 }
 
 #[test]
-fn a_copy_belongs_to_whom_the_log_belonged() {
+fn a_rewritten_log_keeps_its_owner_and_mode() {
     in_a_directory(async |dir| {
         drop(open(dir).unwrap());
         let log = dir.join(LOG);
@@ -68,7 +68,7 @@ fn a_copy_belongs_to_whom_the_log_belonged() {
 }
 
 #[test]
-fn what_is_read_and_not_whole_takes_the_place_of_nothing() {
+fn a_damaged_log_is_not_rewritten() {
     in_a_directory(async |dir| {
         let mut opened = open(dir).unwrap();
         append(&mut opened, (0..50).map(|index| long(1, index, 2000))).await;
@@ -90,7 +90,7 @@ fn what_is_read_and_not_whole_takes_the_place_of_nothing() {
 
 /// An older copy of the log is internally consistent, so only the mark reveals it.
 #[test]
-fn a_log_that_fell_back_takes_the_place_of_nothing() {
+fn an_outdated_log_is_not_rewritten() {
     in_a_directory(async |dir| {
         let mut opened = open(dir).unwrap();
         append(&mut opened, [blank(1, 0)]).await;
@@ -124,7 +124,7 @@ fn a_log_in_use_is_left_alone() {
 }
 
 #[test]
-fn whoever_only_looks_changes_nothing() {
+fn a_read_only_open_changes_nothing() {
     in_a_directory(async |dir| {
         drop(open(dir).unwrap());
         fs::write(dir.join(NOTE), IN_USE).unwrap();

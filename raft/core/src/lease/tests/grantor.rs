@@ -48,7 +48,7 @@ fn approve(grantor: &mut Grantor, ms: u64) {
 }
 
 #[test]
-fn who_does_not_lead_approves_nothing_and_calls_nothing_over() {
+fn a_follower_approves_and_expires_no_lease() {
     let mut grantor = Grantor::new(timing());
     grantor.handle_renew(1, A, vec![lease(7)], at(1));
     assert_eq!(drain(&mut grantor), [Refuse { request: 1 }]);
@@ -88,7 +88,7 @@ fn an_earlier_term_of_its_own_counts_among_the_predecessors() {
 }
 
 #[test]
-fn what_it_approved_since_its_election_says_nothing_of_other_leases() {
+fn an_approval_in_this_term_does_not_extend_other_leases() {
     let mut grantor = leading();
     grantor.handle_elected(5, at(12_200));
     approve(&mut grantor, 12_300);
@@ -98,7 +98,7 @@ fn what_it_approved_since_its_election_says_nothing_of_other_leases() {
 }
 
 #[test]
-fn a_lease_is_over_a_stretched_ttl_after_its_last_approval() {
+fn a_lease_expires_a_ttl_plus_drift_after_its_last_approval() {
     let mut grantor = leading();
     approve(&mut grantor, 12_000);
     assert_eq!(grantor.over_at(G, Epoch(7)), Some(at(13_030)));
@@ -117,7 +117,7 @@ fn the_approval_counts_from_the_answer_not_from_the_request() {
 }
 
 #[test]
-fn only_what_the_log_gives_the_asker_is_good() {
+fn only_a_lease_that_the_log_grants_to_the_sender_is_approved() {
     for (state, from) in [(held(A, 8), A), (held(B, 7), A), (State::default(), A), (held(A, 7), B)]
     {
         let mut grantor = leading();
@@ -169,7 +169,7 @@ fn a_round_of_an_earlier_leadership_approves_nothing() {
 }
 
 #[test]
-fn a_lost_round_makes_way_for_the_next() {
+fn a_round_that_times_out_lets_the_next_start() {
     let mut grantor = leading();
     grantor.handle_renew(1, A, vec![lease(7)], at(12_000));
     drain(&mut grantor);
@@ -183,7 +183,7 @@ fn a_lost_round_makes_way_for_the_next() {
 }
 
 #[test]
-fn a_blocked_group_is_approved_to_nobody() {
+fn no_renewal_of_a_blocked_group_is_approved() {
     let mut grantor = leading();
     grantor.block(G);
     grantor.handle_renew(1, A, vec![lease(7)], at(12_000));
@@ -207,7 +207,7 @@ fn a_block_also_holds_for_the_round_under_way() {
 }
 
 #[test]
-fn two_blocks_need_two_ends() {
+fn two_blocks_need_two_unblocks() {
     let mut grantor = leading();
     grantor.block(G);
     grantor.block(G);
@@ -222,7 +222,7 @@ fn two_blocks_need_two_ends() {
 }
 
 #[test]
-fn a_stalled_leader_calls_nobody_silent() {
+fn a_leader_stall_does_not_count_against_holders() {
     let mut grantor = leading();
     approve(&mut grantor, 12_000);
     grantor.handle_stall(at(20_000));
@@ -231,7 +231,7 @@ fn a_stalled_leader_calls_nobody_silent() {
 }
 
 #[test]
-fn a_forgotten_lease_is_over_no_earlier_than_it_was() {
+fn a_replaced_epoch_keeps_its_expiry_time() {
     let mut grantor = leading();
     approve(&mut grantor, 12_000);
     grantor.handle_applied(&held(B, 9), at(12_900));
@@ -253,7 +253,7 @@ fn waiting_renewals_are_bounded_per_node() {
 }
 
 #[test]
-fn a_fresh_grant_has_the_time_of_a_lease_to_be_heard_of() {
+fn a_new_grant_gets_a_full_ttl_for_its_first_renewal() {
     let mut grantor = leading();
     grantor.handle_applied(&held(A, 7), at(10_001));
     assert_eq!(grantor.over_at(G, Epoch(7)), Some(at(11_030)), "granted before this node led");
@@ -266,29 +266,29 @@ fn a_fresh_grant_has_the_time_of_a_lease_to_be_heard_of() {
 /// Adds an address that left A's group in entry 20.
 fn retiring(state: &mut State) -> Retiring {
     let vip = Zoned::new("192.0.2.1".parse().unwrap(), "eth0");
-    let one = Retiring { vip, group: G, epoch: Epoch(7), holder: A, index: 20, shared: false };
-    state.retiring.push(one.clone());
-    one
+    let item = Retiring { vip, group: G, epoch: Epoch(7), holder: A, index: 20, shared: false };
+    state.retiring.push(item.clone());
+    item
 }
 
 #[test]
 fn an_address_retires_once_its_holder_has_programmed_the_change() {
     let mut state = held(A, 7);
-    let one = retiring(&mut state);
+    let item = retiring(&mut state);
     let grantor = leading();
     let reported = |index| BTreeMap::from([(A, index)]);
     assert_eq!(grantor.retired(&state, &reported(19), at(10_000)), []);
-    assert_eq!(grantor.retired(&state, &reported(20), at(10_000)), [one]);
+    assert_eq!(grantor.retired(&state, &reported(20), at(10_000)), [item]);
     assert_eq!(Grantor::new(timing()).retired(&state, &reported(20), at(10_000)), []);
 }
 
 #[test]
-fn silence_retires_no_address_of_an_epoch_in_force() {
+fn expiry_retires_no_address_of_a_current_epoch() {
     let mut state = held(A, 7);
-    let one = retiring(&mut state);
+    let item = retiring(&mut state);
     let grantor = leading();
     assert_eq!(grantor.retired(&state, &BTreeMap::new(), at(99_000)), []);
     state.leases.remove(&G);
     assert_eq!(grantor.retired(&state, &BTreeMap::new(), at(11_029)), []);
-    assert_eq!(grantor.retired(&state, &BTreeMap::new(), at(11_030)), [one]);
+    assert_eq!(grantor.retired(&state, &BTreeMap::new(), at(11_030)), [item]);
 }

@@ -114,7 +114,7 @@ fn a_deadline_counts_from_sending() {
 fn a_late_answer_opens_nothing() {
     let mut holder = granted();
     holder.handle_confirmed(at(1000), &[lease(7)], at(1980));
-    assert!(!drain(&mut holder).iter().any(|one| matches!(one, OpenUntil { .. })));
+    assert!(!drain(&mut holder).iter().any(|command| matches!(command, OpenUntil { .. })));
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn answers_out_of_order_never_shorten_a_lease() {
 }
 
 #[test]
-fn a_copy_of_an_answer_changes_nothing() {
+fn a_duplicate_reply_changes_nothing() {
     let mut holder = opened();
     let before = holder.clone();
     holder.handle_confirmed(at(1000), &[lease(7)], at(1020));
@@ -136,7 +136,7 @@ fn a_copy_of_an_answer_changes_nothing() {
 }
 
 #[test]
-fn an_answer_to_what_was_never_asked_opens_nothing() {
+fn a_reply_for_an_unrequested_lease_opens_nothing() {
     let mut holder = granted();
     holder.handle_confirmed(at(1001), &[lease(7)], at(1010));
     assert_eq!(drain(&mut holder), []);
@@ -158,7 +158,7 @@ fn an_answer_for_another_epoch_opens_nothing() {
 }
 
 #[test]
-fn a_lease_that_is_not_good_is_asked_for_again_soon() {
+fn an_unapproved_lease_is_retried_soon() {
     let mut holder = granted();
     holder.handle_confirmed(at(1000), &[], at(1010));
     assert_eq!(holder.poll_timeout(), Some((at(1060), HolderWake::Renew)));
@@ -215,7 +215,7 @@ fn a_revoked_lease_is_closed() {
 }
 
 #[test]
-fn an_opening_that_the_shell_has_not_seen_is_withdrawn_by_a_close() {
+fn a_close_cancels_a_queued_open() {
     let mut holder = granted();
     holder.handle_confirmed(at(1000), &[lease(7)], at(1010));
     holder.handle_applied(&[], at(1020));
@@ -294,7 +294,7 @@ fn renewals_in_flight_are_bounded_and_the_oldest_is_forgotten() {
 #[expect(clippy::too_many_lines, reason = "it is one table")]
 /// Checks every event in every phase: the resulting phase, and the commands other than `Renew`.
 #[test]
-fn the_table() {
+fn every_event_in_every_phase_has_the_expected_effect() {
     type Event = (&'static str, fn(&mut Holder));
     let events: [Event; 10] = [
         ("held", |h| h.handle_applied(&[lease(7)], at(1200))),
@@ -371,9 +371,9 @@ fn the_table() {
 }
 
 fn summary(holder: &mut Holder) -> String {
-    let said: Vec<&str> = drain(holder)
+    let actions: Vec<&str> = drain(holder)
         .iter()
-        .filter_map(|one| match one {
+        .filter_map(|command| match command {
             Renew { .. } => None,
             OpenUntil { first: true, .. } => Some("opens"),
             OpenUntil { first: false, .. } => Some("extends"),
@@ -386,17 +386,21 @@ fn summary(holder: &mut Holder) -> String {
         .collect();
     let phase = match holder.leases().next() {
         None => "none".to_owned(),
-        Some(one) => {
-            let phase = match (one.open_until, one.surrendered) {
+        Some(lease) => {
+            let phase = match (lease.open_until, lease.surrendered) {
                 (None, false) => "closed",
                 (Some(_), false) => "open",
                 (None, true) => "surrendered",
                 (Some(_), true) => "open though surrendered",
             };
-            if one.epoch == Epoch(7) { phase.to_owned() } else { format!("{phase} {}", one.epoch) }
+            if lease.epoch == Epoch(7) {
+                phase.to_owned()
+            } else {
+                format!("{phase} {}", lease.epoch)
+            }
         }
     };
-    if said.is_empty() { phase } else { format!("{phase}: {}", said.join(", ")) }
+    if actions.is_empty() { phase } else { format!("{phase}: {}", actions.join(", ")) }
 }
 
 #[test]

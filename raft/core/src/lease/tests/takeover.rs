@@ -9,11 +9,11 @@ use super::super::{Acknowledgements, LastAcknowledged, takeover};
 use super::{A, B, C, at, timing};
 
 fn answers(of: &[(NodeId, u64, u64)]) -> BTreeMap<NodeId, LastAcknowledged> {
-    let one = |ago, received| LastAcknowledged {
+    let reply = |ago, received| LastAcknowledged {
         ago: Duration::from_millis(ago),
         received_at: at(received),
     };
-    of.iter().map(|(node, ago, received)| (*node, one(*ago, *received))).collect()
+    of.iter().map(|(node, ago, received)| (*node, reply(*ago, *received))).collect()
 }
 
 fn set(of: &[NodeId]) -> BTreeSet<NodeId> {
@@ -21,7 +21,7 @@ fn set(of: &[NodeId]) -> BTreeSet<NodeId> {
 }
 
 #[test]
-fn nothing_follows_from_less_than_a_majority() {
+fn there_is_no_bound_without_a_majority_of_replies() {
     let all = [set(&[A, B, C])];
     assert_eq!(takeover(&timing(), &all, &answers(&[(A, 0, 9000)])), None);
     assert_eq!(takeover(&timing(), &[], &answers(&[(A, 0, 9000)])), None);
@@ -33,8 +33,8 @@ fn nothing_follows_from_less_than_a_majority() {
 fn the_latest_of_the_answers_counts_and_voters_only() {
     let all = [set(&[A, B, C])];
     let learner = NodeId(9);
-    let heard = answers(&[(A, 2020, 9000), (B, 4040, 9100), (learner, 0, 9200)]);
-    assert_eq!(takeover(&timing(), &all, &heard), Some(at(7000)));
+    let replies = answers(&[(A, 2020, 9000), (B, 4040, 9100), (learner, 0, 9200)]);
+    assert_eq!(takeover(&timing(), &all, &replies), Some(at(7000)));
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn while_membership_changes_both_voter_sets_must_answer() {
 #[test]
 fn a_voter_whose_clock_runs_fast_does_not_shorten_the_wait() {
     // The voter reports 1010 ms. On a clock that is 1 % slower, only 1000 ms have passed.
-    let heard = answers(&[(A, 1010, 9000)]);
-    assert_eq!(takeover(&timing(), &[set(&[A])], &heard), Some(at(8000)));
+    let replies = answers(&[(A, 1010, 9000)]);
+    assert_eq!(takeover(&timing(), &[set(&[A])], &replies), Some(at(8000)));
 }
 
 #[test]

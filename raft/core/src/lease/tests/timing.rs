@@ -34,7 +34,7 @@ fn every_profile_is_safe_and_named() {
 }
 
 #[test]
-fn each_rule_refuses_the_first_setting_beyond_it() {
+fn each_rule_refuses_a_value_just_past_its_limit() {
     // renew 150 + 2 * election 300 + slack 150
     assert_eq!(
         broken(|t| t.ttl = ms(899)),
@@ -60,7 +60,7 @@ fn each_rule_refuses_the_first_setting_beyond_it() {
 }
 
 #[test]
-fn the_last_setting_within_each_rule_is_allowed() {
+fn each_rule_allows_a_value_at_its_limit() {
     let mut edge = timing();
     edge.ttl = ms(900);
     edge.margin = ms(149);
@@ -80,7 +80,7 @@ fn all_broken_rules_are_named_at_once() {
 }
 
 #[test]
-fn settings_survive_json_and_absurd_ones_do_not_overflow() {
+fn huge_settings_do_not_overflow() {
     let mut absurd = timing();
     absurd.ttl = Duration::MAX;
     absurd.election_max = Duration::MAX;
@@ -90,7 +90,7 @@ fn settings_survive_json_and_absurd_ones_do_not_overflow() {
 }
 
 #[test]
-fn the_holder_stops_before_the_grantor_counts_it_over_at_any_drift() {
+fn the_holder_stops_before_the_grantor_expires_the_lease() {
     let timing = timing();
     assert_eq!(timing.holder_deadline(at(5000)), at(5980));
     // The ttl of 1000 ms, plus 1 % drift, plus the margin of 20 ms.

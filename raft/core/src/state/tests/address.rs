@@ -17,7 +17,7 @@ fn a_member_moves_to_an_address_that_no_other_has() {
 }
 
 #[test]
-fn a_move_waits_until_everybody_can_read_of_it() {
+fn an_address_change_needs_every_member_to_read_its_format() {
     let (mut log, b) = log();
     log.apply(Command::Started { node: A, incarnation: 1, format: FORMAT });
     log.apply(Command::Started { node: b, incarnation: 1, format: FIRST });

@@ -36,7 +36,7 @@ fn parts_are_bounded_and_only_the_last_changes_anything() {
     let (mut log, _) = log();
     let (before, next) = (log.state.clone(), document(0..200));
     let mut parts = log.parts(&next);
-    assert!(parts.len() > 10 && parts.iter().all(|one| json_length(&one.changes) <= LIMIT + 1));
+    assert!(parts.len() > 10 && parts.iter().all(|part| json_length(&part.changes) <= LIMIT + 1));
     let last = parts.pop().unwrap();
     assert_eq!(log.send(None, &parts), Outcome::Done);
     assert_eq!(State { draft: None, applied: before.applied, ..log.state.clone() }, before);

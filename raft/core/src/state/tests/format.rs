@@ -17,7 +17,7 @@ fn both(b: NodeId) -> Command {
 }
 
 #[test]
-fn what_a_member_can_t_read_is_not_proposed() {
+fn an_entry_that_a_member_cannot_read_is_not_proposed() {
     let (mut log, b) = log();
     let refused = |log: &Log| log.state.not_understood(&both(b));
     log.apply(start(A, 1, FORMAT));
@@ -38,7 +38,7 @@ fn what_a_member_can_t_read_is_not_proposed() {
 }
 
 #[test]
-fn what_the_first_release_knows_is_written_as_it_wrote_it() {
+fn format_1_entries_are_written_as_in_the_first_release() {
     let json = |command| serde_json::to_string(&command).unwrap();
     assert_eq!(json(start(A, 3, FIRST)), r#"{"started":{"node":1,"incarnation":3}}"#);
     let read: Command = serde_json::from_str(r#"{"started":{"node":1,"incarnation":3}}"#).unwrap();
@@ -48,7 +48,7 @@ fn what_the_first_release_knows_is_written_as_it_wrote_it() {
 }
 
 #[test]
-fn changes_of_leases_in_one_entry_are_judged_one_by_one() {
+fn each_lease_change_in_a_batch_has_its_own_outcome() {
     let (mut log, b) = log();
     let each = vec![Outcome::Done, Outcome::Done, Outcome::Stale];
     assert_eq!(log.apply(both(b)), Outcome::Each(each));
@@ -58,7 +58,7 @@ fn changes_of_leases_in_one_entry_are_judged_one_by_one() {
 
 /// This happens in a rolling upgrade, because the first release omits the format from the log.
 #[test]
-fn what_a_member_reads_can_be_said_again_and_ends_no_lease() {
+fn announcing_a_format_again_ends_no_lease() {
     let (mut log, _) = log();
     log.apply(start(A, 1, FIRST));
     let epoch = log.grant(WEB, A);
@@ -81,7 +81,10 @@ fn a_document_that_earlier_versions_refuse_needs_format_3() {
 fn a_vip_on_lo_and_a_script_that_asks_for_bfd_need_format_3() {
     let format = |config| Command::whole(config, None, crate::state::Note::default()).format();
     let mut on_lo = config(&[("web", &["10.0.0.1"])]);
-    on_lo.instances.values_mut().for_each(|one| one.virtual_ipaddress[0].dev = Some("lo".into()));
+    on_lo
+        .instances
+        .values_mut()
+        .for_each(|instance| instance.virtual_ipaddress[0].dev = Some("lo".into()));
     assert_eq!(format(on_lo), 3);
     for (command, expected) in [("/bin/a", FIRST), ("leasehold bfd 10.0.0.9", 3)] {
         let mut tracking = config(&[("web", &["10.0.0.1"])]);

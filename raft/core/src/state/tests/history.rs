@@ -25,7 +25,7 @@ impl Log {
     }
 
     fn kept(&self) -> Vec<u64> {
-        self.state.revisions().map(|one| one.revision.0).collect()
+        self.state.revisions().map(|kept| kept.revision.0).collect()
     }
 
     fn why_not(&self, revision: u64) -> String {
@@ -48,26 +48,26 @@ fn empty() -> Log {
 #[test]
 fn every_change_has_its_author_its_time_and_its_message() {
     let mut log = empty();
-    let one = log.change(1, note(10));
+    let first = log.change(1, note(10));
     let in_force = log.state.in_force();
     let origin = Origin { at_unix_ms: 1, note: note(10).unwrap() };
-    assert_eq!((in_force.revision, in_force.origin), (one, Some(&origin)));
-    let two = log.change(2, note(20));
-    let past = log.state.revised(one).unwrap();
+    assert_eq!((in_force.revision, in_force.origin), (first, Some(&origin)));
+    let second = log.change(2, note(20));
+    let past = log.state.revised(first).unwrap();
     assert_eq!((past.origin, &**past.config), (Some(&origin), &document(1)));
-    assert_eq!(log.state.revised(two).unwrap(), log.state.in_force());
+    assert_eq!(log.state.revised(second).unwrap(), log.state.in_force());
     // Applying the same document again creates no revision.
     let again = Command::Apply { config: Arc::new(document(2)), if_revision: None, note: note(99) };
-    assert_eq!(log.apply(again), Outcome::Applied { revision: two, changed: false });
-    assert_eq!(log.state.in_force().origin.map(|one| one.note.bytes), Some(20));
-    assert_eq!(log.kept(), [one.0, two.0]);
+    assert_eq!(log.apply(again), Outcome::Applied { revision: second, changed: false });
+    assert_eq!(log.state.in_force().origin.map(|origin| origin.note.bytes), Some(20));
+    assert_eq!(log.kept(), [first.0, second.0]);
     assert_eq!(log.state.dropped(), Revision(0));
 }
 
 #[test]
-fn so_many_revisions_are_kept_and_no_more() {
+fn the_number_of_kept_revisions_is_bounded() {
     let mut log = empty();
-    let all: Vec<_> = (0..REVISIONS_KEPT + 3).map(|one| log.change(one, note(1)).0).collect();
+    let all: Vec<_> = (0..REVISIONS_KEPT + 3).map(|number| log.change(number, note(1)).0).collect();
     assert_eq!(log.kept(), all[2..], "{REVISIONS_KEPT} and the one in force");
     assert_eq!(log.state.dropped(), Revision(all[1]));
     let oldest = log.state.revised(Revision(all[2])).unwrap();
@@ -75,10 +75,10 @@ fn so_many_revisions_are_kept_and_no_more() {
 }
 
 #[test]
-fn so_many_bytes_are_kept_and_the_document_in_force_always() {
+fn the_size_of_past_revisions_is_bounded_and_the_current_one_is_kept() {
     let mut log = empty();
     let third = BYTES_KEPT / 3;
-    let all: Vec<_> = (0..5).map(|one| log.change(one, note(third)).0).collect();
+    let all: Vec<_> = (0..5).map(|number| log.change(number, note(third)).0).collect();
     assert_eq!(log.kept(), all[1..], "three, and the one in force");
     let large = log.change(5, note(BYTES_KEPT + 1));
     assert_eq!(log.kept(), [&all[2..], &[large.0]].concat(), "it counts once it is past");
@@ -89,7 +89,7 @@ fn so_many_bytes_are_kept_and_the_document_in_force_always() {
 }
 
 #[test]
-fn of_a_revision_that_is_not_there_its_neighbours_are_told() {
+fn the_error_for_a_missing_revision_names_the_nearest() {
     let mut log = empty();
     assert_eq!(log.why_not(7), "there is no revision 7: no configuration was ever applied");
     log.change(0, note(1));
@@ -109,31 +109,31 @@ fn of_a_revision_that_is_not_there_its_neighbours_are_told() {
 }
 
 #[test]
-fn who_changed_it_meanwhile_is_told() {
+fn a_conflict_names_the_author_of_the_current_revision() {
     let mut log = empty();
-    let one = log.change(1, note(1));
-    let two = log.change(2, note(2));
+    let first = log.change(1, note(1));
+    let second = log.change(2, note(2));
     let late =
-        Command::Apply { config: Arc::new(document(3)), if_revision: Some(one), note: note(3) };
+        Command::Apply { config: Arc::new(document(3)), if_revision: Some(first), note: note(3) };
     let origin = Some(Origin { at_unix_ms: 2, note: note(2).unwrap() });
-    assert_eq!(log.apply(late), Outcome::Conflict { expected: one, in_force: two, origin });
+    assert_eq!(log.apply(late), Outcome::Conflict { expected: first, in_force: second, origin });
     assert_eq!(*log.state.config, document(2));
-    assert_eq!(log.kept(), [one.0, two.0]);
+    assert_eq!(log.kept(), [first.0, second.0]);
 }
 
 #[test]
 fn documents_are_shared_not_copied() {
     let mut log = empty();
-    let one = log.change(1, note(1));
+    let first = log.change(1, note(1));
     let document = Arc::clone(&log.state.config);
     log.change(2, note(1));
-    assert!(Arc::ptr_eq(log.state.revised(one).unwrap().config, &document));
+    assert!(Arc::ptr_eq(log.state.revised(first).unwrap().config, &document));
     let copy = log.state.clone();
-    assert!(Arc::ptr_eq(copy.revised(one).unwrap().config, &document));
+    assert!(Arc::ptr_eq(copy.revised(first).unwrap().config, &document));
 }
 
 #[test]
-fn a_recovered_cluster_still_has_them_all() {
+fn a_recovered_cluster_keeps_the_history() {
     let mut log = empty();
     log.change(1, note(1));
     log.change(2, note(1));
@@ -188,7 +188,7 @@ fn the_last_document_from_before_there_were_notes_is_kept() {
 /// During an upgrade, older members may make changes without notes. The sizes of those documents
 /// are unknown, so their number must be bounded.
 #[test]
-fn of_documents_that_nobody_counted_one_is_kept() {
+fn at_most_one_past_document_without_a_note_is_kept() {
     let mut log = empty();
     log.change(1, note(1));
     let first = log.change(2, None);
@@ -205,7 +205,7 @@ proptest! {
     /// every entry. This holds for any document sizes, with or without notes, and for a snapshot
     /// from a version without a history.
     #[test]
-    fn every_member_keeps_the_same(
+    fn every_member_keeps_the_same_history(
         before in 0..4usize,
         changes in proptest::collection::vec(proptest::option::weighted(0.8, 0..BYTES_KEPT / 2), 1..40),
         cut in 0..40usize,
@@ -216,28 +216,29 @@ proptest! {
         }
         let mut written = serde_json::to_value(&log.state).unwrap();
         written.as_object_mut().unwrap().remove("history");
-        let mut other = Log { state: serde_json::from_value(written).unwrap(), index: log.index };
+        let state = serde_json::from_value(written).unwrap();
+        let mut restored = Log { state, index: log.index };
         let mut applied = Vec::new();
         for (number, bytes) in changes.into_iter().enumerate() {
             let number = before + number;
             let revision = log.change(number, bytes.and_then(note));
-            prop_assert_eq!(other.change(number, bytes.and_then(note)), revision);
+            prop_assert_eq!(restored.change(number, bytes.and_then(note)), revision);
             applied.push((revision, number));
             if number == cut {
-                let written = serde_json::to_string(&other.state).unwrap();
-                other.state = serde_json::from_str(&written).unwrap();
+                let written = serde_json::to_string(&restored.state).unwrap();
+                restored.state = serde_json::from_str(&written).unwrap();
             }
-            prop_assert_eq!(&log.state, &other.state);
-            let bytes = |one: Revised<'_>| one.origin.map_or(0, |one| one.note.bytes);
+            prop_assert_eq!(&log.state, &restored.state);
+            let bytes = |view: Revised<'_>| view.origin.map_or(0, |origin| origin.note.bytes);
             let past: Vec<_> = log.state.revisions().rev().skip(1).collect();
             prop_assert!(past.len() <= REVISIONS_KEPT);
-            prop_assert!(past.iter().filter(|one| one.origin.is_none()).count() <= 1);
+            prop_assert!(past.iter().filter(|view| view.origin.is_none()).count() <= 1);
             prop_assert!(past.into_iter().map(bytes).sum::<u64>() <= BYTES_KEPT);
             let kept = log.kept();
-            prop_assert!(kept.is_sorted_by(|one, next| one < next));
+            prop_assert!(kept.is_sorted_by(|previous, next| previous < next));
             for (revision, number) in &applied {
                 match log.state.revised(*revision) {
-                    Ok(one) => prop_assert_eq!(&**one.config, &document(*number)),
+                    Ok(view) => prop_assert_eq!(&**view.config, &document(*number)),
                     Err(_) => prop_assert!(*revision <= log.state.dropped()),
                 }
             }

@@ -12,7 +12,7 @@ fn record(log: &mut Log, at: u64, what: What) {
 }
 
 #[test]
-fn one_entry_that_moves_many_is_one_event_and_a_stale_one_is_none() {
+fn a_batch_of_moves_is_one_event_and_a_stale_grant_is_none() {
     let (mut log, _) = log();
     let grant =
         |group| Command::Grant { group, holder: A, replaces: Epoch(0), cause: Cause::Created };
@@ -31,7 +31,7 @@ fn one_entry_that_moves_many_is_one_event_and_a_stale_one_is_none() {
 }
 
 #[test]
-fn a_move_names_who_asked_and_is_accounted_for_once() {
+fn a_move_names_its_author_and_its_outage_is_counted_once() {
     let (mut log, b) = log();
     let epoch = log.grant(WEB, A);
     let command = Box::new(Command::Pin { group: WEB, node: b });
@@ -66,7 +66,7 @@ fn a_refused_command_is_no_event_and_a_member_is_lost_once() {
 }
 
 #[test]
-fn the_journal_is_bounded_and_routine_pushes_no_move_out() {
+fn the_journal_is_bounded_and_routine_events_evict_no_move() {
     let (mut log, _) = log();
     log.grant(WEB, A);
     let node = || "ds1".to_owned();
@@ -89,7 +89,7 @@ fn the_journal_is_bounded_and_routine_pushes_no_move_out() {
 }
 
 #[test]
-fn a_command_is_signed_only_when_all_members_read_that() {
+fn a_command_has_an_author_only_when_all_members_read_format_4() {
     let (mut log, b) = log();
     let drain = Command::Drain { node: b, drained: true };
     log.apply(Command::Started { node: A, incarnation: 1, format: FORMAT });

@@ -53,7 +53,7 @@ fn drained() -> (Log, VirtualServer, RealName) {
 }
 
 #[test]
-fn the_last_word_counts_and_enabling_ends_it() {
+fn the_latest_override_applies_and_enabling_clears_it() {
     let (mut log, _, nine) = drained();
     let of_web = "10.0.0.9:80 of 192.0.2.1:80".to_owned();
     assert_eq!(log.said(), [(of_web.clone(), Override::Drain)], "in the one virtual server");
@@ -65,12 +65,12 @@ fn the_last_word_counts_and_enabling_ends_it() {
 }
 
 #[test]
-fn of_what_the_configuration_lacks_nothing_is_said() {
+fn an_override_of_an_unknown_real_server_is_refused() {
     let (mut log, web, nine) = drained();
     let before = log.said();
     let gone = name(&web, "10.0.0.7:80");
-    let other = RealName { protocol: Protocol::Udp, ..nine };
-    for real in [gone, other] {
+    let other_protocol = RealName { protocol: Protocol::Udp, ..nine };
+    for real in [gone, other_protocol] {
         for word in [Some(Override::Disable), None] {
             assert!(matches!(log.say(&real, word), Outcome::Refused(_)), "{real}");
         }
@@ -79,7 +79,7 @@ fn of_what_the_configuration_lacks_nothing_is_said() {
 }
 
 #[test]
-fn a_word_on_a_firewall_mark_is_found_whatever_its_protocol() {
+fn an_override_on_a_firewall_mark_is_found_whatever_its_protocol() {
     let (mut log, ..) = drained();
     let mark = log.state.config.virtual_servers[1].clone();
     assert_eq!(log.say(&name(&mark, REAL[0]), Some(Override::Disable)), Outcome::Done);
@@ -88,7 +88,7 @@ fn a_word_on_a_firewall_mark_is_found_whatever_its_protocol() {
 }
 
 #[test]
-fn it_stays_while_the_real_server_does_and_goes_for_good_with_it() {
+fn an_override_is_dropped_only_with_its_real_server() {
     let (mut log, web, _) = drained();
     let mut heavier = web.clone();
     heavier.real_servers[1].weight = 100;
@@ -106,7 +106,7 @@ fn it_stays_while_the_real_server_does_and_goes_for_good_with_it() {
 }
 
 #[test]
-fn a_configuration_that_is_refused_takes_no_word_back() {
+fn a_refused_configuration_drops_no_override() {
     let (mut log, ..) = drained();
     let config = Arc::new(config(&[]));
     let stale = Command::Apply { config, if_revision: Some(Revision(1)), note: None };
@@ -115,7 +115,7 @@ fn a_configuration_that_is_refused_takes_no_word_back() {
 }
 
 #[test]
-fn a_recovered_cluster_still_has_them() {
+fn a_recovered_cluster_keeps_the_overrides() {
     let (log, ..) = drained();
     let recovered = log.state.clone().recovered(A, "new").unwrap();
     assert_eq!(recovered.overrides, log.state.overrides);
@@ -154,7 +154,7 @@ fn a_check_of_an_earlier_version_is_read_and_written_alike() {
 }
 
 #[test]
-fn a_snapshot_from_before_there_were_any_is_read_and_written_alike() {
+fn a_snapshot_without_overrides_omits_the_field() {
     let (mut log, _, nine) = drained();
     log.say(&nine, None);
     let written = serde_json::to_string(&log.state).unwrap();

@@ -19,7 +19,7 @@ impl Log {
 
     fn retire(&mut self, holder: NodeId) {
         let items =
-            self.state.retiring.iter().filter(|one| one.holder == holder).cloned().collect();
+            self.state.retiring.iter().filter(|item| item.holder == holder).cloned().collect();
         self.apply(Command::Retired { items });
     }
 }
@@ -69,7 +69,7 @@ fn a_vip_has_one_holder_only_once_every_other_director_has_let_go() {
 }
 
 #[test]
-fn a_removed_director_holds_back_one_holder_but_no_share() {
+fn a_removed_director_blocks_an_exclusive_holder_but_no_share() {
     let (mut log, b) = sharing();
     log.apply(Command::Remove { node: b });
     assert_eq!((log.vips(A), log.state.leases.len()), (vec![VIP.to_owned()], 1));
@@ -98,14 +98,14 @@ fn a_recovered_cluster_has_the_survivors_share_alone() {
 }
 
 #[test]
-fn a_shared_instance_waits_for_every_member_to_know_of_them() {
+fn a_shared_instance_needs_every_member_to_read_format_4() {
     let (mut log, b) = log();
     let whole = Command::whole(web(true), None, Note::default());
     let part = Command::Revise(log.state.parts(&web(true), Note::default(), 9999).remove(0));
     log.apply(Command::Started { node: b, incarnation: 1, format: 3 });
-    assert!([&whole, &part].iter().all(|one| log.state.not_understood(one).is_some()));
+    assert!([&whole, &part].iter().all(|command| log.state.not_understood(command).is_some()));
     log.apply(Command::Started { node: b, incarnation: 2, format: FORMAT });
-    assert!([&whole, &part].iter().all(|one| log.state.not_understood(one).is_none()));
+    assert!([&whole, &part].iter().all(|command| log.state.not_understood(command).is_none()));
     log.apply(part);
     assert_eq!(log.state.format(), 4);
     let stored = serde_json::to_string(&log.state).unwrap();

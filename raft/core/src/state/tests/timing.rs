@@ -18,7 +18,7 @@ fn retime(to: Profile, choice: Choice) -> Command {
 /// The profile that holders use, and the profile by which the leader expires leases.
 fn profiles(log: &Log) -> [Profile; 2] {
     let first = Timing::profile(Relaxed);
-    [log.state.timing(first), log.state.longest_timing(first)].map(|one| one.name().unwrap())
+    [log.state.timing(first), log.state.longest_timing(first)].map(|timing| timing.name().unwrap())
 }
 
 #[test]

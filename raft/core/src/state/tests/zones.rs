@@ -24,7 +24,7 @@ fn one_link_loses_its_address_and_the_other_keeps_it() {
 
 /// The first release omits the zone from `Retired` entries and from snapshots.
 #[test]
-fn an_address_of_a_link_retires_by_the_word_of_the_first_release() {
+fn a_retired_entry_without_a_zone_retires_a_zoned_address() {
     let (mut log, b) = log();
     log.set(on_two_links(&[ROUTER], &[]));
     log.grant(WEB, A);
@@ -43,7 +43,7 @@ fn an_address_of_a_link_retires_by_the_word_of_the_first_release() {
 }
 
 #[test]
-fn it_waits_until_every_member_knows_links_apart() {
+fn one_address_on_two_links_needs_format_2() {
     let format = |config| {
         let config = Arc::new(config);
         Command::Apply { config, if_revision: None, note: None }.format()
