@@ -146,7 +146,7 @@ fn cores_are_pure() {
                 )
             }));
         }
-        if (folder.ends_with("/core") || folder == "node/config")
+        if PURE.contains(&name.as_str())
             && read(&folder, "clippy.toml") != read("raft/core", "clippy.toml")
         {
             faults.push(format!("{folder}/clippy.toml: link it to raft/core/clippy.toml"));
