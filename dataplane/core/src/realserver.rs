@@ -407,7 +407,7 @@ mod tests {
     #[test]
     fn a_machine_has_one_gateway() {
         let setup = |gateway: &str| Use { mode: Mode::Nat, gateway: Some(vip(gateway)) };
-        let vips = [(vip("10.0.0.1"), of("10.1.0.254")), (vip("fd00::1"), of("fd00::fe"))];
+        let vips = [(vip("10.0.0.1"), setup("10.1.0.254")), (vip("fd00::1"), setup("fd00::fe"))];
         let mut record = Memory { vips: vips.into(), ..Memory::default() };
         let another = vip("10.0.0.2");
         assert_eq!(record.other_gateway(another, vip("10.1.0.254")), None);

@@ -290,7 +290,7 @@ impl Channel {
                 if message.sequence != sequence {
                     continue;
                 }
-                match message.said {
+                match message.payload {
                     Said::Data(attributes) => each(attributes)?,
                     Said::Outcome(0) | Said::Done => return Ok(()),
                     Said::Outcome(number) => {
@@ -319,7 +319,7 @@ impl Channel {
                 // Older sequence numbers are replies to an abandoned request.
                 let ago = usize::try_from(last.wrapping_sub(message.sequence)).ok();
                 let Some(ago) = ago.filter(|ago| *ago < count) else { continue };
-                if let Said::Outcome(number) = message.said {
+                if let Said::Outcome(number) = message.payload {
                     if number != 0 {
                         let why = io::Error::from_raw_os_error(number);
                         refused.push((count - 1 - ago, why));

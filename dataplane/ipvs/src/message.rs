@@ -92,5 +92,5 @@ fn read_one(bytes: &[u8]) -> Result<(Message<'_>, usize), Error> {
         },
         _ => Said::Data(body.get(GENERIC..).ok_or(CUT)?),
     };
-    Ok((Message { sequence, said: payload }, length))
+    Ok((Message { sequence, payload }, length))
 }

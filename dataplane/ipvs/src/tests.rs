@@ -162,7 +162,7 @@ fn reply_types_are_distinguished() {
     message(3, &(-3_i32).to_ne_bytes());
     message(0x1c, &[1, 1, 0, 0, 9]);
     let payloads: Vec<String> = message::read(&bytes)
-        .map(|message| format!("{:?}", message.expect("a message").said))
+        .map(|message| format!("{:?}", message.expect("a message").payload))
         .collect();
     assert_eq!(payloads, ["Outcome(17)", "Outcome(0)", "Done", "Outcome(3)", "Data([9])"]);
 }

@@ -2,10 +2,10 @@
 
 mod answers;
 mod faults;
+mod http2;
 mod nginx;
 mod server;
 mod tls;
-mod two;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

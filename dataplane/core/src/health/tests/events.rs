@@ -131,7 +131,7 @@ fn each_event_has_its_script_its_mail_and_its_cause() {
     );
     assert_eq!(
         look(&|world| {
-            world.summary(0, Some(Override::Disable));
+            world.say(0, Some(Override::Disable));
             true
         })[0],
         expected("/down", false, state(Standing::Disabled))
@@ -144,9 +144,9 @@ fn draining_is_not_a_failure_but_can_lose_the_quorum() {
     config.virtual_servers[0].quorum = 4;
     let mut harness = Told::new(config);
     harness.look();
-    harness.world.summary(0, Some(Override::Drain));
+    harness.world.say(0, Some(Override::Drain));
     assert_eq!(harness.look(), [vs("DOWN")]);
-    harness.world.summary(0, None);
+    harness.world.say(0, None);
     assert_eq!(harness.look(), [vs("UP")]);
 }
 

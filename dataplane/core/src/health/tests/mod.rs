@@ -1,14 +1,14 @@
 //! Health tests: verdicts, the resulting kernel table, and events.
 
-mod answer;
 mod checker;
+mod combining;
 mod damper;
 mod day;
 mod events;
 mod overrides;
+mod pending;
 mod properties;
 mod suspend;
-mod trial;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};

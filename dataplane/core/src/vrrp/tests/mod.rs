@@ -1,10 +1,10 @@
 //! Tests with adverts derived from the RFCs, captured from keepalived, random and malformed.
 
 mod golden;
-mod judging;
 mod property;
 mod router;
 mod timing;
+mod validation;
 
 use std::net::IpAddr;
 
