@@ -109,9 +109,9 @@ impl Ipvs {
         Ok(failures)
     }
 
-    /// Stops the sync daemons, even if another program started them. Do it before removing the
-    /// services: a connection that arrives without its service gets no real server, and with TUN the
-    /// kernel drops every later packet from that client port.
+    /// Stops the sync daemons, even if another program started them. Call it before removing the
+    /// services. A synced connection that arrives without its service gets no real server, and with
+    /// TUN the kernel then drops every later packet from that client port.
     ///
     /// # Errors
     /// If the kernel refuses.

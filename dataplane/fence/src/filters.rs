@@ -55,7 +55,8 @@ pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     Ok(filters)
 }
 
-/// The indices of the interfaces with a clsact qdisc. An `ingress` qdisc has the same parent handle.
+/// The indices of the interfaces with a clsact qdisc.
+/// The kind is checked too, because an `ingress` qdisc has the same parent handle.
 pub(crate) fn with_clsact() -> io::Result<BTreeSet<u32>> {
     let mut indices = BTreeSet::new();
     dump(RTM_GETQDISC, 0, 0, |kind, body| {

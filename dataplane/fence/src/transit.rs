@@ -18,7 +18,7 @@ use crate::maps::{self, reading, writing};
 /// How many different tags fences can have: see `bpf/rules.h`.
 const TAGS: u32 = 62;
 
-/// A cached value that differs from every real one.
+/// Marks a cache entry whose value in the map is unknown. It differs from every real value.
 const UNKNOWN: TransitValue = [u32::MAX; 2];
 
 /// The interface that a VIP belongs on.

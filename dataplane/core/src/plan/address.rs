@@ -132,8 +132,8 @@ pub fn missing(desired: &[Binding], actual: &[Bound]) -> Vec<Binding> {
     desired.iter().filter(|binding| !there.contains(&binding.vip())).cloned().collect()
 }
 
-/// The VIPs that are present only as the machine's own addresses. Renewing one would give that
-/// address our lifetime, and it would expire with the lease.
+/// The VIPs that are present only as the machine's own addresses. Renewing such an address would
+/// give it our lifetime, and it would expire with the lease.
 #[must_use]
 pub fn lent(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
     let wanted = by_vip(desired);

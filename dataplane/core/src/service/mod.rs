@@ -48,7 +48,7 @@ pub struct Settings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stickiness {
     pub timeout_s: u32,
-    /// Clients that share a prefix of this length count as one.
+    /// Clients that share a prefix of this length count as one client.
     pub prefix: u8,
     pub engine: Option<String>,
 }

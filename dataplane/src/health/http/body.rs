@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 use super::HttpFault;
 
 /// The most body buffered for pattern matching: 256 KiB. A digest needs no buffer. Thousands of
-/// bodies may be buffered at once, and matching one delays the others.
+/// bodies may be buffered at once, and matching a long body delays the other checks.
 pub(super) const BODY_LIMIT: usize = 256 << 10;
 
 /// The requirements on a body. Even with none, the body must arrive completely, as in keepalived.

@@ -39,7 +39,8 @@ fn step() -> impl Strategy<Value = Step> {
     ];
     prop_oneof![
         8 => (0..REAL.len(), finding()).prop_map(|(index, finding)| Step::Find(index, finding)),
-        2 => (0..REAL.len(), overridden).prop_map(|(index, overridden)| Step::Say(index, overridden)),
+        2 => (0..REAL.len(), overridden)
+            .prop_map(|(index, overridden)| Step::Say(index, overridden)),
         2 => (1..40_u64).prop_map(Step::Wait),
         1 => Just(Step::Begin),
     ]

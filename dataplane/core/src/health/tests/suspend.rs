@@ -1,4 +1,4 @@
-//! Whose checks pause where.
+//! Which virtual servers' checks are suspended, depending on the leases held.
 
 use leasehold_model::{Family, Fwmark, GroupEntry, VirtualServerGroup};
 
