@@ -65,9 +65,11 @@ impl Diagnostic {
         for of_file in all.chunk_by(|a, b| a.file() == b.file() && a.row() <= b.row()) {
             let text = of_file[0].file().map(&text_of);
             let mut lines = text.as_ref().map_or("", T::as_ref).split('\n').enumerate().peekable();
-            for one in of_file {
-                while lines.next_if(|(row, _)| Some(*row) < one.row()).is_some() {}
-                marked.push(one.marked_in(one.row().and(lines.peek()).map(|(_, line)| *line)));
+            for diagnostic in of_file {
+                while lines.next_if(|(row, _)| Some(*row) < diagnostic.row()).is_some() {}
+                marked.push(
+                    diagnostic.marked_in(diagnostic.row().and(lines.peek()).map(|(_, line)| *line)),
+                );
             }
         }
         marked
@@ -187,21 +189,21 @@ struct Kept {
 }
 
 impl Found {
-    pub(crate) fn push(&mut self, one: Diagnostic) {
+    pub(crate) fn push(&mut self, diagnostic: Diagnostic) {
         // A faulty keepalived `$definition` yields the same diagnostic at every use.
-        if self.known.contains(&one) {
+        if self.known.contains(&diagnostic) {
             return;
         }
-        let kept = match one.severity {
+        let kept = match diagnostic.severity {
             Severity::Error => &mut self.errors,
             Severity::Warning => &mut self.warnings,
         };
         if kept.count < MAX_DIAGNOSTICS {
             kept.count += 1;
-            self.known.insert(one.clone());
-            self.kept.push(one);
+            self.known.insert(diagnostic.clone());
+            self.kept.push(diagnostic);
         } else if kept.more.is_none() {
-            let Diagnostic { severity, place, .. } = one;
+            let Diagnostic { severity, place, .. } = diagnostic;
             let message = too_many(severity);
             kept.more = Some(Diagnostic { severity, place, message, hint: None });
         }
@@ -237,7 +239,7 @@ impl Found {
 
 impl Extend<Diagnostic> for Found {
     fn extend<I: IntoIterator<Item = Diagnostic>>(&mut self, all: I) {
-        all.into_iter().for_each(|one| self.push(one));
+        all.into_iter().for_each(|diagnostic| self.push(diagnostic));
     }
 }
 
@@ -287,13 +289,15 @@ mod tests {
     }
 
     #[test]
-    fn many_are_marked_as_each_alone() {
+    fn all_marked_gives_the_same_text_as_marked() {
         let text_of = |file: &str| format!("{file}1\n{file}2\n{file}3");
         let all =
             [("a", 1), ("a", 3), ("a", 3), ("a", 2), ("b", 2), ("b", 9)].map(|(file, line)| {
                 Diagnostic::error(Some(Place { file: file.to_owned(), line, column: 1 }), "no")
             });
-        let each = all.each_ref().map(|one| one.marked(&text_of(one.file().unwrap())));
+        let each = all
+            .each_ref()
+            .map(|diagnostic| diagnostic.marked(&text_of(diagnostic.file().unwrap())));
         assert_eq!(Diagnostic::all_marked(&all.each_ref(), text_of), each);
     }
 

@@ -40,9 +40,9 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
     }
     // Prefer to suggest the same IP address: the port is wrong more often than the address.
     let ip = asked.parse::<IpAddr>().or_else(|_| asked.parse().map(|at: SocketAddr| at.ip()));
-    let other_port = |one: &SocketAddr| !ip.as_ref().is_ok_and(|ip| *ip == one.ip());
-    let all = server.real_servers.iter().map(|one| one.address);
-    let far = |one: &SocketAddr| (other_port(one), distance(&one.to_string(), asked));
+    let other_port = |address: &SocketAddr| !ip.as_ref().is_ok_and(|ip| *ip == address.ip());
+    let all = server.real_servers.iter().map(|real| real.address);
+    let far = |address: &SocketAddr| (other_port(address), distance(&address.to_string(), asked));
     Err(match all.min_by_key(far) {
         Some(nearest) => {
             NotThere::RealServer { asked: asked.to_owned(), virtual_server: server.name(), nearest }
@@ -54,12 +54,12 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
 /// An IP address without a port matches the only real server with that address. If there are
 /// several, it matches the one with the virtual server's port.
 fn real_server_named(server: &VirtualServer, asked: &str) -> Option<SocketAddr> {
-    let mut all = server.real_servers.iter().map(|one| one.address);
+    let mut all = server.real_servers.iter().map(|real| real.address);
     let Ok(ip) = asked.parse::<IpAddr>() else {
-        return asked.parse().ok().filter(|address| all.any(|one| one == *address));
+        return asked.parse().ok().filter(|address| all.any(|real| real == *address));
     };
-    let there: Vec<_> = all.filter(|one| one.ip() == ip).collect();
-    there.iter().copied().find(|one| there.len() == 1 || one.port() == default_port(server))
+    let there: Vec<_> = all.filter(|address| address.ip() == ip).collect();
+    there.iter().copied().find(|address| there.len() == 1 || address.port() == default_port(server))
 }
 
 /// The default port for a real server that is named without a port.
@@ -79,16 +79,16 @@ pub fn virtual_server_named<'a>(
     let all = &config.virtual_servers;
     let read = Read::of(asked);
     // A group's name may itself look like a name with a protocol.
-    let by_name = || all.iter().find(|one| one.name() == asked);
+    let by_name = || all.iter().find(|server| server.name() == asked);
     if let Some(server) = all.get(&read.key()).or_else(by_name) {
         return Ok(server);
     }
     // Prefer to suggest the same service: a forgotten protocol is the most common mistake.
     let as_group = format!("group {asked}");
-    let far = |one: &&VirtualServer| {
-        let name = one.name();
+    let far = |server: &&VirtualServer| {
+        let name = server.name();
         let far = distance(&name, asked).min(distance(&name, &as_group));
-        (one.service != read.service, far)
+        (server.service != read.service, far)
     };
     let nearest = all.iter().min_by_key(far).ok_or(NotThere::Nothing)?.name();
     Err(NotThere::VirtualServer { asked: asked.to_owned(), nearest })
@@ -103,11 +103,11 @@ pub(crate) struct Read {
 
 impl Read {
     pub(crate) fn of(asked: &str) -> Self {
-        let named = |name: &str| Protocol::ALL.into_iter().find(|one| one.name() == name);
+        let named = |name: &str| Protocol::ALL.into_iter().find(|protocol| protocol.name() == name);
         let before = asked.split_once("://").and_then(|(name, rest)| Some((named(name)?, rest)));
-        let (first, rest) = before.map_or((None, asked), |(one, rest)| (Some(one), rest));
+        let (first, rest) = before.map_or((None, asked), |(protocol, rest)| (Some(protocol), rest));
         let behind = rest.rsplit_once('/').and_then(|(rest, name)| Some((named(name)?, rest)));
-        let (last, rest) = behind.map_or((None, rest), |(one, rest)| (Some(one), rest));
+        let (last, rest) = behind.map_or((None, rest), |(protocol, rest)| (Some(protocol), rest));
         let service = service(rest).unwrap_or_else(|| Service::Group(rest.to_owned()));
         Self { service, protocol: first.or(last) }
     }

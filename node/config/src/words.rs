@@ -24,8 +24,8 @@ pub fn split(command: &str) -> Result<Vec<String>, WordsError> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut rest = command.chars();
-    while let Some(one) = rest.next() {
-        match one {
+    while let Some(c) = rest.next() {
+        match c {
             '\'' => loop {
                 match rest.next().ok_or_else(open)? {
                     '\'' => break,

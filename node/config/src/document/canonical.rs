@@ -23,7 +23,8 @@ pub(crate) fn virtual_server(server: &mut VirtualServer) {
         server.protocol = Protocol::default();
     }
     if let (Some(persistence), Some(family)) = (&mut server.persistence, family) {
-        persistence.granularity = persistence.granularity.filter(|one| *one != longest(family));
+        persistence.granularity =
+            persistence.granularity.filter(|prefix| *prefix != longest(family));
     }
     let (kind, alpha, inhibit) = (server.lb_kind, server.alpha, server.inhibit_on_failure);
     if let Some(sorry) = &mut server.sorry_server {
@@ -37,8 +38,8 @@ pub(crate) fn virtual_server(server: &mut VirtualServer) {
             real.virtualhost = None;
         }
         let host = real.virtualhost.as_deref().or(server.virtualhost.as_deref());
-        for one in &mut real.checks {
-            check(one, real.address, alpha || real.alpha, host);
+        for checker in &mut real.checks {
+            check(checker, real.address, alpha || real.alpha, host);
         }
     }
 }
@@ -50,7 +51,7 @@ fn check(check: &mut Check, address: SocketAddr, alpha: bool, host: Option<&str>
     mark(&mut check.source);
     match &mut check.kind {
         CheckKind::Tcp | CheckKind::Udp(_) | CheckKind::File(_) => {}
-        CheckKind::Http(http) => http.urls.iter_mut().for_each(|one| url(one, host)),
+        CheckKind::Http(http) => http.urls.iter_mut().for_each(|page| url(page, host)),
         CheckKind::Smtp(smtp) => {
             smtp.hosts.iter_mut().for_each(|host| mark(&mut host.source));
             match smtp.hosts.as_slice() {
@@ -124,7 +125,7 @@ pub(crate) fn instance(instance: &mut Instance) {
         vmac.name = None;
     }
     let all = &instance.notify;
-    for own in instance.directors.values_mut().map(|one| &mut one.notify) {
+    for own in instance.directors.values_mut().map(|director| &mut director.notify) {
         for (own, (_, all)) in own.scripts_mut().into_iter().zip(all.scripts()) {
             *own = own.take().filter(|own| Some(own) != all.as_ref());
         }

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_of_keepalived_reads_as_it_says() {
+    fn the_example_in_keepaliveds_manual_is_parsed_as_documented() {
         let read = loose_nibbles("Ab12f 3 456 546443123").unwrap();
         let expected = [0xab, 0x12, 0x0f, 0x03, 0x45, 0x06, 0x54, 0x64, 0x43, 0x12, 0x03];
         assert_eq!(bytes(&read), Some(expected.to_vec()));

@@ -25,11 +25,11 @@ pub(crate) fn server(text: &str) -> Option<SmtpServer> {
 
 pub(crate) fn write_server(server: &SmtpServer) -> String {
     let (host, bracketed, port) = match server {
-        SmtpServer::Address(SocketAddr::V4(one)) => {
-            (one.ip().to_string(), one.ip().to_string(), one.port())
+        SmtpServer::Address(SocketAddr::V4(v4)) => {
+            (v4.ip().to_string(), v4.ip().to_string(), v4.port())
         }
-        SmtpServer::Address(SocketAddr::V6(one)) => {
-            (one.ip().to_string(), format!("[{}]", one.ip()), one.port())
+        SmtpServer::Address(SocketAddr::V6(v6)) => {
+            (v6.ip().to_string(), format!("[{}]", v6.ip()), v6.port())
         }
         SmtpServer::Name { host, port } => (host.clone(), host.clone(), *port),
     };

@@ -81,7 +81,8 @@ pub(crate) fn shape() -> &'static codec::Shape {
 
 /// Validates `config`, and gives each diagnostic its file position from `places`.
 pub(crate) fn located_faults(config: &Config, places: &Places, syntax: Syntax) -> Vec<Diagnostic> {
-    let read =
-        check::faults_in(config, syntax).into_iter().filter(|fault| places.was_read(&fault.path));
-    read.map(|fault| fault.locate(places)).collect()
+    let read = check::faults_in(config, syntax)
+        .into_iter()
+        .filter(|finding| places.was_read(&finding.path));
+    read.map(|finding| finding.locate(places)).collect()
 }

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_takes_more_than_linear_time_is_refused_with_a_way_out() {
+    fn patterns_that_need_backtracking_are_refused_with_a_hint() {
         for good in ["", "ok", "(?i)^it works", r"(?-u)\xff", r"\d{1,3}"] {
             assert_eq!(check(good), Ok(()), "{good}");
         }

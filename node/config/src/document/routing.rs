@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_would_make_it_another_route_void_it() {
+    fn a_route_is_dropped_if_an_unsupported_option_changes_its_meaning() {
         let (route, problems) = read("10.0.0.0/8 via 192.0.2.1 or 192.0.2.2");
         assert_eq!((route, problems), (None, vec![Problem::Unserved { word: 3, void: true }]));
         let (route, problems) = read("10.0.0.0/8 via 192.0.2.1 hoplimit 9 mtu 1400");
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_would_match_more_is_void() {
+    fn a_rule_with_an_unsupported_selector_is_dropped() {
         let read = |line: &str| rule(&line.split(' ').collect::<Vec<_>>());
         let (good, problems) = read("from 10.0.0.0/8 fwmark 0x10 lookup main order 7");
         let expected = Rule {
@@ -393,7 +393,9 @@ mod tests {
         for line in ["from 10.0.0.1 fwmark 1/3 table 5", "not from 10.0.0.1 table 5"] {
             assert_eq!(read(line).0, None, "{line}");
         }
-        let told = read("from 10.0.0.1").1;
-        assert!(matches!(&told[..], [Problem::Wrong { message, .. }] if message.contains("table")));
+        let reported = read("from 10.0.0.1").1;
+        assert!(
+            matches!(&reported[..], [Problem::Wrong { message, .. }] if message.contains("table"))
+        );
     }
 }

@@ -10,10 +10,10 @@ const SYNONYMS: [&[&str]; 3] = [
 /// Suggests a name from `known`: a synonym of `name`, or a name close enough to be a typo.
 pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let synonyms = SYNONYMS.into_iter().find(|all| all.contains(&name)).unwrap_or_default();
-    if let Some(same) = synonyms.iter().find(|one| known.contains(one)) {
+    if let Some(same) = synonyms.iter().find(|synonym| known.contains(synonym)) {
         return Some(same);
     }
-    let (far, near) = known.iter().map(|one| (distance(one, name), *one)).min()?;
+    let (far, near) = known.iter().map(|key| (distance(key, name), *key)).min()?;
     if far <= 2 && name.len() > 3 {
         return Some(near);
     }
@@ -21,7 +21,7 @@ pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
         .copied()
-        .find(|one| one.strip_prefix(name).is_some_and(|rest| rest.starts_with('_')))
+        .find(|key| key.strip_prefix(name).is_some_and(|rest| rest.starts_with('_')))
 }
 
 /// An edit distance above this is never a typo, so it need not be computed exactly.
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_near_is_meant() {
+    fn only_similar_names_are_suggested() {
         let known = ["virtual_router_id", "priority", "mtu"];
         assert_eq!(nearest("virtual_roter_id", &known), Some("virtual_router_id"));
         assert_eq!(nearest("prioirty", &known), Some("priority"));

@@ -78,11 +78,11 @@ proptest! {
     /// This also holds for an invalid configuration: an export must be readable so that it can be
     /// fixed.
     #[test]
-    fn what_is_written_is_read_back(config in any_config()) {
+    fn any_configuration_round_trips_through_toml(config in any_config()) {
         let text = to_toml(&config);
         let reading = read::read("a.toml", &text);
-        let told: Vec<_> = reading.diagnostics.iter().collect();
-        prop_assert!(told.is_empty(), "{:?}\n{}", told, text);
+        let reported: Vec<_> = reading.diagnostics.iter().collect();
+        prop_assert!(reported.is_empty(), "{:?}\n{}", reported, text);
         prop_assert_eq!(&reading.config, &config, "{}", text);
         prop_assert_eq!(to_toml(&reading.config), text);
         let stored = serde_json::to_string(&config).unwrap();
@@ -102,7 +102,7 @@ proptest! {
     /// If a mutated file is still accepted, it has the same meaning after being written and read
     /// again.
     #[test]
-    fn what_is_accepted_is_written_and_read_back(
+    fn an_accepted_document_round_trips(
         cuts in prop::collection::vec((any::<prop::sample::Index>(), 0..3usize, "[\"\\[\\]{}=,.:/ 0-9a\n-]{0,2}"), 1..4),
     ) {
         let mut chars: Vec<char> = SAMPLE.chars().collect();
@@ -142,22 +142,23 @@ fn messages(change: impl FnOnce(&mut Config)) -> Vec<String> {
 }
 
 #[test]
-fn a_small_configuration_has_no_fault() {
+fn a_small_configuration_has_no_diagnostics() {
     assert_eq!(messages(|_| {}), Vec::<String>::new());
 }
 
 #[test]
-fn a_fault_of_a_configuration_without_a_file_names_the_value() {
-    let told = messages(|config| config.instances.get_mut("web").unwrap().virtual_router_id = 0);
+fn an_error_without_a_file_names_the_path_of_the_value() {
+    let reported =
+        messages(|config| config.instances.get_mut("web").unwrap().virtual_router_id = 0);
     assert_eq!(
-        told,
+        reported,
         ["error: instance.web.virtual_router_id: virtual_router_id 0 is out of range\n  hint: \
              expected 1 to 255 (RFC 9568, 5.2.3)"]
     );
 }
 
 #[test]
-fn the_same_number_on_one_wire_is_refused_and_on_two_is_not() {
+fn a_vrid_must_be_unique_per_interface_and_family() {
     let second = |interface: &str, own: Option<&str>, address: IpAddr| {
         let interface = interface.to_owned();
         let own = own.map(str::to_owned);
@@ -167,54 +168,54 @@ fn the_same_number_on_one_wire_is_refused_and_on_two_is_not() {
             twin.virtual_ipaddress[0].address = address;
             twin.virtual_ipaddress[0].prefix = 32;
             if own.is_some() {
-                let one = Candidate { interface: own, ..Candidate::default() };
-                twin.directors.insert("ds1".to_owned(), one);
+                let director = Candidate { interface: own, ..Candidate::default() };
+                twin.directors.insert("ds1".to_owned(), director);
             }
             config.instances.insert("zweit".to_owned(), twin);
         }
     };
-    let other = IpAddr::from([10, 0, 0, 2]);
-    assert_eq!(messages(second("eth0", None, other)).len(), 1);
-    assert_eq!(messages(second("eth1", None, other)).len(), 0);
-    assert_eq!(messages(second("eth1", Some("eth0"), other)).len(), 1);
+    let second_vip = IpAddr::from([10, 0, 0, 2]);
+    assert_eq!(messages(second("eth0", None, second_vip)).len(), 1);
+    assert_eq!(messages(second("eth1", None, second_vip)).len(), 0);
+    assert_eq!(messages(second("eth1", Some("eth0"), second_vip)).len(), 1);
     let v6 = messages(second("eth0", None, "fd00::1".parse().unwrap()));
     assert_eq!(v6, Vec::<String>::new(), "VRIDs are unique per address family");
 }
 
 #[test]
 fn limits_are_named() {
-    let told = messages(|config| {
-        let one = config.instances["web"].clone();
+    let reported = messages(|config| {
+        let template = config.instances["web"].clone();
         for number in 0..MAX_INSTANCES {
-            let mut one = one.clone();
+            let mut instance = template.clone();
             let bytes = u32::try_from(number).unwrap() + (11 << 24);
-            one.virtual_ipaddress[0].address = IpAddr::from(bytes.to_be_bytes());
-            one.interface = format!("eth{}", number + 1);
-            config.instances.insert(format!("i{number}"), one);
+            instance.virtual_ipaddress[0].address = IpAddr::from(bytes.to_be_bytes());
+            instance.interface = format!("eth{}", number + 1);
+            config.instances.insert(format!("i{number}"), instance);
         }
     });
-    assert_eq!(told, ["error: instance.i0: too many instances: 4097, the limit is 4096"]);
+    assert_eq!(reported, ["error: instance.i0: too many instances: 4097, the limit is 4096"]);
 }
 
 #[test]
-fn a_name_that_no_line_would_hold_is_refused_and_is_not_repeated_whole() {
+fn an_overlong_name_is_refused_and_truncated_in_the_message() {
     let name = "long".repeat(300_000);
-    let told = messages(|config| {
-        let one = config.instances.remove("web").unwrap();
-        config.instances.insert(name.clone(), one);
+    let reported = messages(|config| {
+        let instance = config.instances.remove("web").unwrap();
+        config.instances.insert(name.clone(), instance);
     });
     let shown = "long".repeat(16);
     assert_eq!(
-        told,
+        reported,
         [format!(
             "error: instance.{shown}...: the name is too long: 1200000 bytes, the limit is 255"
         )]
     );
-    let told = messages(|config| {
-        let one = config.instances.remove("web").unwrap();
-        config.instances.insert("a".repeat(64), one);
+    let reported = messages(|config| {
+        let instance = config.instances.remove("web").unwrap();
+        config.instances.insert("a".repeat(64), instance);
     });
-    assert_eq!(told, Vec::<String>::new());
+    assert_eq!(reported, Vec::<String>::new());
 }
 
 #[test]
@@ -226,10 +227,10 @@ fn unknown_directors_are_warned_of_once_each() {
         instance.directors.insert(name.to_owned(), Candidate::default());
     }
     let known = BTreeSet::from(["ds1".to_owned(), "ds2".to_owned()]);
-    let told: Vec<String> =
+    let reported: Vec<String> =
         check_directors(&config, &known).iter().map(ToString::to_string).collect();
     assert_eq!(
-        told,
+        reported,
         ["warning: no member is called gone (named by instance web and 1 more)\n  hint: known \
              members: ds1, ds2"]
     );

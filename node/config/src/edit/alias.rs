@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_become_what_the_document_counts() {
+    fn seconds_are_converted_to_the_unit_of_the_setting() {
         let of = |text| Change::Milliseconds.of(text);
         assert_eq!(of("3"), Ok("3000".to_owned()));
         assert_eq!(of("0.5"), Ok("500".to_owned()));

@@ -36,11 +36,11 @@ fn change_alone(edit: &Edit, config: &Config) -> Option<Edited> {
     };
     let mut before = config.excerpt([&key]);
     // Drop the files that only other servers check: they would get a false "not tracked" warning.
-    let tracking = config.instances.values().map(|one| &one.tracking);
-    let tracking = tracking.chain(config.sync_groups.values().map(|one| &one.tracking));
+    let tracking = config.instances.values().map(|instance| &instance.tracking);
+    let tracking = tracking.chain(config.sync_groups.values().map(|group| &group.tracking));
     let used = tracking
-        .flat_map(|one| one.files.keys())
-        .chain(before.file_checks().map(|one| &one.track_file));
+        .flat_map(|tracking| tracking.files.keys())
+        .chain(before.file_checks().map(|check| &check.track_file));
     before.files =
         used.filter_map(|name| Some((name.clone(), config.files.get(name)?.clone()))).collect();
     let edited = change_whole(edit, &before).ok().filter(|edited| edited.warnings.is_empty())?;
@@ -49,9 +49,9 @@ fn change_alone(edit: &Edit, config: &Config) -> Option<Edited> {
         excerpt
             .virtual_servers
             .get(&key)
-            .map(|one| one.real_servers.len() + usize::from(one.sorry_server.is_some()))
+            .map(|server| server.real_servers.len() + usize::from(server.sorry_server.is_some()))
     };
-    let is_sound = edited.config.virtual_servers.iter().all(|one| one.key() == key)
+    let is_sound = edited.config.virtual_servers.iter().all(|server| server.key() == key)
         && (size(&edited.config) <= size(&before) || document::has_room(&now));
     is_sound.then_some(Edited { config: now, ..edited })
 }
@@ -165,7 +165,7 @@ fn change_real(
     let name = server.name();
     let address = name::real(server, real).map_err(|why| edit.refuse(real_word, &why))?;
     let mut server = server.clone();
-    let there = server.real_servers.iter().position(|one| one.address == address);
+    let there = server.real_servers.iter().position(|real| real.address == address);
     let (nth, done) = match (edit.verb, there) {
         (Verb::Add, Some(_)) => {
             let why = format!(
@@ -226,8 +226,8 @@ fn change_instance(
             now.instances.remove(name);
             return edit.without(config, now, format!("{name} is removed"));
         }
-        (Verb::Set, Some(one)) => {
-            let instances = [(name.to_owned(), one.clone())].into();
+        (Verb::Set, Some(instance)) => {
+            let instances = [(name.to_owned(), instance.clone())].into();
             let alone = Config { instances, ..Config::default() };
             let mut all = part(&alone, "instance")?.unwrap_or_else(Node::empty);
             let own = all.get_mut(name).map(|node| node.clone());
@@ -270,7 +270,7 @@ fn infer_interface(tree: &mut Node) {
 fn server_of<'a>(config: &'a Config, asked: &str) -> Result<(usize, &'a VirtualServer), Refused> {
     let server = virtual_server_named(config, asked.trim());
     let server = server.map_err(|why| Refused(vec![why.to_string()]))?;
-    let at = config.virtual_servers.iter().position(|one| std::ptr::eq(one, server));
+    let at = config.virtual_servers.iter().position(|candidate| std::ptr::eq(candidate, server));
     Ok((at.unwrap_or_default(), server))
 }
 

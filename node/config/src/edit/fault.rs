@@ -19,48 +19,48 @@ impl Judge<'_> {
     /// Returns the warnings that are new in `now`. `path` leads to the changed part.
     pub(super) fn judge(&self, now: &Config, path: &[String]) -> Result<Vec<String>, Refused> {
         let (mut errors, mut warnings) = (Vec::new(), Vec::new());
-        let mut tell = |severity, line: String| {
+        let mut report = |severity, line: String| {
             let lines = if severity == Severity::Error { &mut errors } else { &mut warnings };
             if !lines.contains(&line) {
                 lines.push(line);
             }
         };
         let Reading { places, diagnostics, .. } = self.reading;
-        for one in diagnostics.iter() {
-            let word = one.place.as_ref().and_then(|place| self.rendered.word_at(place));
-            let line = self.line(word, &one.message, one.hint.as_deref());
-            tell(one.severity, line);
+        for diagnostic in diagnostics.iter() {
+            let word = diagnostic.place.as_ref().and_then(|place| self.rendered.word_at(place));
+            let line = self.line(word, &diagnostic.message, diagnostic.hint.as_deref());
+            report(diagnostic.severity, line);
         }
         let was_read = !diagnostics.iter().any(crate::Diagnostic::is_error);
-        let named = |fault: Fault, config| {
-            let one = fault.of(config);
-            (one.message, one.hint)
+        let named = |finding: Fault, config| {
+            let diagnostic = finding.of(config);
+            (diagnostic.message, diagnostic.hint)
         };
         let known: Vec<_> = document::faults(self.before)
             .into_iter()
-            .map(|fault| named(fault, self.before))
+            .map(|finding| named(finding, self.before))
             .collect();
-        for fault in document::faults(now) {
-            let severity = fault.severity;
-            if severity == Severity::Warning && known.contains(&named(fault.clone(), now)) {
+        for finding in document::faults(now) {
+            let severity = finding.severity;
+            if severity == Severity::Warning && known.contains(&named(finding.clone(), now)) {
                 continue;
             }
-            let fault = seen_from(path, fault);
-            if fault.path.starts_with(path) {
-                if !places.was_read(&fault.path) {
+            let finding = seen_from(path, finding);
+            if finding.path.starts_with(path) {
+                if !places.was_read(&finding.path) {
                     continue;
                 }
-                let word = places.of(&fault.path).and_then(|place| self.rendered.word_at(&place));
+                let word = places.of(&finding.path).and_then(|place| self.rendered.word_at(&place));
                 if word.is_some() {
-                    tell(severity, self.line(word, &fault.message, fault.hint.as_deref()));
+                    report(severity, self.line(word, &finding.message, finding.hint.as_deref()));
                     continue;
                 }
             }
             // After a read error, errors elsewhere may be caused by a placeholder, so they are
             // skipped.
             if was_read {
-                let one = fault.of(now);
-                tell(severity, self.line(None, &one.message, one.hint.as_deref()));
+                let diagnostic = finding.of(now);
+                report(severity, self.line(None, &diagnostic.message, diagnostic.hint.as_deref()));
             }
         }
         if errors.is_empty() { Ok(warnings) } else { Err(Refused(errors)) }
@@ -68,9 +68,10 @@ impl Judge<'_> {
 
     fn line(&self, word: Option<usize>, message: &str, hint: Option<&str>) -> String {
         let assignments = &self.edit.assignments;
-        let says = |word: &usize| assignments.iter().any(|assignment| assignment.word == *word);
+        let is_assignment =
+            |word: &usize| assignments.iter().any(|assignment| assignment.word == *word);
         // Prefer to blame an assignment rather than the name of the edited object.
-        let word = word.filter(says).or_else(|| self.blamed_word(message)).or(word);
+        let word = word.filter(is_assignment).or_else(|| self.blamed_word(message)).or(word);
         let mut line = match word.and_then(|word| self.edit.words.get(word)) {
             Some(word) => format!("{word}: {message}"),
             None => message.to_owned(),
@@ -90,25 +91,25 @@ impl Judge<'_> {
         let missed = assignments.iter().find(|assignment| {
             assignment.op == Op::Unset && assignment.path.last().is_some_and(|key| tokens[0] == key)
         });
-        let spoken = || {
+        let quoted = || {
             assignments.iter().find(|assignment| {
                 let mut parts = assignment.value.split(['/', '@', ',', ' ']);
                 parts.any(|part| part.len() > 3 && tokens.contains(&part))
             })
         };
-        missed.or_else(spoken).map(|assignment| assignment.word)
+        missed.or_else(quoted).map(|assignment| assignment.word)
     }
 }
 
 /// When two instances conflict, validation blames the one that sorts later: "FIRST has ...
 /// already". If FIRST is the edited instance, this swaps the two, so that the edit is blamed.
-fn seen_from(edited: &[String], mut fault: Fault) -> Fault {
-    if let ([section, name], [same, other, _]) = (edited, fault.path.as_mut_slice())
+fn seen_from(edited: &[String], mut finding: Fault) -> Fault {
+    if let ([section, name], [same, other, _]) = (edited, finding.path.as_mut_slice())
         && section == same
-        && let Some(what) = fault.message.strip_prefix(&format!("{name} has "))
+        && let Some(what) = finding.message.strip_prefix(&format!("{name} has "))
     {
-        fault.message = format!("{other} has {what}");
+        finding.message = format!("{other} has {what}");
         other.clone_from(name);
     }
-    fault
+    finding
 }

@@ -45,8 +45,9 @@ pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
     }
 }
 
-fn server(one: &VirtualServer) -> Listed {
-    let alone = Config { virtual_servers: vec![one.clone()].into(), ..Config::default() };
+fn server(virtual_server: &VirtualServer) -> Listed {
+    let alone =
+        Config { virtual_servers: vec![virtual_server.clone()].into(), ..Config::default() };
     let mut all = part(&alone, "virtual_server");
     let node = all.as_mut().and_then(Node::items_mut).and_then(Vec::pop);
     let mut node = node.unwrap_or_else(Node::empty);
@@ -56,16 +57,20 @@ fn server(one: &VirtualServer) -> Listed {
         words: words(&schema::REAL, &real, &["address"]),
         below: Vec::new(),
     });
-    let said = ["address", "fwmark", "family", "group", "protocol", "real_server"];
-    Listed { name: one.name(), below: below.collect(), words: words(&schema::SERVER, &node, &said) }
+    let skipped = ["address", "fwmark", "family", "group", "protocol", "real_server"];
+    Listed {
+        name: virtual_server.name(),
+        below: below.collect(),
+        words: words(&schema::SERVER, &node, &skipped),
+    }
 }
 
 fn part(alone: &Config, name: &str) -> Option<Node> {
     tree::document(&document::to_toml(alone)).ok()?.get(name).cloned()
 }
 
-fn words(table: &'static Table, node: &Node, said: &[&str]) -> Vec<String> {
-    parts("", table, node, said)
+fn words(table: &'static Table, node: &Node, skipped: &[&str]) -> Vec<String> {
+    parts("", table, node, skipped)
 }
 
 /// The arguments for one setting. Uses the short form if it reads back the same, and TOML
@@ -82,10 +87,10 @@ fn setting(name: &str, kind: &'static Kind, node: &Node) -> Vec<String> {
             parts(&format!("{name}."), table, node, &[])
         }
         (Value::List(items), Kind::Tables(table)) => match (items.as_slice(), &table.short) {
-            ([one], Short::Identity(own)) if one.get(own).is_some() => {
+            ([item], Short::Identity(own)) if item.get(own).is_some() => {
                 let mut all =
-                    vec![format!("{name}={}", short_item(table, one).unwrap_or_default())];
-                all.extend(parts(&format!("{name}."), table, one, &[own]));
+                    vec![format!("{name}={}", short_item(table, item).unwrap_or_default())];
+                all.extend(parts(&format!("{name}."), table, item, &[own]));
                 all
             }
             ([..], _) => vec![format!("{name}={}", inline(node))],
@@ -99,8 +104,8 @@ fn setting(name: &str, kind: &'static Kind, node: &Node) -> Vec<String> {
 }
 
 /// `prefix` is empty, or ends in a dot.
-fn parts(prefix: &str, table: &'static Table, node: &Node, said: &[&str]) -> Vec<String> {
-    let keys = table.keys.iter().filter(|key| !said.contains(&key.name));
+fn parts(prefix: &str, table: &'static Table, node: &Node, skipped: &[&str]) -> Vec<String> {
+    let keys = table.keys.iter().filter(|key| !skipped.contains(&key.name));
     let given = keys.filter_map(|key| Some((key, node.get(key.name)?)));
     let each = given.map(|(key, node)| setting(&format!("{prefix}{}", key.name), &key.kind, node));
     each.flatten().collect()
@@ -137,7 +142,7 @@ fn short(kind: &Kind, node: &Node) -> Option<String> {
 
 /// The short form of a list item: a VIP, or the value of its identifying key.
 fn short_item(table: &Table, node: &Node) -> Option<String> {
-    let of = |name: &str| node.get(name).and_then(|one| short(&Kind::Plain(Plain::Text), one));
+    let of = |name: &str| node.get(name).and_then(|value| short(&Kind::Plain(Plain::Text), value));
     match table.short {
         Short::Identity(name) => of(name),
         Short::Vip => {
@@ -162,9 +167,9 @@ impl Listed {
     pub fn to_text(&self) -> String {
         let words: Vec<String> = self.words.iter().map(|word| quoted(word)).collect();
         let mut text = format!("{} {}", self.name, words.join(" ")).trim_end().to_owned();
-        for one in &self.below {
+        for real in &self.below {
             text.push_str("\n  -> ");
-            text.push_str(&one.to_text());
+            text.push_str(&real.to_text());
         }
         text
     }

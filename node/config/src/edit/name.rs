@@ -34,9 +34,9 @@ pub(super) fn real(server: &VirtualServer, asked: &str) -> Result<SocketAddr, St
         return Ok(SocketAddr::new(ip, default_port(server)));
     }
     let address: Option<SocketAddr> = asked.parse().ok();
-    let plain = address.filter(|one| match one {
+    let plain = address.filter(|address| match address {
         SocketAddr::V4(_) => true,
-        SocketAddr::V6(one) => one.scope_id() == 0,
+        SocketAddr::V6(v6) => v6.scope_id() == 0,
     });
     plain.ok_or_else(|| {
         "expected a real server as ADDRESS:PORT, for example 10.0.0.8:80 or [fd00::8]:80".to_owned()

@@ -210,15 +210,16 @@ fn remove(
     let mut before = map.remove(name).unwrap_or_else(nothing);
     match (&mut before.value, gone.value) {
         (Value::List(items), Value::List(gone)) => {
-            for one in gone {
-                let at = items.iter().position(|item| is_same(name, kind, item, &one));
-                let at = at.ok_or_else(|| format!("{} is not in {name}", item_name(kind, &one)))?;
+            for unwanted in gone {
+                let at = items.iter().position(|item| is_same(name, kind, item, &unwanted));
+                let at =
+                    at.ok_or_else(|| format!("{} is not in {name}", item_name(kind, &unwanted)))?;
                 items.remove(at);
             }
         }
         (Value::Table(entries), Value::Table(gone)) => {
-            for one in gone.keys() {
-                entries.remove(one).ok_or_else(|| format!("{one} is not in {name}"))?;
+            for key in gone.keys() {
+                entries.remove(key).ok_or_else(|| format!("{key} is not in {name}"))?;
             }
         }
         (Value::List(_), Value::Table(gone)) => {
@@ -281,8 +282,8 @@ fn parse_line(name: &str, line: &Node) -> Option<(Vec<Route>, Vec<Rule>)> {
     }
     let Instance { virtual_routes, virtual_rules, .. } =
         reading.config.instances.remove("alone")?;
-    let one = virtual_routes.len() + virtual_rules.len() == 1;
-    one.then_some((virtual_routes, virtual_rules))
+    let is_single = virtual_routes.len() + virtual_rules.len() == 1;
+    is_single.then_some((virtual_routes, virtual_rules))
 }
 
 fn item_name(kind: &Kind, node: &Node) -> String {

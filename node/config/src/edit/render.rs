@@ -51,8 +51,8 @@ struct Renderer {
 
 impl Renderer {
     fn put(&mut self, text: &str) {
-        for one in text.chars() {
-            self.at = if one == '\n' { (self.at.0 + 1, 1) } else { (self.at.0, self.at.1 + 1) };
+        for c in text.chars() {
+            self.at = if c == '\n' { (self.at.0 + 1, 1) } else { (self.at.0, self.at.1 + 1) };
         }
         self.text.push_str(text);
     }

@@ -68,7 +68,7 @@ fn list(text: &str, item: impl Fn(&str) -> Result<Node, String>) -> Result<Node,
     if text.starts_with('{') {
         return tree::value(&format!("[{text}]")).map_err(|why| not_toml(&why));
     }
-    let items: Result<Vec<Node>, String> = text.split(',').map(|one| item(one.trim())).collect();
+    let items: Result<Vec<Node>, String> = text.split(',').map(|part| item(part.trim())).collect();
     Ok(Node::new(Value::List(items?)))
 }
 

@@ -169,14 +169,14 @@ impl Parser {
 
     /// Parses per-director priorities such as `ds1=150,ds2=100`.
     fn priorities(&mut self, number: usize, op: Op, value: &str) -> Result<(), Usage> {
-        for one in value.split(',') {
+        for pair in value.split(',') {
             let wrong = || {
                 let word = &self.words[number];
                 Usage(format!(
-                    "{word}: {one:?} is not DIRECTOR=PRIORITY; write for example ds1=150,ds2=100"
+                    "{word}: {pair:?} is not DIRECTOR=PRIORITY; write for example ds1=150,ds2=100"
                 ))
             };
-            let (director, value) = one.trim().split_once('=').ok_or_else(wrong)?;
+            let (director, value) = pair.trim().split_once('=').ok_or_else(wrong)?;
             if op != Op::Set || director.is_empty() || value.is_empty() {
                 return Err(wrong());
             }
@@ -188,10 +188,10 @@ impl Parser {
 
     fn push(&mut self, assignment: Assignment) -> Result<(), Usage> {
         let whole = |op| matches!(op, Op::Set | Op::Unset);
-        let is_same = |one: &&Assignment| {
-            one.path == assignment.path
-                && whole(one.op)
-                && (whole(assignment.op) || one.op == assignment.op)
+        let is_same = |earlier: &&Assignment| {
+            earlier.path == assignment.path
+                && whole(earlier.op)
+                && (whole(assignment.op) || earlier.op == assignment.op)
         };
         if let Some(first) = self.assignments.iter().find(is_same) {
             let (first, second) = (&self.words[first.word], &self.words[assignment.word]);
@@ -224,10 +224,10 @@ impl Parser {
         }
         // Apply assignments that create a table, such as `check=...` and `check.type=...`, before
         // those that modify it, such as `check.retry=...`.
-        let makes = ["type", "path", "address", "connect", "tunnel", "command", "begins"];
-        self.assignments.sort_by_key(|one| {
-            let last = one.path.last().map(String::as_str).unwrap_or_default();
-            (one.path.len(), !makes.contains(&last))
+        let creating_keys = ["type", "path", "address", "connect", "tunnel", "command", "begins"];
+        self.assignments.sort_by_key(|assignment| {
+            let last = assignment.path.last().map(String::as_str).unwrap_or_default();
+            (assignment.path.len(), !creating_keys.contains(&last))
         });
         Ok(Edit { verb: self.verb, names, assignments: self.assignments, words: self.words })
     }
@@ -323,8 +323,8 @@ fn with_port(address: &str) -> String {
 fn split(key: &str) -> Option<Vec<String>> {
     let mut path = vec![String::new()];
     let mut quoted = false;
-    for one in key.chars() {
-        match one {
+    for c in key.chars() {
+        match c {
             '"' => quoted = !quoted,
             '.' if !quoted => path.push(String::new()),
             other => path.last_mut()?.push(other),

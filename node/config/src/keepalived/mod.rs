@@ -55,8 +55,8 @@ pub fn to_config(
     includes: &dyn Includes,
 ) -> (Option<Config>, Vec<Diagnostic>) {
     let (config, places, mut report) = read(sources, includes);
-    for fault in document::located_faults(&config, &places, Syntax::Keepalived) {
-        report.push(fault);
+    for finding in document::located_faults(&config, &places, Syntax::Keepalived) {
+        report.push(finding);
     }
     let diagnostics = report.finish();
     let failed = diagnostics.iter().any(Diagnostic::is_error);
@@ -140,7 +140,7 @@ fn refuse_ambiguous(sources: &[Source<'_>], report: &mut Report) {
                 format!("no node name is given for {}", source.file),
                 "with several files, name the node of each: leasehold import ds1=FILE ds2=FILE",
             ),
-            Some(node) if sources[..index].iter().any(|one| one.node == Some(node)) => {
+            Some(node) if sources[..index].iter().any(|earlier| earlier.node == Some(node)) => {
                 refuse(format!("two files are given for {node}"), "give one file per node");
             }
             None | Some(_) => {}

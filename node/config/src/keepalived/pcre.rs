@@ -206,8 +206,8 @@ mod tests {
         for possessive in ["a++b", "(a|b)*+", "a?+", "a{2,3}+"] {
             assert!(is_possessive(possessive), "{possessive}");
         }
-        for other in ["a+b+", r"a\++", "[*+]", "a+?", r"\*+"] {
-            assert!(!is_possessive(other), "{other}");
+        for greedy in ["a+b+", r"a\++", "[*+]", "a+?", r"\*+"] {
+            assert!(!is_possessive(greedy), "{greedy}");
         }
     }
 }

@@ -55,9 +55,9 @@ impl Report {
         self.push(if hint.is_empty() { warning } else { warning.hint(hint) });
     }
 
-    pub(super) fn push(&mut self, one: Diagnostic) {
-        if !self.repeats.is_repeated(&one) {
-            self.diagnostics.push(one);
+    pub(super) fn push(&mut self, diagnostic: Diagnostic) {
+        if !self.repeats.is_repeated(&diagnostic) {
+            self.diagnostics.push(diagnostic);
         }
     }
 
@@ -69,7 +69,7 @@ impl Report {
     /// All diagnostics, in the order of the text.
     pub(super) fn finish(mut self) -> Vec<Diagnostic> {
         let mut all = self.diagnostics.sorted();
-        all.iter_mut().for_each(|one| self.repeats.annotate(one));
+        all.iter_mut().for_each(|diagnostic| self.repeats.annotate(diagnostic));
         all
     }
 }

@@ -34,7 +34,7 @@ fn config() -> Config {
 }
 
 fn found(server: &str, real: &str) -> String {
-    find(&config(), server, real).map_or_else(|why| format!("! {why}"), |one| one.to_string())
+    find(&config(), server, real).map_or_else(|why| format!("! {why}"), |name| name.to_string())
 }
 
 #[test]
@@ -71,14 +71,14 @@ fn virtual_servers_are_named_in_the_ways_that_keepalived_and_ipvsadm_know() {
 }
 
 #[test]
-fn of_two_protocols_the_one_that_is_named_is_meant() {
+fn the_protocol_selects_between_servers_on_one_port() {
     assert_eq!(found("192.168.1.100:54", "10.0.0.9:54"), "10.0.0.9:54 of 192.168.1.100:54");
     let udp = "10.0.0.9:54 of 192.168.1.100:54/udp";
     assert_eq!(found("192.168.1.100:54/udp", "10.0.0.9:54"), udp);
 }
 
 #[test]
-fn what_is_not_there_is_told_with_the_nearest() {
+fn an_unknown_server_is_reported_with_the_closest_match() {
     let far = |server, real| found(server, real);
     let no_server = "! no virtual server is called";
     assert_eq!(

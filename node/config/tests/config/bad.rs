@@ -18,18 +18,18 @@ struct Case<'a> {
 
 fn cases(all: &str) -> Vec<Case<'_>> {
     let parts = all.split("=== ").skip(1);
-    let one = |part: &'_ str| -> Option<(usize, usize)> {
+    let lengths = |part: &'_ str| -> Option<(usize, usize)> {
         let (name, rest) = part.split_once('\n')?;
         Some((name.len(), rest.find("---\n").unwrap_or(rest.len())))
     };
     let cases = parts.map(|part| {
-        let (name, end) = one(part).unwrap();
+        let (name, end) = lengths(part).unwrap();
         Case { name: &part[..name], text: &part[name + 1..][..end] }
     });
     cases.collect()
 }
 
-fn said(case: &Case<'_>) -> Vec<Diagnostic> {
+fn diagnostics_of(case: &Case<'_>) -> Vec<Diagnostic> {
     let (config, diagnostics) = if case.name.ends_with(".toml") {
         document::parse_toml(case.name, case.text)
     } else {
@@ -41,7 +41,7 @@ fn said(case: &Case<'_>) -> Vec<Diagnostic> {
 }
 
 #[test]
-fn every_fault_is_said_in_one_run_with_its_place() {
+fn every_error_is_reported_in_one_run_with_its_position() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/bad.txt");
     let stored = fs::read_to_string(&path).unwrap();
     let cases = cases(&stored);
@@ -49,15 +49,16 @@ fn every_fault_is_said_in_one_run_with_its_place() {
     let mut now = String::new();
     for case in &cases {
         let _ = write!(now, "=== {}\n{}---\n", case.name, case.text);
-        let diagnostics = said(case);
-        for one in &diagnostics {
-            let _ = writeln!(now, "{}", one.marked(case.text));
+        let diagnostics = diagnostics_of(case);
+        for diagnostic in &diagnostics {
+            let _ = writeln!(now, "{}", diagnostic.marked(case.text));
         }
-        let errors: Vec<&Diagnostic> = diagnostics.iter().filter(|one| one.is_error()).collect();
+        let errors: Vec<&Diagnostic> =
+            diagnostics.iter().filter(|diagnostic| diagnostic.is_error()).collect();
         assert!(!errors.is_empty(), "{}", case.name);
         // Every error has a position. An error about a missing setting points at the enclosing
         // block.
-        assert!(errors.iter().all(|one| one.place.is_some()), "{}: {errors:?}", case.name);
+        assert!(errors.iter().all(|error| error.place.is_some()), "{}: {errors:?}", case.name);
         now.push('\n');
     }
     if std::env::var_os("LEASEHOLD_REWRITE").is_some() {

@@ -38,13 +38,13 @@ fn toml_files_become_a_configuration() {
 }
 
 #[test]
-fn the_documentation_of_keywords_is_the_table() {
+fn the_keyword_documentation_is_current() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/keepalived.md");
     expect(&path, &keepalived::to_markdown());
 }
 
 #[test]
-fn the_example_of_the_documentation_has_no_fault() {
+fn the_example_in_the_manual_has_no_diagnostics() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
     let text = fs::read_to_string(path).unwrap();
     let example = text.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
@@ -71,11 +71,11 @@ fn scripts_run_as_keepalived_script_on_a_machine_that_has_it() {
 }
 
 #[test]
-fn what_needs_ipvs_gets_a_hint_in_the_words_of_keepalived() {
+fn nftables_hints_use_keepalived_syntax() {
     let text = "virtual_server 10.0.0.1 80 {\nlb_kind DR\n}\n";
     let source = Source { node: None, file: "a", text };
     let errors = keepalived::nftables_errors(&[source], &keepalived::NoIncludes);
-    let hints: Vec<&str> = errors.iter().filter_map(|one| one.hint.as_deref()).collect();
+    let hints: Vec<&str> = errors.iter().filter_map(|error| error.hint.as_deref()).collect();
     assert_eq!(hints.len(), 2, "{errors:?}");
     assert!(hints[0].starts_with("set lb_algo wrr") && !hints[1].contains('='), "{hints:?}");
 }
@@ -97,7 +97,8 @@ impl Includes for Beside<'_> {
 }
 
 fn compare(case: &Path, config: Option<&Config>, diagnostics: &[Diagnostic]) {
-    let lines: Vec<String> = diagnostics.iter().map(|one| format!("{one}\n")).collect();
+    let lines: Vec<String> =
+        diagnostics.iter().map(|diagnostic| format!("{diagnostic}\n")).collect();
     expect(&case.join("expected.txt"), &lines.concat());
     let Some(config) = config else {
         let expected = case.join("expected.toml");

@@ -44,8 +44,9 @@ fn verdict(path: &Path) -> String {
     match &config {
         Some(config) => {
             let vips: usize =
-                config.instances.values().map(|one| one.virtual_ipaddress.len()).sum();
-            let real: usize = config.virtual_servers.iter().map(|one| one.real_servers.len()).sum();
+                config.instances.values().map(|instance| instance.virtual_ipaddress.len()).sum();
+            let real: usize =
+                config.virtual_servers.iter().map(|server| server.real_servers.len()).sum();
             let (instances, servers) = (config.instances.len(), config.virtual_servers.len());
             let _ = writeln!(
                 out,
@@ -53,17 +54,17 @@ fn verdict(path: &Path) -> String {
                  servers"
             );
             let written = document::to_toml(config);
-            let (again, told) = document::parse_toml("again", &written);
-            assert_eq!(again.as_ref(), Some(config), "{name}: {told:?}");
+            let (again, reported) = document::parse_toml("again", &written);
+            assert_eq!(again.as_ref(), Some(config), "{name}: {reported:?}");
         }
         None => {
-            let errors = diagnostics.iter().filter(|one| one.is_error()).count();
+            let errors = diagnostics.iter().filter(|diagnostic| diagnostic.is_error()).count();
             assert!(errors > 0, "{name} is refused without an error");
             let _ = writeln!(out, "refused: {errors} errors");
         }
     }
-    for one in diagnostics.iter().take(SHOWN) {
-        let _ = writeln!(out, "{one}");
+    for diagnostic in diagnostics.iter().take(SHOWN) {
+        let _ = writeln!(out, "{diagnostic}");
     }
     if diagnostics.len() > SHOWN {
         let _ = writeln!(out, "and {} more", diagnostics.len() - SHOWN);
@@ -73,7 +74,7 @@ fn verdict(path: &Path) -> String {
 }
 
 #[test]
-fn every_file_has_its_verdict() {
+fn every_corpus_file_gives_the_expected_result() {
     let files = files();
     assert!(files.len() >= 60, "{} files", files.len());
     let verdicts: String = files.iter().map(|path| verdict(path)).collect();

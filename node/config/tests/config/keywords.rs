@@ -43,7 +43,7 @@ fn every_keyword_has_a_row_in_each_of_its_blocks() {
 
 /// A row must be a keyword of keepalived, of its manual, or an address, route or rule option.
 #[test]
-fn no_row_is_made_up() {
+fn every_row_is_a_real_keyword() {
     let list = list();
     let of_the_manual =
         ["state_dump_file_location", "stats_dump_file_location", "json_dump_file_location"];
@@ -61,7 +61,7 @@ fn no_row_is_made_up() {
 /// At the top level and in `global_defs`, every unsupported keyword gives a warning with the note
 /// from its row, and no keyword of the table is reported as unknown.
 #[test]
-fn what_has_no_effect_is_said_with_its_reason() {
+fn ignored_keywords_are_reported_with_the_reason() {
     for keyword in keepalived::keywords() {
         let (name, note) = (keyword.name, keyword.note);
         let text = match keyword.block.to_string().as_str() {
@@ -70,14 +70,16 @@ fn what_has_no_effect_is_said_with_its_reason() {
             _ => continue,
         };
         let source = Source { node: Some("ds1"), file: "a.conf", text: &text };
-        let (_, told) = keepalived::to_config(&[source], &NoIncludes);
-        let told: Vec<String> = told.iter().map(ToString::to_string).collect();
-        let unknown = told.iter().any(|one| one.contains("unknown keyword"));
-        assert!(!unknown, "{name}: {told:?}");
-        let said = told.iter().any(|one| one.contains(&format!("`{name}`")) && one.contains(note));
+        let (_, reported) = keepalived::to_config(&[source], &NoIncludes);
+        let reported: Vec<String> = reported.iter().map(ToString::to_string).collect();
+        let unknown = reported.iter().any(|message| message.contains("unknown keyword"));
+        assert!(!unknown, "{name}: {reported:?}");
+        let is_warned = reported
+            .iter()
+            .any(|message| message.contains(&format!("`{name}`")) && message.contains(note));
         match keyword.status {
-            Status::Served => assert!(!said, "{name}: {told:?}"),
-            Status::NotYet | Status::NoMeaning => assert!(said, "{name}: {told:?}"),
+            Status::Served => assert!(!is_warned, "{name}: {reported:?}"),
+            Status::NotYet | Status::NoMeaning => assert!(is_warned, "{name}: {reported:?}"),
         }
     }
 }

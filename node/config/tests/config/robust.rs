@@ -152,16 +152,16 @@ fn import(text: &str) -> (bool, Vec<String>) {
     if let Some(config) = &config {
         // Every imported configuration can be written as TOML and read again.
         let written = document::to_toml(config);
-        let (again, told) = document::parse_toml("a.toml", &written);
-        assert_eq!(again.as_ref(), Some(config), "{written}\n{told:?}");
+        let (again, reported) = document::parse_toml("a.toml", &written);
+        assert_eq!(again.as_ref(), Some(config), "{written}\n{reported:?}");
     }
     (config.is_some(), diagnostics.iter().map(ToString::to_string).collect())
 }
 
 #[test]
-fn the_sample_is_good() {
-    let (good, told) = import(SAMPLE);
-    assert!(good, "{told:?}");
+fn the_sample_is_valid() {
+    let (good, reported) = import(SAMPLE);
+    assert!(good, "{reported:?}");
 }
 
 /// Removing any one brace gives an error.
@@ -176,8 +176,8 @@ fn every_lost_brace_is_an_error() {
     for index in stripped {
         let mut text = SAMPLE.to_owned();
         text.remove(index);
-        let (good, told) = import(&text);
-        assert!(!good, "without the brace at {index}:\n{text}\n{told:?}");
+        let (good, reported) = import(&text);
+        assert!(!good, "without the brace at {index}:\n{text}\n{reported:?}");
     }
 }
 
@@ -189,19 +189,19 @@ fn is_parameter(index: usize) -> bool {
 
 /// An unknown keyword is reported in every supported block.
 #[test]
-fn no_unknown_word_is_dropped_in_silence() {
+fn every_unknown_keyword_is_reported() {
     let lines: Vec<&str> = SAMPLE.lines().collect();
     for index in 0..=lines.len() {
         let mut changed = lines.clone();
         changed.insert(index, "unheard_of 1");
-        let (_, told) = import(&changed.join("\n"));
-        let mentioned = told.iter().any(|line| line.contains("unheard_of"));
-        assert!(mentioned, "line {}: {told:?}", index + 1);
+        let (_, reported) = import(&changed.join("\n"));
+        let mentioned = reported.iter().any(|line| line.contains("unheard_of"));
+        assert!(mentioned, "line {}: {reported:?}", index + 1);
     }
 }
 
 #[test]
-fn definitions_that_multiply_come_to_an_end() {
+fn exponential_definitions_are_refused() {
     let mut text = String::from("$A0=x\n");
     for level in 1..60 {
         let below = level - 1;
@@ -218,7 +218,7 @@ fn definitions_that_multiply_come_to_an_end() {
 
 /// Oversized input quickly gives an error with a position, or a truncated list of diagnostics.
 #[test]
-fn what_is_far_too_much_is_refused_with_its_place() {
+fn oversized_input_is_refused_with_a_position() {
     let cases = [
         ("~SEQ(A,1,60000) ~SEQ(B,1,60000) $C=1\n".to_owned(), "expands without end"),
         ("~SEQ(A,1,60000) ~SEQ(B,1,60000) x ${A}${B}\n".to_owned(), "more than 6291456 char"),
@@ -234,40 +234,44 @@ fn what_is_far_too_much_is_refused_with_its_place() {
         ),
     ];
     for (text, expected) in cases {
-        let (good, told) = import(&text);
-        let found = told.iter().find(|one| one.contains(expected));
-        let placed = |one: &&String| one.contains(".conf:") && !one.contains(":0:0");
-        assert!(found.as_ref().is_some_and(placed), "{expected}: {:?}", told.first());
-        assert!(!good || told.iter().all(|one| !one.contains("error")), "{expected}");
+        let (good, reported) = import(&text);
+        let found = reported.iter().find(|message| message.contains(expected));
+        let placed = |message: &&String| message.contains(".conf:") && !message.contains(":0:0");
+        assert!(found.as_ref().is_some_and(placed), "{expected}: {:?}", reported.first());
+        assert!(!good || reported.iter().all(|message| !message.contains("error")), "{expected}");
     }
 }
 
 #[test]
-fn of_many_diagnostics_some_are_told() {
-    let (_, told) = import("~SEQ(A,1,5000) keyword${A}\n");
-    let more = told.iter().filter(|one| one.contains("more than 1000 warnings")).count();
-    assert_eq!((more, told.len() < 1100), (1, true), "{}", told.len());
+fn the_number_of_diagnostics_is_limited() {
+    let (_, reported) = import("~SEQ(A,1,5000) keyword${A}\n");
+    let more =
+        reported.iter().filter(|message| message.contains("more than 1000 warnings")).count();
+    assert_eq!((more, reported.len() < 1100), (1, true), "{}", reported.len());
     let text = "[instance.a]\n".to_owned()
         + &(0..5000).map(|index| format!("setting{index} = 1\n")).collect::<String>();
-    let (config, told) = document::parse_toml("a.toml", &text);
-    assert!(config.is_none() && told.len() < 1100, "{}", told.len());
+    let (config, reported) = document::parse_toml("a.toml", &text);
+    assert!(config.is_none() && reported.len() < 1100, "{}", reported.len());
     let text = " ".repeat((16 << 20) + 1);
-    let (config, told) = document::parse_toml("a.toml", &text);
-    assert!(config.is_none() && told[0].to_string().starts_with("a.toml:1:1: error: "), "{told:?}");
+    let (config, reported) = document::parse_toml("a.toml", &text);
+    assert!(
+        config.is_none() && reported[0].to_string().starts_with("a.toml:1:1: error: "),
+        "{reported:?}"
+    );
 }
 
 #[test]
 fn parentheses_in_any_order_are_an_error() {
     for text in ["~SEQ) (", "~SEQ)(", "~SEQ(", "~SEQ)", "~LST()", "~SEQ(N, 1, 2"] {
-        let (good, told) = import(text);
-        assert!(!good && !told.is_empty(), "{text}");
+        let (good, reported) = import(text);
+        assert!(!good && !reported.is_empty(), "{text}");
     }
 }
 
 #[test]
 fn deep_nesting_is_an_error() {
-    let (good, told) = import(&"a {\n".repeat(100_000));
-    assert!(!good && told.len() == 1, "{told:?}");
+    let (good, reported) = import(&"a {\n".repeat(100_000));
+    assert!(!good && reported.len() == 1, "{reported:?}");
     let (good, _) = import(&"{".repeat(100_000));
     assert!(!good);
 }
@@ -276,8 +280,11 @@ fn deep_nesting_is_an_error() {
 fn deep_nesting_in_a_document_is_named() {
     let tables = format!("a = {}1{}", "{ a = ".repeat(1000), "}".repeat(1000));
     for text in [tables, format!("{}a = 1", "a.".repeat(1000))] {
-        let (_, told) = document::parse_toml("a.toml", &text);
-        assert!(told.len() == 1 && told[0].message.contains("nested too deeply"), "{told:?}");
+        let (_, reported) = document::parse_toml("a.toml", &text);
+        assert!(
+            reported.len() == 1 && reported[0].message.contains("nested too deeply"),
+            "{reported:?}"
+        );
     }
 }
 
@@ -318,8 +325,8 @@ fn many_virtual_servers_are_read_in_reasonable_time() {
             text += "}\n";
         }
     }
-    let (good, told) = import(&text);
-    assert!(good, "{:?}", told.first());
+    let (good, reported) = import(&text);
+    assert!(good, "{:?}", reported.first());
 }
 
 #[test]
@@ -330,15 +337,20 @@ fn fifty_thousand_virtual_servers_are_within_the_limits() {
              real_server = [{{ address = '10.1.0.1:80' }}, {{ address = '10.1.0.2:80' }}]\n"
         )
     };
-    let (config, told) =
+    let (config, reported) =
         document::parse_toml("a.toml", &String::from_iter((1..=50_000).map(server)));
-    assert!(config.is_some(), "{:?}", told.iter().find(|one| one.is_error()));
+    assert!(config.is_some(), "{:?}", reported.iter().find(|diagnostic| diagnostic.is_error()));
 }
 
 #[test]
 fn a_document_of_too_many_tables_is_refused_before_it_is_parsed() {
-    let (_, told) = document::parse_toml("a.toml", &"[[a]]\nb.c.d.e.f.g.h.i = 1\n".repeat(100_000));
-    assert!(told.len() == 1 && told[0].message.contains("too many tables"), "{:?}", told[0]);
+    let (_, reported) =
+        document::parse_toml("a.toml", &"[[a]]\nb.c.d.e.f.g.h.i = 1\n".repeat(100_000));
+    assert!(
+        reported.len() == 1 && reported[0].message.contains("too many tables"),
+        "{:?}",
+        reported[0]
+    );
 }
 
 #[test]
@@ -351,27 +363,30 @@ fn a_file_that_includes_itself_twice_gets_one_error() {
         }
     }
     let source = Source { node: None, file: "a.conf", text: TEXT };
-    let (_, told) = keepalived::to_config(&[source], &Itself);
-    assert!(told.len() == 1 && told[0].message.contains("nested too deeply"), "{told:?}");
+    let (_, reported) = keepalived::to_config(&[source], &Itself);
+    assert!(
+        reported.len() == 1 && reported[0].message.contains("nested too deeply"),
+        "{reported:?}"
+    );
 }
 
 #[test]
 fn a_range_of_all_addresses_is_refused() {
-    let (good, told) =
+    let (good, reported) =
         import("virtual_server_group a {\n ::/0 80\n}\nvirtual_server group a {\n}\n");
-    assert!(!good && told.iter().any(|line| line.contains("the limit is")), "{told:?}");
+    assert!(!good && reported.iter().any(|line| line.contains("the limit is")), "{reported:?}");
 }
 
 #[test]
 fn too_many_real_servers_are_refused_with_a_place() {
-    let (good, told) = import(
+    let (good, reported) = import(
         "virtual_server_group a {\n 10.0.0.0/22 80\n}\nvirtual_server group a {\n\
          ~SEQ(N,1,200) real_server 10.1.0.$N 80 { }\n}\n",
     );
     let is_placed = |line: &String| {
         line.contains(":4:1: error: too many real servers (each counts once per service): 204800")
     };
-    assert!(!good && told.iter().any(is_placed), "{told:?}");
+    assert!(!good && reported.iter().any(is_placed), "{reported:?}");
 }
 
 #[test]
@@ -388,6 +403,6 @@ fn a_large_configuration_is_read_in_reasonable_time() {
             index % 255 + 1
         );
     }
-    let (good, told) = import(&text);
-    assert!(good, "{:?}", told.first());
+    let (good, reported) = import(&text);
+    assert!(good, "{:?}", reported.first());
 }

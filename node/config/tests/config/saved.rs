@@ -22,16 +22,16 @@ fn instance_toml(line: &str) -> String {
 fn conf(line: &str) -> (Option<Config>, Vec<String>) {
     let source = Source { node: None, file: "f", text: &instance_conf(line) };
     let (config, all) = keepalived::to_config(&[source], &NoIncludes);
-    (config, told(&all))
+    (config, messages(&all))
 }
 
 fn toml(line: &str) -> (Option<Config>, Vec<String>) {
     let (config, all) = document::parse_toml("f", &instance_toml(line));
-    (config, told(&all))
+    (config, messages(&all))
 }
 
-fn told(all: &[Diagnostic]) -> Vec<String> {
-    all.iter().map(|one| one.to_string().replace("\n  hint:", ";")).collect()
+fn messages(all: &[Diagnostic]) -> Vec<String> {
+    all.iter().map(|diagnostic| diagnostic.to_string().replace("\n  hint:", ";")).collect()
 }
 
 fn password(word: &str) -> String {
@@ -67,7 +67,7 @@ fn latin_1_is_an_error_only_outside_comments() {
     assert_eq!(document::undecoded("f", &decode(b"a = 1 # gr\xfcn")), None);
     let error = document::undecoded("f", &decode(b"\na = '#gr\xfcn'")).unwrap();
     assert_eq!(
-        told(&[error]),
+        messages(&[error]),
         ["f:2:9: error: the text is not valid UTF-8; save the file as UTF-8"]
     );
 }
@@ -94,14 +94,14 @@ fn a_pasted_character_in_a_conf_is_named_once() {
         ("notify \"/bin/a b”", "f:2:17: error: ” is a typographic quote; write \""),
         ("notify ‘/bin/a b’", "f:2:8: error: ‘ is a typographic quote; write '"),
     ] {
-        let (_, mut told) = conf(line);
-        told.retain(|one| one.contains("error"));
-        assert_eq!(told, [error]);
+        let (_, mut messages) = conf(line);
+        messages.retain(|message| message.contains("error"));
+        assert_eq!(messages, [error]);
     }
     for line in ["\u{a0}\n\u{a0}priority\u{a0}7", "\u{200b}priority 7 # “so”"] {
-        let (config, told) = conf(line);
+        let (config, messages) = conf(line);
         assert_eq!(config, conf("priority 7").0);
-        assert!(told.len() == 1 && told[0].contains("(U+"), "{told:?}");
+        assert!(messages.len() == 1 && messages[0].contains("(U+"), "{messages:?}");
     }
     assert!(conf("notify \"/bin/a –x\"").1.concat().contains("– is a typographic dash"));
     assert_eq!(password("“a”"), "“a”");
@@ -127,9 +127,10 @@ fn a_vip_may_be_written_as_in_keepalived() {
 }
 
 #[test]
-fn all_that_nftables_lacks_is_told_with_its_line() {
-    let lines =
-        |all: Vec<Diagnostic>| Vec::from_iter(all.into_iter().map(|one| one.place.unwrap().line));
+fn every_setting_that_nftables_lacks_is_reported_with_its_line() {
+    let lines = |all: Vec<Diagnostic>| {
+        Vec::from_iter(all.into_iter().map(|diagnostic| diagnostic.place.unwrap().line))
+    };
     let text = "[[virtual_server]]\naddress = '10.0.0.1:80'\nlb_algo = 'lc'\nlb_kind = 'DR'\n";
     assert_eq!(lines(document::nftables_errors("f", text)), [3, 4]);
     let text = "virtual_server 10.0.0.1 80 {\nprotocol TCP\nlb_algo lc\nlb_kind DR\n}\n".to_owned()

@@ -114,7 +114,7 @@ fn every_valid_document_validates() {
 
 /// Only cases with wrong keys and types are listed, since a schema can't detect semantic errors.
 #[test]
-fn what_can_not_be_read_does_not_validate() {
+fn unreadable_documents_fail_the_schema() {
     let mut validator = Validator::start(&document::json_schema());
     for case in [
         "04-wrong-types-and-unknown-keys",
@@ -129,21 +129,21 @@ fn what_can_not_be_read_does_not_validate() {
 }
 
 /// Collects the JSON pointer of every value in a document.
-fn ways(value: &Value, way: &str, all: &mut Vec<String>) {
+fn pointers(value: &Value, pointer: &str, all: &mut Vec<String>) {
     match value {
         Value::Object(map) => {
             for (name, inner) in map {
                 let step = name.replace('~', "~0").replace('/', "~1");
-                let way = format!("{way}/{step}");
-                ways(inner, &way, all);
-                all.push(way);
+                let pointer = format!("{pointer}/{step}");
+                pointers(inner, &pointer, all);
+                all.push(pointer);
             }
         }
         Value::Array(items) => {
             for (index, inner) in items.iter().enumerate() {
-                let way = format!("{way}/{index}");
-                ways(inner, &way, all);
-                all.push(way);
+                let pointer = format!("{pointer}/{index}");
+                pointers(inner, &pointer, all);
+                all.push(pointer);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
@@ -160,20 +160,22 @@ fn no_other_type_and_no_other_key_validates_anywhere() {
         let whole = json_of(&fs::read_to_string(path).unwrap()).unwrap();
         assert!(validator.is_valid(&whole), "{name}");
         let mut all = Vec::new();
-        ways(&whole, "", &mut all);
-        for way in all {
+        pointers(&whole, "", &mut all);
+        for pointer in all {
             let mut changed = whole.clone();
-            *changed.pointer_mut(&way).unwrap() = json!(1.5);
-            assert!(!validator.is_valid(&changed), "{name}: 1.5 at {way}");
+            *changed.pointer_mut(&pointer).unwrap() = json!(1.5);
+            assert!(!validator.is_valid(&changed), "{name}: 1.5 at {pointer}");
             places += 1;
             let mut changed = whole.clone();
-            let Some(table) = changed.pointer_mut(&way).unwrap().as_object_mut() else { continue };
+            let Some(table) = changed.pointer_mut(&pointer).unwrap().as_object_mut() else {
+                continue;
+            };
             // This table takes a string under any name.
-            if way == "/global/router_id" {
+            if pointer == "/global/router_id" {
                 continue;
             }
             table.insert("unheard_of".to_owned(), json!("10.0.0.1"));
-            assert!(!validator.is_valid(&changed), "{name}: a key at {way}");
+            assert!(!validator.is_valid(&changed), "{name}: a key at {pointer}");
             places += 1;
         }
     }

@@ -56,15 +56,15 @@ impl Includes for Others<'_> {
 fn check(config: Option<&leasehold_model::Config>, diagnostics: &[Diagnostic]) {
     let errors = diagnostics.iter().any(Diagnostic::is_error);
     assert!(config.is_some() != errors, "a configuration, or an error");
-    for one in diagnostics {
-        assert!(!one.message.is_empty());
+    for diagnostic in diagnostics {
+        assert!(!diagnostic.message.is_empty());
         // Marking a column must not panic on a line that does not fit the position.
-        let _ = one.marked("a\tb");
+        let _ = diagnostic.marked("a\tb");
     }
     let Some(config) = config else { return };
     let written = document::to_toml(config);
-    let (again, told) = document::parse_toml("again", &written);
-    assert_eq!(again.as_ref(), Some(config), "{told:?}\n{written}");
+    let (again, reported) = document::parse_toml("again", &written);
+    assert_eq!(again.as_ref(), Some(config), "{reported:?}\n{written}");
 }
 
 fn run(texts: &Texts, text: &str, toml: bool) {
@@ -106,10 +106,10 @@ fn measured(texts: &Texts, text: &str, toml: bool) -> Outcome {
 #[test]
 fn no_mutation_breaks_a_parser() {
     let texts = Texts::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
-    if let Ok(one) = std::env::var("FUZZ_INPUT") {
-        let text = fs::read_to_string(&one).unwrap();
-        let Outcome { panicked, took, memory } = measured(&texts, &text, one.ends_with(".toml"));
-        println!("{one}: {took:?}, {memory} KiB");
+    if let Ok(path) = std::env::var("FUZZ_INPUT") {
+        let text = fs::read_to_string(&path).unwrap();
+        let Outcome { panicked, took, memory } = measured(&texts, &text, path.ends_with(".toml"));
+        println!("{path}: {took:?}, {memory} KiB");
         assert!(!panicked);
         return;
     }

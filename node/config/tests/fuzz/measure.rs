@@ -55,10 +55,10 @@ impl Watchdog {
                         let spent = spent_by(&thread) - begun;
                         if spent >= limit {
                             let kept = keep(&folder, "hangs", toml, &text);
-                            let said =
+                            let message =
                                 format!("still running after {spent:?}; the input is {kept}\n");
                             // The test harness would capture `eprintln!` and lose it on exit.
-                            let _ = std::io::stderr().write_all(said.as_bytes());
+                            let _ = std::io::stderr().write_all(message.as_bytes());
                             std::process::exit(1);
                         }
                     }

@@ -65,7 +65,7 @@ impl Texts {
         let (mut conf, mut toml) = (Vec::new(), Vec::new());
         collect(data, &mut conf, &mut toml);
         assert!(conf.len() > 60 && toml.len() > 30, "{} and {}", conf.len(), toml.len());
-        Self { conf, toml, words: keepalived::keywords().map(|one| one.name).collect() }
+        Self { conf, toml, words: keepalived::keywords().map(|keyword| keyword.name).collect() }
     }
 
     /// Picks one of the texts and mutates it in a few places.

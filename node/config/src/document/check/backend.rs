@@ -16,7 +16,7 @@ pub fn check_backend(config: &Config, dataplane: Dataplane) -> Vec<Diagnostic> {
         Dataplane::Auto | Dataplane::Ipvs => {}
         Dataplane::Nftables => check.nftables(config),
     }
-    check.faults.into_iter().map(|fault| fault.of(config)).collect()
+    check.faults.into_iter().map(|finding| finding.of(config)).collect()
 }
 
 pub(crate) fn located_nftables_errors(
@@ -26,7 +26,7 @@ pub(crate) fn located_nftables_errors(
 ) -> Vec<Diagnostic> {
     let (mut check, mut found) = (Check { syntax, ..Check::default() }, Found::default());
     check.nftables(config);
-    let located = check.faults.into_iter().map(|fault| fault.locate(places));
+    let located = check.faults.into_iter().map(|finding| finding.locate(places));
     found.extend(located.filter(Diagnostic::is_error));
     found.sorted()
 }

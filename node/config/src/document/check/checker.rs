@@ -17,13 +17,13 @@ use crate::document::tracks::Tracked;
 impl Check {
     pub(super) fn checks(&mut self, config: &Config, server: &VirtualServer, real: &RealServer) {
         let host = real.virtualhost.as_deref().or(server.virtualhost.as_deref());
-        for (index, one) in real.checks.iter().enumerate() {
+        for (index, checker) in real.checks.iter().enumerate() {
             self.at_path(&["check", &index.to_string()], |check| {
-                check.check_times(one);
-                if Kind::of(&one.kind).is_of_network() {
-                    check.way(real.address, one);
+                check.check_times(checker);
+                if Kind::of(&checker.kind).is_of_network() {
+                    check.way(real.address, checker);
                 }
-                match &one.kind {
+                match &checker.kind {
                     CheckKind::Tcp | CheckKind::Ping => {}
                     CheckKind::Http(http) => check.http(http, host),
                     CheckKind::Smtp(smtp) => check.smtp(smtp),
@@ -47,16 +47,16 @@ impl Check {
         }
     }
 
-    fn check_times(&mut self, one: &Checker) {
-        self.limit("delay_loop_ms", one.delay_loop_ms, &checks::DELAY_LOOP_MS);
-        self.limit("connect_timeout_ms", one.connect_timeout_ms, &checks::CONNECT_TIMEOUT_MS);
-        self.limit("retry", one.retry, &checks::RETRY);
-        let wait = one.delay_before_retry_ms;
+    fn check_times(&mut self, checker: &Checker) {
+        self.limit("delay_loop_ms", checker.delay_loop_ms, &checks::DELAY_LOOP_MS);
+        self.limit("connect_timeout_ms", checker.connect_timeout_ms, &checks::CONNECT_TIMEOUT_MS);
+        self.limit("retry", checker.retry, &checks::RETRY);
+        let wait = checker.delay_before_retry_ms;
         self.limit("delay_before_retry_ms", wait, &checks::DELAY_BEFORE_RETRY_MS);
-        if let Some(warmup) = one.warmup_ms {
+        if let Some(warmup) = checker.warmup_ms {
             self.limit("warmup_ms", warmup, &checks::WARMUP_MS);
         }
-        self.limit("rise", one.rise, &checks::RISE);
+        self.limit("rise", checker.rise, &checks::RISE);
     }
 
     pub(super) fn limit(&mut self, name: &str, value: u32, range: &RangeInclusive<u32>) {
@@ -68,12 +68,12 @@ impl Check {
     }
 
     /// Validates the destination and source addresses of a health check.
-    fn way(&mut self, real: SocketAddr, one: &Checker) {
-        if matches!(&one.kind, CheckKind::Smtp(smtp) if !smtp.hosts.is_empty()) {
+    fn way(&mut self, real: SocketAddr, checker: &Checker) {
+        if matches!(&checker.kind, CheckKind::Smtp(smtp) if !smtp.hosts.is_empty()) {
             return;
         }
-        if Kind::of(&one.kind).has_port() && one.connect.unwrap_or(real).port() == 0 {
-            let is_own = self.worded(one.connect.is_some(), false);
+        if Kind::of(&checker.kind).has_port() && checker.connect.unwrap_or(real).port() == 0 {
+            let is_own = self.worded(checker.connect.is_some(), false);
             let what = if is_own { "connect has" } else { "the real server has" };
             self.at("connect", |check| {
                 let message = format!("the check has no port to connect to: {what} port 0");
@@ -81,10 +81,10 @@ impl Check {
                 check.error(message, &format!("give the check a port, for example {hint}"));
             });
         }
-        if let Some(connect) = one.connect {
+        if let Some(connect) = checker.connect {
             self.at("connect", |check| check.peer(connect.ip()));
         }
-        self.source(&one.source, one.connect.unwrap_or(real).ip());
+        self.source(&checker.source, checker.connect.unwrap_or(real).ip());
     }
 
     fn peer(&mut self, address: IpAddr) {
@@ -119,7 +119,7 @@ impl Check {
             Some(name) => self.at("bind_if", |check| check.interface_name(name)),
             None => {
                 let local = |address: &IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
-                if let Some(address) = bindto.iter().chain([&target]).find(|one| local(one)) {
+                if let Some(address) = bindto.iter().chain([&target]).find(|ip| local(ip)) {
                     let message = format!("{address} is link-local, but bind_if is not set");
                     let name = if *bindto == Some(*address) { "bindto" } else { "connect" };
                     let hint = self.worded(

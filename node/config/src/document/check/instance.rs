@@ -69,11 +69,11 @@ impl Check {
         self.notify(config, &instance.notify);
     }
 
-    pub(super) fn name(&mut self, name: &str, whose: &str) {
+    pub(super) fn name(&mut self, name: &str, noun: &str) {
         let plain = |c: char| c.is_ascii_alphanumeric() || "_-.:".contains(c);
         if name.is_empty() || name.len() > MAX_INSTANCE_NAME || !name.chars().all(plain) {
             self.error(
-                format!("{name:?} is not a valid {whose} name"),
+                format!("{name:?} is not a valid {noun} name"),
                 "use 1 to 64 characters from a-z, A-Z, 0-9 and _ - . :",
             );
         }
@@ -87,7 +87,7 @@ impl Check {
 
     /// Refuses settings that need neighbours on the instance's interface, if that is `lo`.
     fn loopback(&mut self, instance: &Instance) {
-        if !directors(instance).any(|one| instance.interface_at(one) == LOOPBACK) {
+        if !directors(instance).any(|director| instance.interface_at(director) == LOOPBACK) {
             return;
         }
         let settings = [
@@ -216,7 +216,9 @@ impl Check {
                 let hint = format!("expected 1 to {longest}");
                 check.error(format!("prefix {} is out of range", vip.prefix), &hint);
             });
-        } else if directors(instance).any(|one| instance.interface_of(vip, one) == LOOPBACK) {
+        } else if directors(instance)
+            .any(|director| instance.interface_of(vip, director) == LOOPBACK)
+        {
             self.vip_on_loopback(vip, longest);
         }
         if let Some(dev) = &vip.dev {
@@ -284,17 +286,18 @@ impl Check {
     /// address such as `fe80::1` may occur once per link, so those are compared per director and
     /// interface.
     pub(super) fn addresses_once(&mut self, config: &Config) {
-        let directors = config.instances.values().flat_map(|one| one.directors.keys());
+        let directors = config.instances.values().flat_map(|instance| instance.directors.keys());
         let directors: BTreeSet<&str> = directors.map(String::as_str).chain([""]).collect();
         let mut seen: BTreeMap<(&str, Zoned), &str> = BTreeMap::new();
         for (name, instance) in &config.instances {
             for (list, index, vip) in listed(instance) {
-                let places = directors.iter().map(|one| (*one, instance.zoned_at(vip, one)));
+                let places =
+                    directors.iter().map(|director| (*director, instance.zoned_at(vip, director)));
                 // An address that is not link-local is the same for all directors: check it once.
-                let places = places.take_while(|(of, one)| of.is_empty() || one.zone != 0);
+                let places = places.take_while(|(of, zoned)| of.is_empty() || zoned.zone != 0);
                 let taken = places.filter_map(|place| Some((place.0, seen.insert(place, name)?)));
                 let Some((director, first)) = taken.reduce(|first, _| first) else { continue };
-                let whose = if first == name {
+                let conflict = if first == name {
                     "is listed twice: this instance already has it".to_owned()
                 } else {
                     format!("already belongs to instance {first}")
@@ -306,7 +309,7 @@ impl Check {
                 };
                 self.at_path(&[name, list, &index.to_string()], |check| {
                     check.error(
-                        format!("{} {whose}{there}", vip.address),
+                        format!("{} {conflict}{there}", vip.address),
                         "list each address only once, in one instance",
                     );
                 });
@@ -322,14 +325,14 @@ fn directors(instance: &Instance) -> impl Iterator<Item = &str> {
 
 /// Whether holding the instance has no effect: no address, route, script or virtual server.
 fn is_idle(config: &Config, name: &str, instance: &Instance) -> bool {
-    let own = instance.directors.values().map(|one| &one.notify);
+    let own = instance.directors.values().map(|director| &director.notify);
     let mut notify = own.chain([&instance.notify]);
     let is_served = |server: &VirtualServer| {
-        server.instance.as_ref().map_or(config.instances.len() == 1, |home| home == name)
+        server.instance.as_ref().map_or(config.instances.len() == 1, |owner| owner == name)
     };
     instance.vips().next().is_none()
         && instance.virtual_routes.is_empty()
-        && !notify.any(|one| one.notify.is_some() || one.notify_master.is_some())
+        && !notify.any(|scripts| scripts.notify.is_some() || scripts.notify_master.is_some())
         && !config.virtual_servers.iter().any(is_served)
 }
 

@@ -93,7 +93,7 @@ impl Fault {
 /// Returns all errors and warnings for a configuration that did not come from a file.
 #[must_use]
 pub fn validate(config: &Config) -> Vec<Diagnostic> {
-    faults(config).into_iter().map(|fault| fault.of(config)).collect()
+    faults(config).into_iter().map(|finding| finding.of(config)).collect()
 }
 
 /// Warns about directors that the configuration names but that are not cluster members. This is not
@@ -115,7 +115,7 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
     }
     let warn = |(director, users): (&str, Vec<String>)| {
         let by = match users.as_slice() {
-            [one] => one.clone(),
+            [only] => only.clone(),
             many => format!("{} and {} more", many[0], many.len() - 1),
         };
         Diagnostic::warning(None, format!("no member is called {director} (named by {by})"))
@@ -217,14 +217,14 @@ impl Check {
     /// section.
     fn limits(&mut self, config: &Config) -> bool {
         let first = |names: Option<&String>| names.cloned().unwrap_or_default();
-        let vips: usize = config.instances.values().map(|one| one.vips().count()).sum();
+        let vips: usize = config.instances.values().map(|instance| instance.vips().count()).sum();
         let of_instances = ("instance", first(config.instances.keys().next()));
         let scripts = ("script", first(config.scripts.keys().next()));
         let processes = ("process", first(config.processes.keys().next()));
         let files = ("file", first(config.files.keys().next()));
         let groups = ("virtual_server_group", first(config.groups.keys().next()));
         let sync_groups = ("sync_group", first(config.sync_groups.keys().next()));
-        let peers = config.instances.values().map(|one| one.adverts.unicast_peer.len());
+        let peers = config.instances.values().map(|instance| instance.adverts.unicast_peer.len());
         let all = [
             (peers.max().unwrap_or(0), MAX_PEERS, "unicast peers in one instance", &of_instances),
             (config.instances.len(), MAX_INSTANCES, "instances", &of_instances),

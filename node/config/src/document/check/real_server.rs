@@ -14,7 +14,7 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
+        matches: &[ServiceMatch],
     ) {
         if server.real_servers.is_empty() && server.sorry_server.is_none() {
             let message =
@@ -34,7 +34,7 @@ impl Check {
                              more traffic",
                         );
                     }
-                    check.target(config, server, entrances, real.address, kind);
+                    check.target(config, server, matches, real.address, kind);
                 });
                 check.thresholds(real);
                 if let Some(host) = &real.virtualhost {
@@ -54,12 +54,12 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
+        matches: &[ServiceMatch],
     ) {
         let Some(sorry) = &server.sorry_server else { return };
         let kind = sorry.lb_kind.unwrap_or(server.lb_kind);
         self.at("sorry_server", |check| {
-            check.target(config, server, entrances, sorry.address, kind);
+            check.target(config, server, matches, sorry.address, kind);
             if server.real_servers.iter().any(|real| real.address == sorry.address) {
                 let message =
                     format!("{} is both the sorry server and a real server", sorry.address);
@@ -77,7 +77,7 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
+        matches: &[ServiceMatch],
         address: SocketAddr,
         kind: Forward,
     ) {
@@ -86,11 +86,11 @@ impl Check {
             self.error(format!("{ip} {why}"), "a real server must have a unicast address");
         }
         // NAT to another port of the VIP is a common way to reach a program on the holder.
-        let is_own = |one: &ServiceMatch| {
-            let ServiceMatch::Address { address: vip, port } = *one else { return false };
+        let is_own = |service: &ServiceMatch| {
+            let ServiceMatch::Address { address: vip, port } = *service else { return false };
             vip == ip && (kind != Forward::Nat || [0, port].contains(&address.port()))
         };
-        if entrances.iter().any(is_own) {
+        if matches.iter().any(is_own) {
             self.warn(
                 format!(
                     "{address} is the virtual server's address, so the holder itself replies to \
@@ -107,11 +107,11 @@ impl Check {
                 "give the real server a routable address, for example in fd00::/8",
             );
         }
-        let family = |one: &ServiceMatch| match one {
+        let family = |service: &ServiceMatch| match service {
             ServiceMatch::Address { address, .. } => Family::of(*address),
             ServiceMatch::Fwmark { family, .. } => *family,
         };
-        let is_mixed = entrances.iter().any(|one| family(one) != Family::of(ip));
+        let is_mixed = matches.iter().any(|service| family(service) != Family::of(ip));
         if is_mixed && matches!(kind, Forward::Nat | Forward::Dr) {
             self.error(
                 format!("{ip} has a different address family than the virtual server"),
@@ -126,14 +126,14 @@ impl Check {
                 "the kernel can't synchronise connections with mixed address families",
             );
         }
-        self.port(server, entrances, address, kind);
+        self.port(server, matches, address, kind);
     }
 
     /// Only NAT rewrites the port, so with DR and TUN the real server needs the service's port.
     fn port(
         &mut self,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
+        matches: &[ServiceMatch],
         address: SocketAddr,
         kind: Forward,
     ) {
@@ -143,7 +143,7 @@ impl Check {
             Forward::Tun(_) => "TUN",
         };
         // Port 0 keeps each packet's own port, as a group with several ports needs.
-        let marks = !entrances.is_empty() && !has_address(entrances);
+        let marks = !matches.is_empty() && !has_address(matches);
         if address.port() == 0 && (marks || matches!(server.service, Service::Group(_))) {
             return;
         }
@@ -156,13 +156,13 @@ impl Check {
                 "use port 0 with a firewall mark; set the port of a check in `connect`",
             );
         }
-        let other = entrances.iter().find_map(|one| match one {
+        let different_port = matches.iter().find_map(|service| match service {
             ServiceMatch::Address { port, .. } => {
                 Some(*port).filter(|port| *port != address.port())
             }
             ServiceMatch::Fwmark { .. } => None,
         });
-        if let Some(port) = other {
+        if let Some(port) = different_port {
             self.error(
                 format!("port {} differs from the virtual server's port {port}", address.port()),
                 &format!("{name} can't change the port; only NAT can"),

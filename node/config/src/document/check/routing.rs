@@ -107,8 +107,10 @@ impl Check {
         let mut seen: BTreeMap<_, &str> = BTreeMap::new();
         for (name, instance) in &config.instances {
             for (index, route) in instance.virtual_routes.iter().enumerate() {
-                let v6 =
-                    route.via.or(route.to.map(|to| to.address)).is_some_and(|one| one.is_ipv6());
+                let v6 = route
+                    .via
+                    .or(route.to.map(|to| to.address))
+                    .is_some_and(|address| address.is_ipv6());
                 let place = (route.to, v6, route.table.unwrap_or(MAIN), route.metric);
                 let Some(first) = seen.insert(place, name) else { continue };
                 self.at_path(&[name, "virtual_routes", &index.to_string()], |check| {

@@ -38,17 +38,17 @@ impl Check {
                 return;
             }
             check.missing_instance(config);
-            let homes = config.homes();
+            let vip_index = config.homes();
             let mut seen = BTreeMap::new();
             for (index, server) in config.virtual_servers.iter().enumerate() {
                 check.at(&index.to_string(), |check| {
-                    let entrances = entrances(config, server);
+                    let matches = entrances(config, server);
                     check.at(field(server), |check| {
                         check.service(config, server);
-                        check.once(server, &entrances, &mut seen);
+                        check.once(server, &matches, &mut seen);
                     });
-                    check.home(config, server, &entrances, &homes);
-                    check.virtual_server(config, server, &entrances);
+                    check.home(config, server, &matches, &vip_index);
+                    check.virtual_server(config, server, &matches);
                 });
             }
         });
@@ -70,7 +70,7 @@ impl Check {
 
     fn entry(&mut self, entry: &GroupEntry) {
         match entry {
-            GroupEntry::Fwmark(one) if one.mark == 0 => self.mark_0(),
+            GroupEntry::Fwmark(fwmark) if fwmark.mark == 0 => self.mark_0(),
             GroupEntry::Fwmark(_) => {}
             GroupEntry::Range { first, last, .. } => match size(*first, *last) {
                 Size::Mixed => self.error(
@@ -149,7 +149,7 @@ impl Check {
                     self.port_0();
                 }
             }
-            Service::Fwmark(one) if one.mark == 0 => self.mark_0(),
+            Service::Fwmark(fwmark) if fwmark.mark == 0 => self.mark_0(),
             Service::Fwmark(_) => {}
             Service::Group(name) => match config.groups.get(name) {
                 None => {
@@ -180,20 +180,21 @@ impl Check {
     fn once(
         &mut self,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
+        matches: &[ServiceMatch],
         seen: &mut BTreeMap<Key, Service>,
     ) {
-        let mut told = false;
-        for entrance in entrances {
-            let protocol = match entrance {
+        let mut is_reported = false;
+        for service_match in matches {
+            let protocol = match service_match {
                 ServiceMatch::Address { .. } => Some(server.protocol),
                 ServiceMatch::Fwmark { .. } => None,
             };
-            let Some(first) = seen.insert((*entrance, protocol), server.service.clone()) else {
+            let Some(first) = seen.insert((*service_match, protocol), server.service.clone())
+            else {
                 continue;
             };
-            if !told {
-                let what = match entrance {
+            if !is_reported {
+                let what = match service_match {
                     ServiceMatch::Address { address, port } => {
                         format!("{address} port {port} ({})", server.protocol.name())
                     }
@@ -204,7 +205,7 @@ impl Check {
                     "define only one virtual server for each address, port and protocol",
                 );
             }
-            told = true;
+            is_reported = true;
         }
     }
 
@@ -213,7 +214,7 @@ impl Check {
         let first = config.virtual_servers.iter().next().filter(|_| config.instances.is_empty());
         let Some(first) = first else { return };
         let all = config.virtual_servers.iter().flat_map(|server| entrances(config, server));
-        let addresses = all.filter_map(|one| match one {
+        let addresses = all.filter_map(|service| match service {
             ServiceMatch::Address { address, .. } => Some(address),
             ServiceMatch::Fwmark { .. } => None,
         });
@@ -235,7 +236,7 @@ impl Check {
     fn instance_text(&self, addresses: &BTreeSet<IpAddr>) -> String {
         let is_v4 = addresses.first().is_some_and(IpAddr::is_ipv4);
         let shown = addresses.iter().take(MAX_VIPS_PER_INSTANCE);
-        let (listed, excluded): (Vec<&IpAddr>, _) = shown.partition(|one| one.is_ipv4() == is_v4);
+        let (listed, excluded): (Vec<&IpAddr>, _) = shown.partition(|ip| ip.is_ipv4() == is_v4);
         let mut text = String::from(self.worded(
             "    [instance.lb]\n    interface = \"eth0\"\n    virtual_router_id = 51",
             "    vrrp_instance lb {\n      interface eth0\n      virtual_router_id 51",
@@ -261,8 +262,8 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
-        homes: &VipIndex<'_>,
+        matches: &[ServiceMatch],
+        vip_index: &VipIndex<'_>,
     ) {
         if let Some(name) = &server.instance
             && !config.instances.contains_key(name)
@@ -274,7 +275,7 @@ impl Check {
         }
         let named = server.instance.as_deref();
         let only = config.instances.keys().next().filter(|_| config.instances.len() == 1);
-        let addresses = entrances.iter().filter_map(|one| match one {
+        let addresses = matches.iter().filter_map(|service| match service {
             ServiceMatch::Address { address, .. } => {
                 Some(*address).filter(|address| unusable(*address).is_none())
             }
@@ -292,41 +293,41 @@ impl Check {
                 );
             });
         }
-        let homeless: Vec<IpAddr> =
-            addresses.clone().filter(|address| homes.of(*address).is_none()).collect();
+        let unowned: Vec<IpAddr> =
+            addresses.clone().filter(|address| vip_index.of(*address).is_none()).collect();
         let elsewhere = addresses.clone().find_map(|address| {
-            let home = homes.of(address)?;
-            (named.is_some_and(|named| named != home)).then_some((address, home))
+            let owner = vip_index.of(address)?;
+            (named.is_some_and(|named| named != owner)).then_some((address, owner))
         });
-        if let Some((address, home)) = elsewhere {
+        if let Some((address, owner)) = elsewhere {
             return self.at("instance", |check| {
                 check.error(
-                    format!("{address} is a virtual address of instance {home}"),
+                    format!("{address} is a virtual address of instance {owner}"),
                     "remove the instance setting; the holder of the address serves the virtual \
                      server",
                 );
             });
         }
-        let has_address = addresses.clone().any(|address| homes.of(address).is_some());
+        let has_address = addresses.clone().any(|address| vip_index.of(address).is_some());
         let server_of = named.or(only.map(String::as_str));
-        self.at(field(server), |check| match (server_of, homeless.first()) {
+        self.at(field(server), |check| match (server_of, unowned.first()) {
             (Some(name), Some(first)) => check.warn(
                 format!(
                     "{} of any instance: the holder of {name} serves this virtual server, but \
                      sends no ARP replies for it",
-                    are(*first, homeless.len())
+                    are(*first, unowned.len())
                 ),
                 "add the address to virtual_ipaddress, unless it is routed to the directors",
             ),
             (None, Some(first)) => check.error(
-                format!("{} of any instance", are(*first, homeless.len())),
+                format!("{} of any instance", are(*first, unowned.len())),
                 check.worded(
                     "add the address to virtual_ipaddress, or choose the instance that serves it: \
                      instance = \"NAME\"",
                     "add the address to virtual_ipaddress",
                 ),
             ),
-            (None, None) if !has_address && !entrances.is_empty() => check.error(
+            (None, None) if !has_address && !matches.is_empty() => check.error(
                 "the virtual server has only a firewall mark, so it is unclear which instance it \
                  belongs to",
                 "set instance = \"NAME\"; the holder of that instance then serves it",
@@ -343,7 +344,7 @@ pub(crate) fn has_room(config: &Config) -> bool {
 
 /// Whether several instances have this VIP, which is allowed for a link-local address.
 fn is_shared(config: &Config, address: IpAddr) -> bool {
-    let has = |one: &&Instance| one.vips().any(|vip| vip.address == address);
+    let has = |instance: &&Instance| instance.vips().any(|vip| vip.address == address);
     Zoned::new(address, "").zone != 0 && config.instances.values().filter(has).count() > 1
 }
 

@@ -6,7 +6,7 @@ use super::Check;
 
 impl Check {
     pub(super) fn shared(&mut self, config: &Config) {
-        let mut all = config.instances.iter().filter(|(_, one)| one.shared).peekable();
+        let mut all = config.instances.iter().filter(|(_, instance)| instance.shared).peekable();
         if all.peek().is_none() {
             return;
         }
@@ -15,9 +15,9 @@ impl Check {
                 check.shared_instance(config, name, instance);
             });
         }
-        let homes = config.homes();
+        let vip_index = config.homes();
         for (index, server) in config.virtual_servers.iter().enumerate() {
-            let mut names = homes.of_server(server).into_iter().filter_map(|(_, name)| name);
+            let mut names = vip_index.of_server(server).into_iter().filter_map(|(_, name)| name);
             if let Some(name) = names.find(|name| config.instances[*name].shared) {
                 self.at_path(&["virtual_server", &index.to_string()], |check| {
                     check.shared_server(name, server);
@@ -27,8 +27,11 @@ impl Check {
     }
 
     fn shared_instance(&mut self, config: &Config, name: &str, instance: &Instance) {
-        let is_grouped =
-            config.sync_groups.values().flat_map(|one| &one.members).any(|one| one == name);
+        let is_grouped = config
+            .sync_groups
+            .values()
+            .flat_map(|group| &group.members)
+            .any(|member| member == name);
         let refused = [
             (
                 is_grouped,
@@ -46,10 +49,10 @@ impl Check {
                 "remove foreign_master; a shared instance does not use VRRP",
             ),
         ];
-        for (_, what, why) in refused.into_iter().filter(|(is_so, ..)| *is_so) {
+        for (_, what, why) in refused.into_iter().filter(|(applies, ..)| *applies) {
             self.error(format!("{name} is shared, so it can't {what}"), why);
         }
-        if instance.directors.values().any(|one| one.priority.is_some())
+        if instance.directors.values().any(|director| director.priority.is_some())
             || is_weighted(config, instance)
         {
             self.warn(
@@ -61,8 +64,8 @@ impl Check {
     }
 
     fn shared_server(&mut self, name: &str, server: &VirtualServer) {
-        let real = server.real_servers.iter().map(|one| one.lb_kind);
-        let mut kinds = real.chain(server.sorry_server.iter().map(|one| one.lb_kind));
+        let real = server.real_servers.iter().map(|real| real.lb_kind);
+        let mut kinds = real.chain(server.sorry_server.iter().map(|sorry| sorry.lb_kind));
         if kinds.any(|kind| kind.unwrap_or(server.lb_kind) == Forward::Nat) {
             self.at("lb_kind", |check| {
                 check.error(

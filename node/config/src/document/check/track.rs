@@ -102,11 +102,11 @@ impl Check {
 
     pub(super) fn tracked(&mut self, config: &Config) {
         let used = |kind: Tracked| -> BTreeSet<&str> {
-            let instances = config.instances.values().map(|one| &one.tracking);
-            let groups = config.sync_groups.values().map(|one| &one.tracking);
+            let instances = config.instances.values().map(|instance| &instance.tracking);
+            let groups = config.sync_groups.values().map(|group| &group.tracking);
             instances
                 .chain(groups)
-                .flat_map(|one| kind.of(one).keys().map(String::as_str))
+                .flat_map(|tracking| kind.of(tracking).keys().map(String::as_str))
                 .collect()
         };
         let (scripts, processes) = (used(Tracked::Script), used(Tracked::Process));

@@ -15,11 +15,11 @@ impl Check {
         &mut self,
         config: &Config,
         server: &VirtualServer,
-        entrances: &[ServiceMatch],
+        matches: &[ServiceMatch],
     ) {
         self.flags(server);
-        self.one_packet(server, entrances);
-        self.persistence(server, entrances);
+        self.one_packet(server, matches);
+        self.persistence(server, matches);
         self.quorum(server);
         if let Some(host) = &server.virtualhost {
             self.at("virtualhost", |check| check.host(host));
@@ -32,8 +32,8 @@ impl Check {
         if let Some(damping) = &server.damping {
             self.damping(damping);
         }
-        self.sorry_server(config, server, entrances);
-        self.real_servers(config, server, entrances);
+        self.sorry_server(config, server, matches);
+        self.real_servers(config, server, matches);
     }
 
     fn flags(&mut self, server: &VirtualServer) {
@@ -65,22 +65,22 @@ impl Check {
         }
     }
 
-    fn one_packet(&mut self, server: &VirtualServer, entrances: &[ServiceMatch]) {
-        if server.ops && server.protocol != Protocol::Udp && has_address(entrances) {
+    fn one_packet(&mut self, server: &VirtualServer, matches: &[ServiceMatch]) {
+        if server.ops && server.protocol != Protocol::Udp && has_address(matches) {
             let message =
                 format!("ops requires UDP, but the protocol is {}", server.protocol.name());
             self.at("ops", |check| check.error(message, "remove it, or make the protocol UDP"));
         }
     }
 
-    fn persistence(&mut self, server: &VirtualServer, entrances: &[ServiceMatch]) {
+    fn persistence(&mut self, server: &VirtualServer, matches: &[ServiceMatch]) {
         let Some(persistence) = &server.persistence else { return };
         if !(1..=MAX_LVS_TIMEOUT_S).contains(&persistence.timeout_s) {
             let message = format!("persistence_timeout {} is out of range", persistence.timeout_s);
             let hint = format!("expected 1 to {MAX_LVS_TIMEOUT_S} seconds (24 days)");
             self.at("persistence_timeout", |check| check.error(message, &hint));
         }
-        let families = entrances.iter().map(|one| match one {
+        let families = matches.iter().map(|service| match service {
             ServiceMatch::Address { address, .. } => Family::of(*address),
             ServiceMatch::Fwmark { family, .. } => *family,
         });
@@ -99,7 +99,7 @@ impl Check {
                     format!("{engine:?} is not a valid persistence_engine"),
                     "only sip is supported",
                 );
-            } else if server.protocol != Protocol::Udp && has_address(entrances) {
+            } else if server.protocol != Protocol::Udp && has_address(matches) {
                 let message =
                     format!("sip requires UDP, but the protocol is {}", server.protocol.name());
                 check.error(message, "remove it, or make the protocol UDP");
@@ -165,6 +165,6 @@ impl Check {
     }
 }
 
-pub(super) fn has_address(entrances: &[ServiceMatch]) -> bool {
-    entrances.iter().any(|one| matches!(one, ServiceMatch::Address { .. }))
+pub(super) fn has_address(matches: &[ServiceMatch]) -> bool {
+    matches.iter().any(|service| matches!(service, ServiceMatch::Address { .. }))
 }

@@ -134,11 +134,11 @@ impl Check {
 
     fn family_of_vips(&mut self, instance: &Instance, address: IpAddr) {
         if Family::of(address) != instance.family() {
-            let other = match instance.virtual_ipaddress.first() {
+            let reference = match instance.virtual_ipaddress.first() {
                 Some(vip) => format!("the VIP {}", vip.address),
                 None => "the adverts' destination".to_owned(),
             };
-            let message = format!("{address} and {other} are of different families");
+            let message = format!("{address} and {reference} are of different families");
             self.error(message, "adverts must use the same address family as the VIPs");
         }
     }
@@ -164,7 +164,7 @@ impl Check {
             let without: Vec<&str> = instance
                 .directors
                 .iter()
-                .filter(|(_, one)| one.src_ip.is_none())
+                .filter(|(_, director)| director.src_ip.is_none())
                 .map(|(name, _)| name.as_str())
                 .collect();
             if far
@@ -245,7 +245,8 @@ impl Check {
     pub(super) fn routers_once(&mut self, config: &Config) {
         let mut seen: BTreeMap<Router<'_>, &str> = BTreeMap::new();
         for (name, instance) in &config.instances {
-            let own = instance.directors.values().filter_map(|one| one.interface.as_deref());
+            let own =
+                instance.directors.values().filter_map(|director| director.interface.as_deref());
             let wires: std::collections::BTreeSet<&str> =
                 own.chain([instance.interface.as_str()]).collect();
             let vrid = instance.virtual_router_id;

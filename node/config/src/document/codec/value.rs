@@ -101,7 +101,7 @@ pub(crate) fn choice<V: Value>(choices: impl IntoIterator<Item = (&'static str, 
         |_| None,
     )
     .written_by(move |value, out| {
-        choices.iter().find(|(_, one)| one == value).is_some_and(|(word, _)| out.string(word))
+        choices.iter().find(|(_, choice)| choice == value).is_some_and(|(word, _)| out.string(word))
     })
 }
 

@@ -126,20 +126,20 @@ fn read(check: &str) -> (Option<Check>, Vec<String>) {
          [[virtual_server]]\naddress = \"10.0.0.1:80\"\n[[virtual_server.real_server]]\n\
          address = \"10.0.0.9:80\"\ncheck = [{{ {check} }}]"
     );
-    let (config, told) = super::parse_toml("a.toml", &text);
-    let told = told.iter().map(|one| one.message.clone());
+    let (config, reported) = super::parse_toml("a.toml", &text);
+    let reported = reported.iter().map(|diagnostic| diagnostic.message.clone());
     let mut config = config;
     let check = config.as_mut().and_then(|config| {
         let server = config.virtual_servers.iter().next()?.key();
         let server = config.virtual_servers.get_mut(&server)?;
         server.real_servers.first_mut()?.checks.pop()
     });
-    (check, told.filter(|line| !line.ends_with("nothing tracks it")).collect())
+    (check, reported.filter(|line| !line.ends_with("nothing tracks it")).collect())
 }
 
 /// The defaults come from keepalived's check_api.c, check_http.c, check_dns.c and check_misc.c.
 #[test]
-fn what_is_left_out_is_as_in_keepalived() {
+fn check_defaults_match_keepalived() {
     let cases = [
         ("type = \"tcp\"", 1, 1_000),
         ("type = \"http\", url = [{ path = \"/\" }]", 1, 3_000),
@@ -152,9 +152,9 @@ fn what_is_left_out_is_as_in_keepalived() {
         ("type = \"file\", track_file = \"drain\"", 0, 1_000),
     ];
     for (text, retry, wait) in cases {
-        let (check, told) = read(text);
-        let check = check.unwrap_or_else(|| panic!("{text}: {told:?}"));
-        assert_eq!(told, Vec::<String>::new(), "{text}");
+        let (check, reported) = read(text);
+        let check = check.unwrap_or_else(|| panic!("{text}: {reported:?}"));
+        assert_eq!(reported, Vec::<String>::new(), "{text}");
         assert_eq!((check.retry, check.delay_before_retry_ms), (retry, wait), "{text}");
         assert_eq!((check.connect_timeout_ms, check.rise, check.alpha), (5_000, 1, false));
         assert_eq!((check.warmup_ms, check.connect), (None, None), "{text}");
@@ -162,7 +162,7 @@ fn what_is_left_out_is_as_in_keepalived() {
 }
 
 #[test]
-fn what_means_the_same_reads_the_same() {
+fn equivalent_spellings_give_equal_configurations() {
     let pairs = [
         ("type = \"tcp\", fwmark = 0", "type = \"tcp\""),
         ("type = \"ping\", connect = \"10.0.0.9\"", "type = \"ping\""),
@@ -187,29 +187,32 @@ fn what_means_the_same_reads_the_same() {
             "type = \"http\", url = [{ path = \"/\" }]",
         ),
     ];
-    for (one, other) in pairs {
-        let (read_one, told) = read(one);
-        assert!(read_one.is_some(), "{one}: {told:?}");
-        assert_eq!(read_one, read(other).0, "{one}");
+    for (left, right) in pairs {
+        let (read_left, reported) = read(left);
+        assert!(read_left.is_some(), "{left}: {reported:?}");
+        assert_eq!(read_left, read(right).0, "{left}");
     }
     assert_ne!(read("type = \"udp\"").0, read("type = \"udp\", reply = \"\"").0);
 }
 
 #[test]
-fn a_check_that_sends_nothing_has_nowhere_to_send_it() {
+fn network_settings_are_refused_in_checks_that_send_no_packets() {
     for setting in ["connect = \"10.0.0.8:80\"", "bindto = \"10.0.0.2\"", "connect_timeout_ms = 9"]
     {
         for kind in ["\"misc\", script = \"/bin/x\"", "\"file\", track_file = \"drain\""] {
-            let (check, told) = read(&format!("type = {kind}, {setting}"));
-            assert!(check.is_none() && told.len() == 1, "{setting}: {told:?}");
+            let (check, reported) = read(&format!("type = {kind}, {setting}"));
+            assert!(check.is_none() && reported.len() == 1, "{setting}: {reported:?}");
         }
     }
-    let (check, told) = read("type = \"ping\", bind_port = 9");
-    assert!(check.is_none() && told[0].contains("not a setting of a ping check"), "{told:?}");
+    let (check, reported) = read("type = \"ping\", bind_port = 9");
+    assert!(
+        check.is_none() && reported[0].contains("not a setting of a ping check"),
+        "{reported:?}"
+    );
 }
 
 #[test]
-fn only_what_has_a_port_takes_one() {
+fn only_checks_that_use_a_port_require_one() {
     let port_0 = |check: &str| {
         let text = format!(
             "instance.a = {{ virtual_router_id = 1, interface = \"e\", virtual_ipaddress = [\"10.0.0.1\"] }}\n\

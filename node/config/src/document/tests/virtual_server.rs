@@ -152,7 +152,9 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
     let seconds = || of(1..=2_147_483u32);
     let timeouts = (seconds(), seconds(), seconds())
         .prop_map(|(tcp, tcpfin, udp)| LvsTimeouts { tcp, tcpfin, udp })
-        .prop_filter("empty timeouts mean no setting", |one| *one != LvsTimeouts::default());
+        .prop_filter("empty timeouts mean no setting", |timeouts| {
+            *timeouts != LvsTimeouts::default()
+        });
     let numbers = (any::<u8>(), of(1..=65507u16), of(1..=u16::MAX), of(1..=u8::MAX));
     let daemon = (any::<String>(), of(".{0,5}"), numbers, of(any::<IpAddr>())).prop_map(
         |(interface, instance, numbers, group)| SyncDaemon {
@@ -178,14 +180,14 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
 
 fn read(text: &str) -> VirtualServer {
     let instance = "instance.a = { virtual_router_id = 1, interface = \"e\", virtual_ipaddress = [\"10.0.0.1\"] }\n";
-    let (config, told) =
+    let (config, reported) =
         super::parse_toml("a.toml", &format!("{instance}[[virtual_server]]\n{text}"));
-    let config = config.unwrap_or_else(|| panic!("{told:?}"));
+    let config = config.unwrap_or_else(|| panic!("{reported:?}"));
     config.virtual_servers[0].clone()
 }
 
 #[test]
-fn what_means_the_same_reads_the_same() {
+fn equivalent_spellings_give_equal_configurations() {
     let pairs = [
         (
             "address = \"10.0.0.1:80\"\nlb_kind = { tunnel = \"ipip\" }",
@@ -202,8 +204,8 @@ fn what_means_the_same_reads_the_same() {
             "address = \"10.0.0.1:80\"\nlb_kind = \"DR\"\nreal_server = [{ address = \"10.0.0.9:80\", check = [{ type = \"tcp\", retry = 1 }] }]",
         ),
     ];
-    for (one, other) in pairs {
-        assert_eq!(read(one), read(other), "{one}");
+    for (left, right) in pairs {
+        assert_eq!(read(left), read(right), "{left}");
     }
     let url = |codes: &str| {
         let server = read(&format!(
@@ -217,7 +219,7 @@ fn what_means_the_same_reads_the_same() {
 
 /// `check_backend` reports unsupported settings even if the document has `dataplane = "auto"`.
 #[test]
-fn a_dataplane_is_checked_when_asked_for() {
+fn check_backend_reports_what_nftables_does_not_support() {
     let mut config = small();
     let mut server =
         VirtualServer::new(Service::Address(([10, 0, 0, 1], 80).into()), Protocol::Tcp);
@@ -225,10 +227,10 @@ fn a_dataplane_is_checked_when_asked_for() {
     config.virtual_servers.insert(server);
     assert_eq!(super::validate(&config), vec![]);
     assert_eq!(check_backend(&config, Dataplane::Ipvs), vec![]);
-    let told = check_backend(&config, Dataplane::Nftables);
-    assert_eq!(told.len(), 1, "{told:?}");
+    let reported = check_backend(&config, Dataplane::Nftables);
+    assert_eq!(reported.len(), 1, "{reported:?}");
     assert_eq!(
-        told[0].to_string(),
+        reported[0].to_string(),
         "error: virtual_server 10.0.0.1 80 tcp, lb_algo: not supported with nftables: the \
          scheduler wlc needs connection counts (only rr, wrr and sh are available)\n  hint: set \
          dataplane = \"ipvs\" and use a kernel with IPVS on every director"
@@ -238,7 +240,7 @@ fn a_dataplane_is_checked_when_asked_for() {
 }
 
 #[test]
-fn what_would_be_too_much_is_refused_before_it_is_written_out() {
+fn oversized_ranges_are_refused_before_they_are_expanded() {
     let mut config = small();
     let mut group = VirtualServerGroup::default();
     let (first, last) = ("::".parse().unwrap(), "ffff::".parse().unwrap());
@@ -249,7 +251,13 @@ fn what_would_be_too_much_is_refused_before_it_is_written_out() {
     config
         .virtual_servers
         .insert(VirtualServer::new(Service::Group("all".to_owned()), Protocol::Tcp));
-    let told = super::validate(&config);
-    assert_eq!(told.iter().filter(|one| one.message.contains("the limit is 1024")).count(), 900);
-    assert_eq!(told.iter().filter(|one| one.message.contains("the limit is 65536")).count(), 1);
+    let reported = super::validate(&config);
+    assert_eq!(
+        reported.iter().filter(|error| error.message.contains("the limit is 1024")).count(),
+        900
+    );
+    assert_eq!(
+        reported.iter().filter(|error| error.message.contains("the limit is 65536")).count(),
+        1
+    );
 }

@@ -37,13 +37,13 @@ fn any_adverts() -> impl Strategy<Value = Adverts> {
 fn any_garp() -> impl Strategy<Value = Garp> {
     let seconds = || of(0..=86_400u32);
     let count = || of(1..=1000u32);
-    (seconds(), count(), seconds(), count(), seconds(), count()).prop_map(|one| Garp {
-        master_delay_s: one.0,
-        master_repeat: one.1,
-        master_refresh_s: one.2,
-        master_refresh_repeat: one.3,
-        lower_prio_delay_s: one.4,
-        lower_prio_repeat: one.5,
+    (seconds(), count(), seconds(), count(), seconds(), count()).prop_map(|values| Garp {
+        master_delay_s: values.0,
+        master_repeat: values.1,
+        master_refresh_s: values.2,
+        master_refresh_repeat: values.3,
+        lower_prio_delay_s: values.4,
+        lower_prio_repeat: values.5,
     })
 }
 
@@ -54,11 +54,11 @@ fn any_vmac() -> impl Strategy<Value = Vmac> {
 /// If `otherwise` is given, the weight is made canonical with that default.
 fn any_weight(most: i16, otherwise: Option<i16>) -> impl Strategy<Value = Weight> {
     (of(-most..=most), any::<bool>()).prop_map(move |(weight, reverse)| {
-        let mut one = Weight { weight, reverse };
+        let mut result = Weight { weight, reverse };
         if let Some(otherwise) = otherwise {
-            canonical::weight(&mut one, otherwise);
+            canonical::weight(&mut result, otherwise);
         }
-        one
+        result
     })
 }
 
@@ -178,7 +178,7 @@ fn any_track_script() -> impl Strategy<Value = TrackScript> {
     let counts = (1..=1_000_000u32, 1..=1_000_000u32, any::<bool>());
     (any_script(), times, any_weight(253, None), counts).prop_map(
         |(script, times, weight, counts)| {
-            let mut one = TrackScript {
+            let mut tracked = TrackScript {
                 interval_ms: times.0,
                 timeout_ms: times.1,
                 weight,
@@ -187,8 +187,8 @@ fn any_track_script() -> impl Strategy<Value = TrackScript> {
                 init_fail: counts.2,
                 ..TrackScript::new(script)
             };
-            canonical::track_script(&mut one);
-            one
+            canonical::track_script(&mut tracked);
+            tracked
         },
     )
 }
@@ -247,7 +247,7 @@ pub(super) fn any_tracked() -> impl Strategy<Value = Config> {
 
 fn any_smtp_server() -> impl Strategy<Value = SmtpServer> {
     let host =
-        prop_oneof!["[a-z]{1,5}(\\.[a-z]{1,3})?", any::<IpAddr>().prop_map(|one| one.to_string())];
+        prop_oneof!["[a-z]{1,5}(\\.[a-z]{1,3})?", any::<IpAddr>().prop_map(|ip| ip.to_string())];
     (host, prop_oneof![Just(25), 1..=u16::MAX])
         .prop_map(|(host, port)| SmtpServer::new(&host, port))
 }
@@ -305,14 +305,14 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
 }
 
 #[test]
-fn what_a_director_runs_is_its_own_before_the_instances() {
+fn a_directors_own_scripts_override_the_instances() {
     let text = "[instance.a]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
         virtual_ipaddress = [\"10.0.0.1/24\"]\nnotify_master = \"/up\"\nnotify_backup = \"/down\"\n\
         [instance.a.director.ds1]\nnotify_master = \"/own\"\nnotify_backup = \"/down\"\n";
-    let (config, told) = parse_toml("a.toml", text);
-    assert_eq!(told, vec![]);
+    let (config, reported) = parse_toml("a.toml", text);
+    assert_eq!(reported, vec![]);
     let instance = &config.unwrap().instances["a"];
-    let command = |script: Option<leasehold_model::Script>| script.map(|one| one.command);
+    let command = |script: Option<leasehold_model::Script>| script.map(|script| script.command);
     let at = |director: &str| {
         let notify = instance.notify_at(director);
         (command(notify.notify_master).unwrap(), command(notify.notify_backup).unwrap())
@@ -324,14 +324,14 @@ fn what_a_director_runs_is_its_own_before_the_instances() {
 }
 
 #[test]
-fn what_means_the_same_reads_the_same() {
+fn equivalent_spellings_give_equal_configurations() {
     let read = |more: &str, global: &str| {
         let text = format!(
             "{global}\n[instance.a]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
              virtual_ipaddress = [\"10.0.0.1/24\"]\n{more}\n"
         );
-        let (config, told) = parse_toml("a.toml", &text);
-        config.unwrap_or_else(|| panic!("{text}: {told:?}"))
+        let (config, reported) = parse_toml("a.toml", &text);
+        config.unwrap_or_else(|| panic!("{text}: {reported:?}"))
     };
     let same = [
         ("unicast_peer = [\"10.0.0.8\"]\nunicast_ttl = 255", "unicast_peer = [\"10.0.0.8\"]"),
@@ -349,8 +349,8 @@ fn what_means_the_same_reads_the_same() {
         ("notify = { command = \"/any\" }", "notify = \"/any\""),
         ("foreign_master = \"warn\"", ""),
     ];
-    for (one, other) in same {
-        assert_eq!(read(one, ""), read(other, ""), "{one}");
+    for (left, right) in same {
+        assert_eq!(read(left, ""), read(right, ""), "{left}");
     }
     let globals = [
         ("[global]\nvrrp_version = 2\ngarp_interval_us = 0", ""),
@@ -361,7 +361,7 @@ fn what_means_the_same_reads_the_same() {
         ),
         ("[file.f]\nfile = \"/f\"\nweight = 1", "[file.f]\nfile = \"/f\""),
     ];
-    for (one, other) in globals {
-        assert_eq!(read("", one), read("", other), "{one}");
+    for (left, right) in globals {
+        assert_eq!(read("", left), read("", right), "{left}");
     }
 }

@@ -194,19 +194,19 @@ const NO_CONFIGURATION: &[(&str, &str)] = &[
 /// The cases whose error message differs from the expected one.
 fn otherwise(all: &[(&str, &str)], prefix: &str) -> Vec<(String, String)> {
     let base = config(BASE);
-    let said = all.iter().map(|(line, message)| {
+    let pairs = all.iter().map(|(line, message)| {
         (format!("{line}: {prefix}{message}"), format!("{line}: {}", refused(&base, line)))
     });
-    said.filter(|(expected, is)| expected != is).collect()
+    pairs.filter(|(expected, is)| expected != is).collect()
 }
 
 #[test]
-fn words_that_make_no_command() {
+fn invalid_arguments_are_refused() {
     assert_eq!(otherwise(NO_COMMAND, "usage: "), []);
 }
 
 #[test]
-fn changes_that_make_no_configuration() {
+fn edits_that_give_an_invalid_configuration_are_refused() {
     assert_eq!(otherwise(NO_CONFIGURATION, ""), []);
 }
 

@@ -25,7 +25,7 @@ fn adds(line: &str, expected: &[&str]) {
 }
 
 #[test]
-fn virtual_servers_in_ipvsadm_s_words() {
+fn virtual_servers_accept_ipvsadm_options() {
     adds("vs add -t 192.168.1.100:81", &["address = \"192.168.1.100:81\""]);
     adds(
         "vs add -u 192.168.1.100:53 -s rr -o",
@@ -120,7 +120,7 @@ fn every_form_of_a_setting() {
 }
 
 #[test]
-fn real_servers_in_ipvsadm_s_words() {
+fn real_servers_accept_ipvsadm_options() {
     adds(
         "rs add -t 192.168.1.100:80 -r 10.0.0.7 -w 3 -x 100 -y 50",
         &["address = \"10.0.0.7:80\"", "weight = 3", "uthreshold = 100", "lthreshold = 50"],
@@ -141,7 +141,7 @@ fn real_servers_in_ipvsadm_s_words() {
 }
 
 #[test]
-fn checks_in_keepalived_s_words() {
+fn checks_accept_keepalived_keywords() {
     let add = "rs add 192.168.1.100:80 10.0.0.7:80";
     let with = |words: &str, check: &str| {
         let expected = format!("    {check},");
@@ -224,7 +224,7 @@ fn instances() {
 }
 
 #[test]
-fn a_route_or_a_rule_goes_however_it_is_written() {
+fn a_route_or_rule_can_be_removed_in_any_spelling() {
     let routes = "instance set VI_1 'virtual_routes=default via 192.168.1.254 table 100,\
                   10.8.0.0/16 dev eth0' 'virtual_rules=from 192.168.1.100 lookup 100 pref 7'";
     let base = edited(&config(BASE), routes).config;
@@ -232,21 +232,21 @@ fn a_route_or_a_rule_goes_however_it_is_written() {
         let now = edited(&base, line).config.instances.remove("VI_1").unwrap();
         (now.virtual_routes.len(), now.virtual_rules.len())
     };
-    let ways = [
+    let spellings = [
         "'virtual_routes-=default via 192.168.1.254 table 100'",
         "'virtual_routes-=0.0.0.0/0 table 100 via 192.168.1.254'",
         "'virtual_routes-={ table = 100, via = \"192.168.1.254\", to = \"default\" }'",
         "'virtual_routes-=10.8.0.0/16 dev eth0'",
     ];
-    for way in ways {
-        assert_eq!(left(&format!("instance set VI_1 {way}")), (1, 1), "{way}");
+    for spelling in spellings {
+        assert_eq!(left(&format!("instance set VI_1 {spelling}")), (1, 1), "{spelling}");
     }
     let rule = "instance set VI_1 'virtual_rules-=priority 7 from 192.168.1.100/32 table 100'";
     assert_eq!(left(rule), (2, 0));
     // A route that differs in any setting does not match.
-    let other = "instance set VI_1 'virtual_routes-=default via 192.168.1.254 table 101'";
+    let different = "instance set VI_1 'virtual_routes-=default via 192.168.1.254 table 101'";
     assert_eq!(
-        refused(&base, other),
+        refused(&base, different),
         "virtual_routes-=default via 192.168.1.254 table 101: default via 192.168.1.254 table 101 \
          is not in virtual_routes"
     );
@@ -259,7 +259,7 @@ fn a_route_or_a_rule_goes_however_it_is_written() {
 }
 
 #[test]
-fn what_is_taken_away() {
+fn settings_and_objects_can_be_removed() {
     let base = config(BASE);
     let gone = |line: &str| {
         let now = edited(&base, line).config;
@@ -282,7 +282,7 @@ fn what_is_taken_away() {
 
 /// A table whose presence has a meaning is kept when its last setting is unset.
 #[test]
-fn what_is_left_of_a_table() {
+fn meaningful_empty_tables_are_kept() {
     let base = config(BASE);
     let kept = |first: &str, then: &str| {
         let with = edited(&base, first).config;
@@ -320,7 +320,7 @@ fn what_is_left_of_a_table() {
 }
 
 #[test]
-fn what_is_global() {
+fn global_settings_can_be_set() {
     adds(
         "global set router_id.ds1=LVS_1 notification_email=a@b.c,d@e.f vrrp_garp_interval=0.01",
         &[
@@ -342,7 +342,7 @@ fn nothing_else_changes() {
         assert_eq!(difference(&base, &now).1, [""; 0], "{line}");
         assert_eq!(now.virtual_servers.iter().next_back().unwrap().service, {
             let mut all: Vec<_> =
-                now.virtual_servers.iter().map(|one| one.service.clone()).collect();
+                now.virtual_servers.iter().map(|server| server.service.clone()).collect();
             all.sort();
             all.pop().unwrap()
         });
@@ -351,7 +351,7 @@ fn nothing_else_changes() {
 
 /// Commands alone can build the same configuration as importing a site's keepalived.conf files.
 #[test]
-fn sites_from_nothing() {
+fn commands_build_the_same_configuration_as_an_import() {
     let tunnels = [
         "instance add VI_1 --vrid 51 --vip 192.168.1.184@eth1 --priority ds1=150,ds2=100",
         "vs add -t 192.168.1.184:80 -s wrr -i",

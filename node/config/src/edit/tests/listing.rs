@@ -12,46 +12,46 @@ fn documents() -> Vec<Config> {
     files.filter_map(|file| Some(config(&std::fs::read_to_string(file).ok()?))).collect()
 }
 
-fn line(command: &str, one: &Listed, name: &str) -> String {
+fn line(command: &str, listed: &Listed, name: &str) -> String {
     let words: Vec<String> =
-        one.words.iter().map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
+        listed.words.iter().map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
     format!("{command} {name} {}", words.join(" "))
 }
 
 /// Removes a virtual server and recreates it from its listing. Returns the number of commands used.
-fn server_again(whole: &Config, nth: usize, one: &Listed) -> usize {
+fn server_again(whole: &Config, nth: usize, listed: &Listed) -> usize {
     let mut now = whole.clone();
     now.virtual_servers.remove(&now.virtual_servers[nth].key());
-    let add = line("vs add", one, &one.name);
+    let add = line("vs add", listed, &listed.name);
     let bare = edited(&now, &add);
     now = bare.config;
-    for real in &one.below {
-        now = edited(&now, &line(&format!("rs add {}", one.name), real, &real.name)).config;
+    for real in &listed.below {
+        now = edited(&now, &line(&format!("rs add {}", listed.name), real, &real.name)).config;
     }
-    assert_eq!(now, *whole, "{}", one.to_text());
-    let text = one.to_text();
+    assert_eq!(now, *whole, "{}", listed.to_text());
+    let text = listed.to_text();
     let (noun, verb, words) = read(&format!("vs add {}", text.lines().next().unwrap()));
     assert_eq!(Edit::of(noun, verb, &words), {
         let (noun, verb, words) = read(&add);
         Edit::of(noun, verb, &words)
     });
-    1 + one.below.len()
+    1 + listed.below.len()
 }
 
 /// Every document can be expressed as command arguments, and the listing can be pasted into a
 /// shell.
 #[test]
-fn what_is_listed_makes_it_again() {
+fn listed_arguments_recreate_the_configuration() {
     let mut count = 0;
     for whole in documents() {
-        for (nth, one) in list(&whole, Noun::VirtualServer).iter().enumerate() {
-            count += server_again(&whole, nth, one);
+        for (nth, server) in list(&whole, Noun::VirtualServer).iter().enumerate() {
+            count += server_again(&whole, nth, server);
         }
-        for one in list(&whole, Noun::Instance) {
+        for instance in list(&whole, Noun::Instance) {
             let mut without = whole.clone();
-            without.instances.remove(&one.name);
-            let now = edited(&without, &line("instance add", &one, &one.name)).config;
-            assert_eq!(now, whole, "{}", one.to_text());
+            without.instances.remove(&instance.name);
+            let now = edited(&without, &line("instance add", &instance, &instance.name)).config;
+            assert_eq!(now, whole, "{}", instance.to_text());
             count += 1;
         }
         let global = &list(&whole, Noun::Global)[0];

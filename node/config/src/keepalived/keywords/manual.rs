@@ -130,7 +130,7 @@ pub fn to_markdown() -> String {
     out.push_str(BACK);
     let all: Vec<_> = keywords::all().collect();
     let count = |status| all.iter().filter(|keyword| keyword.status == status).count();
-    let names: std::collections::BTreeSet<&str> = all.iter().map(|one| one.name).collect();
+    let names: std::collections::BTreeSet<&str> = all.iter().map(|keyword| keyword.name).collect();
     let (served, later) = (count(Status::Served), count(Status::NotYet));
     let never = count(Status::NoMeaning);
     let _ = write!(

@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_keyword_stands_twice_in_a_block() {
+    fn no_keyword_is_listed_twice_in_a_block() {
         let mut seen = BTreeSet::new();
         for keyword in all() {
             assert!(seen.insert((keyword.block, keyword.name)), "{keyword:?}");
@@ -264,13 +264,13 @@ mod tests {
     }
 
     #[test]
-    fn a_swapped_letter_finds_its_keyword() {
+    fn a_keyword_is_suggested_for_swapped_letters() {
         let hint = suggest(Block::Instance, "preemtp_delay");
         assert_eq!(hint.as_deref(), Some("did you mean `preempt_delay`?"));
     }
 
     #[test]
-    fn a_keyword_of_another_block_is_sent_there() {
+    fn a_misplaced_keyword_gets_a_hint_at_its_block() {
         let hint = suggest(Block::Instance, "vrrp_strict");
         assert_eq!(hint.as_deref(), Some("it belongs in global_defs"));
     }

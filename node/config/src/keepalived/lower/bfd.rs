@@ -30,10 +30,12 @@ struct Session {
 
 /// The addresses of directors that a file mentions: its source addresses and unicast peers.
 pub(in crate::keepalived) fn directors(file: &[Statement]) -> impl Iterator<Item = IpAddr> {
-    let blocks = file.iter().filter(|one| matches!(one.name(), "vrrp_instance" | "bfd_instance"));
-    let words = blocks.flat_map(lines).flat_map(|one| match one.name() {
-        "source_ip" | "unicast_src_ip" | "mcast_src_ip" => one.arguments.iter().collect(),
-        "unicast_peer" => lines(one).iter().map(|peer| &peer.keyword).collect(),
+    let blocks = file
+        .iter()
+        .filter(|statement| matches!(statement.name(), "vrrp_instance" | "bfd_instance"));
+    let words = blocks.flat_map(lines).flat_map(|statement| match statement.name() {
+        "source_ip" | "unicast_src_ip" | "mcast_src_ip" => statement.arguments.iter().collect(),
+        "unicast_peer" => lines(statement).iter().map(|peer| &peer.keyword).collect(),
         _ => Vec::new(),
     });
     words.filter_map(|word| host(&word.text))
@@ -42,54 +44,60 @@ pub(in crate::keepalived) fn directors(file: &[Statement]) -> impl Iterator<Item
 /// The sessions that a `BFD_CHECK` names.
 fn checked(file: &[Statement]) -> BTreeSet<String> {
     let in_reals = file.iter().flat_map(lines).flat_map(lines);
-    let names = in_reals.filter(|one| one.name() == "BFD_CHECK").flat_map(lines);
-    let names = names.filter(|one| one.name() == "name").flat_map(|one| &one.arguments);
+    let names = in_reals.filter(|statement| statement.name() == "BFD_CHECK").flat_map(lines);
+    let names = names
+        .filter(|statement| statement.name() == "name")
+        .flat_map(|statement| &statement.arguments);
     names.map(|word| word.text.clone()).collect()
 }
 
 impl Lower<'_> {
     pub(super) fn rewrite_bfd(&mut self, file: &mut Vec<Statement>, directors: &BTreeSet<IpAddr>) {
         let (mut sessions, checked) = (Sessions::new(), checked(file));
-        for one in file.extract_if(.., |one| one.name() == "bfd_instance") {
-            let Some(name) = self.block_name(&one) else { continue };
+        for definition in file.extract_if(.., |statement| statement.name() == "bfd_instance") {
+            let Some(name) = self.block_name(&definition) else { continue };
             if sessions.contains_key(&name.text) {
-                self.warn_repeated(&one, &format!("bfd_instance {}", name.text), "first");
+                self.warn_repeated(&definition, &format!("bfd_instance {}", name.text), "first");
             } else {
                 // The lease makes a session to a director redundant, unless a `BFD_CHECK` uses it
                 // to check a real server.
                 let is_needless = |at| directors.contains(&at) && !checked.contains(&name.text);
-                sessions.insert(name.text.clone(), self.session(&one, name, is_needless));
+                sessions.insert(name.text.clone(), self.session(&definition, name, is_needless));
             }
         }
-        for one in file.iter_mut() {
-            match (one.keyword.text.as_str(), &mut one.block) {
+        for statement in file.iter_mut() {
+            match (statement.keyword.text.as_str(), &mut statement.block) {
                 ("vrrp_instance" | "vrrp_sync_group", Some(block)) => {
                     self.rewrite_trackers(block, &mut sessions);
                 }
                 ("virtual_server", Some(block)) => {
-                    let reals = block.iter_mut().filter(|one| one.name() == "real_server");
-                    for real in reals.filter_map(|one| one.block.as_mut()) {
-                        real.retain_mut(|one| {
-                            one.name() != "BFD_CHECK" || self.rewrite_check(one, &sessions)
+                    let reals =
+                        block.iter_mut().filter(|statement| statement.name() == "real_server");
+                    for real in reals.filter_map(|server| server.block.as_mut()) {
+                        real.retain_mut(|statement| {
+                            statement.name() != "BFD_CHECK"
+                                || self.rewrite_check(statement, &sessions)
                         });
                     }
                 }
                 _ => {}
             }
         }
-        let sessions = sessions.iter().filter_map(|(name, one)| Some((name, one.as_ref()?)));
-        let scripts = sessions
-            .flat_map(|(name, one)| one.tracked.iter().map(|reverse| script(name, one, *reverse)));
+        let sessions =
+            sessions.iter().filter_map(|(name, session)| Some((name, session.as_ref()?)));
+        let scripts = sessions.flat_map(|(name, session)| {
+            session.tracked.iter().map(|reverse| script(name, session, *reverse))
+        });
         file.splice(..0, scripts);
     }
 
     fn session(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         name: &Word,
         is_needless: impl Fn(IpAddr) -> bool,
     ) -> Option<Session> {
-        let (at, name, block) = (one.keyword.at, &name.text, self.block(one)?);
+        let (at, name, block) = (statement.keyword.at, &name.text, self.block(statement)?);
         let last = |names: &[&str]| block.iter().rfind(|line| names.contains(&line.name()));
         let Some(neighbour) = last(&["neighbor_ip", "neighbour_ip"]) else {
             let message = format!("bfd_instance {name} has no neighbor_ip, and is ignored");
@@ -133,12 +141,13 @@ impl Lower<'_> {
     /// Moves the lines of `track_bfd` to the `track_script` of the same block.
     fn rewrite_trackers(&mut self, block: &mut Vec<Statement>, sessions: &mut Sessions) {
         let mut trackers = Vec::new();
-        for one in block.extract_if(.., |one| one.name() == "track_bfd") {
-            for mut line in self.block(&one).unwrap_or_default().iter().cloned() {
-                if self.session_for(&line.keyword, sessions, |one| one.for_vrrp).is_some()
+        for tracker_block in block.extract_if(.., |statement| statement.name() == "track_bfd") {
+            for mut line in self.block(&tracker_block).unwrap_or_default().iter().cloned() {
+                if self.session_for(&line.keyword, sessions, |session| session.for_vrrp).is_some()
                     && let Some(Some(session)) = sessions.get_mut(line.name())
                 {
-                    let inherited = session.weight.as_ref().is_some_and(|one| has(one, "reverse"));
+                    let inherited =
+                        session.weight.as_ref().is_some_and(|line| has(line, "reverse"));
                     let reverse = has(&line, "reverse") || (inherited && !has(&line, "noreverse"));
                     session.tracked.insert(reverse);
                     line.keyword = word(&script_name(line.name(), reverse), line.keyword.at);
@@ -147,16 +156,16 @@ impl Lower<'_> {
             }
         }
         let Some(at) = trackers.first().map(|first| first.keyword.at) else { return };
-        match block.iter_mut().find(|one| one.name() == "track_script") {
+        match block.iter_mut().find(|statement| statement.name() == "track_script") {
             Some(Statement { block: Some(scripts), .. }) => scripts.extend(trackers),
             _ => block.push(Statement { block: Some(trackers), ..line(&["track_script"], at) }),
         }
     }
 
     /// Rewrites a `BFD_CHECK` as a `MISC_CHECK`. Returns false if the check has to be dropped.
-    fn rewrite_check(&mut self, one: &mut Statement, sessions: &Sessions) -> bool {
-        let at = one.keyword.at;
-        let Some(block) = self.block(one) else { return false };
+    fn rewrite_check(&mut self, statement: &mut Statement, sessions: &Sessions) -> bool {
+        let at = statement.keyword.at;
+        let Some(block) = self.block(statement) else { return false };
         self.unserved(Block::BfdCheck, block);
         let Some(name) = block.iter().find(|line| line.name() == "name") else {
             self.report.warn(
@@ -167,7 +176,7 @@ impl Lower<'_> {
             return false;
         };
         let Some(name) = self.argument(name) else { return false };
-        let Some(session) = self.session_for(name, sessions, |one| one.for_checkers) else {
+        let Some(session) = self.session_for(name, sessions, |session| session.for_checkers) else {
             return false;
         };
         let path = ["misc_path", &command(session, false)];
@@ -175,7 +184,7 @@ impl Lower<'_> {
             [path, ["user", "root"], ["delay_loop", "1"], ["retry", "0"], ["misc_timeout", "5"]];
         let alpha = block.iter().filter(|line| line.name() == "alpha").cloned();
         let new = new.iter().map(|words| line(words, at)).chain(alpha).collect();
-        *one = Statement { block: Some(new), ..line(&["MISC_CHECK"], at) };
+        *statement = Statement { block: Some(new), ..line(&["MISC_CHECK"], at) };
         true
     }
 
@@ -220,8 +229,8 @@ fn script(name: &str, session: &Session, reverse: bool) -> Statement {
     Statement { block: Some(new.collect()), ..head }
 }
 
-fn lines(one: &Statement) -> &[Statement] {
-    one.block.as_deref().unwrap_or_default()
+fn lines(statement: &Statement) -> &[Statement] {
+    statement.block.as_deref().unwrap_or_default()
 }
 
 fn has(line: &Statement, option: &str) -> bool {

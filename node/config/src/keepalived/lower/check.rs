@@ -111,8 +111,8 @@ impl CheckDraft<'_> {
     }
 }
 
-pub(super) fn kind_of(one: &Statement) -> Option<Kind> {
-    CHECKERS.iter().find(|(name, _)| *name == one.name()).map(|(_, kind)| *kind)
+pub(super) fn kind_of(statement: &Statement) -> Option<Kind> {
+    CHECKERS.iter().find(|(name, _)| *name == statement.name()).map(|(_, kind)| *kind)
 }
 
 /// Whether `name` is a common check keyword that keepalived ignores in this kind of check, such as
@@ -131,11 +131,11 @@ impl Lower<'_> {
     /// Reads a timer or `retry`; returns false for any other line.
     pub(super) fn timer_line(
         &mut self,
-        one: &Statement,
+        line: &Statement,
         least_retry: u32,
         times: &mut Timers,
     ) -> bool {
-        let (slot, range, wanted) = match one.name() {
+        let (slot, range, wanted) = match line.name() {
             "delay_loop" => {
                 (&mut times.delay_loop_ms, checks::DELAY_LOOP_MS, "0.01 to 86400 seconds")
             }
@@ -149,27 +149,27 @@ impl Lower<'_> {
             ),
             "warmup" => (&mut times.warmup_ms, checks::WARMUP_MS, "0 to 86400 seconds"),
             "retry" => {
-                self.retry(one, least_retry, times);
+                self.retry(line, least_retry, times);
                 return true;
             }
             _ => return false,
         };
-        self.read_into(one, slot, wanted, timer(*range.start(), *range.end()));
+        self.read_into(line, slot, wanted, timer(*range.start(), *range.end()));
         true
     }
 
-    pub(super) fn retry(&mut self, one: &Statement, least: u32, times: &mut Timers) {
+    pub(super) fn retry(&mut self, line: &Statement, least: u32, times: &mut Timers) {
         let most = *checks::RETRY.end();
-        self.read_into(one, &mut times.retry, &format!("{least} to {most}"), number(least, most));
+        self.read_into(line, &mut times.retry, &format!("{least} to {most}"), number(least, most));
     }
 
     pub(super) fn checker(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         kind: Kind,
         inherited: &Inherited<'_>,
     ) -> Option<LoweredCheck> {
-        let mut lines = self.common_settings(one, kind)?;
+        let mut lines = self.common_settings(statement, kind)?;
         let what = match kind {
             Kind::Tcp => CheckKind::Tcp,
             Kind::Ping => CheckKind::Ping,
@@ -207,12 +207,16 @@ impl Lower<'_> {
             log_all_failures: log_all_failures.unwrap_or(inherited.draft.log_all_failures),
             ..defaults
         };
-        Some(LoweredCheck { check, alpha, at: one.keyword.at, places })
+        Some(LoweredCheck { check, alpha, at: statement.keyword.at, places })
     }
 
-    fn common_settings<'s>(&mut self, one: &'s Statement, kind: Kind) -> Option<CheckDraft<'s>> {
+    fn common_settings<'s>(
+        &mut self,
+        statement: &'s Statement,
+        kind: Kind,
+    ) -> Option<CheckDraft<'s>> {
         let mut lines = CheckDraft {
-            one,
+            one: statement,
             own: Vec::new(),
             connection: Connection::default(),
             times: Timers::default(),
@@ -220,7 +224,7 @@ impl Lower<'_> {
             alpha: None,
             log_all_failures: None,
         };
-        let block = self.block(one)?;
+        let block = self.block(statement)?;
         for line in self.counted(Block::Checker, block) {
             let name = line.name();
             if self.is_placeholder(line) || is_ignored_in(kind, name) {

@@ -81,13 +81,18 @@ impl Lower<'_> {
     }
 
     /// `index` is the number of this URL in the check.
-    fn url(&mut self, one: &Statement, lines: &mut CheckDraft<'_>, index: usize) -> Option<Url> {
+    fn url(
+        &mut self,
+        statement: &Statement,
+        lines: &mut CheckDraft<'_>,
+        index: usize,
+    ) -> Option<Url> {
         let mut path = None;
         let mut url = Url::default();
         let mut draft = PatternDraft::default();
-        let block = self.block(one)?;
+        let block = self.block(statement)?;
         let index = index.to_string();
-        lines.place(&["url", &index], one.keyword.at);
+        lines.place(&["url", &index], statement.keyword.at);
         for line in self.counted(Block::Url, block) {
             if self.is_placeholder(line) {
                 continue;
@@ -114,10 +119,10 @@ impl Lower<'_> {
             }
             lines.place(&["url", &index, keywords::toml_key(line.name())], line.keyword.at);
         }
-        url.regex = self.pattern(draft, one.keyword.at);
+        url.regex = self.pattern(draft, statement.keyword.at);
         let Some(path) = path else {
             let message = "a url without a path is ignored, as in keepalived";
-            self.report.warn(one.keyword.at, message, "add a path, for example path /");
+            self.report.warn(statement.keyword.at, message, "add a path, for example path /");
             return None;
         };
         Some(Url { path, ..url })

@@ -25,28 +25,28 @@ pub(crate) struct LoweredSyncDaemon {
 impl Lower<'_> {
     pub(super) fn global(&mut self, block: &[Statement], file: &mut NodeFile) {
         self.unserved(Block::GlobalDefs, block);
-        for one in self.counted(Block::GlobalDefs, block) {
-            self.alert_line(one, &mut file.global.alerts, &mut file.places);
-            self.garp_line(one, &mut file.global.garp, &mut file.places);
-            self.advert_line(one, &mut file.global, &mut file.places);
-            self.smtp_alert_line(one, file);
-            match one.name() {
-                "router_id" => self.read_into(one, &mut file.router_id, "a name", any),
+        for line in self.counted(Block::GlobalDefs, block) {
+            self.alert_line(line, &mut file.global.alerts, &mut file.places);
+            self.garp_line(line, &mut file.global.garp, &mut file.places);
+            self.advert_line(line, &mut file.global, &mut file.places);
+            self.smtp_alert_line(line, file);
+            match line.name() {
+                "router_id" => self.read_into(line, &mut file.router_id, "a name", any),
                 "vrrp_mcast_group4" => {
-                    self.read_into(one, &mut file.mcast_group4, "an IPv4 address", host);
+                    self.read_into(line, &mut file.mcast_group4, "an IPv4 address", host);
                 }
                 "enable_script_security" => file.script_security = true,
-                "v3_checksum_as_v2" => file.checksum_as_v2 = self.is_on(one),
-                "vrrp_notify_priority_changes" => file.priority_changes = self.switch(one),
-                "checker_log_all_failures" => file.log_all_failures = self.is_on(one),
+                "v3_checksum_as_v2" => file.checksum_as_v2 = self.is_on(line),
+                "vrrp_notify_priority_changes" => file.priority_changes = self.switch(line),
+                "checker_log_all_failures" => file.log_all_failures = self.is_on(line),
                 "lvs_sync_daemon" => {
-                    if let Some(value) = self.sync_daemon(one) {
-                        self.set(one, &mut file.sync, value);
+                    if let Some(value) = self.sync_daemon(line) {
+                        self.set(line, &mut file.sync, value);
                     }
                 }
                 "lvs_timeouts" => {
-                    if let Some(value) = self.timeouts(one) {
-                        self.set(one, &mut file.timeouts, value);
+                    if let Some(value) = self.timeouts(line) {
+                        self.set(line, &mut file.timeouts, value);
                     }
                 }
                 _ => {}
@@ -55,30 +55,30 @@ impl Lower<'_> {
     }
 
     /// Reads a line about VRRP adverts or address announcements; ignores other lines.
-    fn advert_line(&mut self, one: &Statement, global: &mut Global, places: &mut Positions) {
-        match one.name() {
+    fn advert_line(&mut self, line: &Statement, global: &mut Global, places: &mut Positions) {
+        match line.name() {
             "vrrp_mcast_group6" => {
-                global.vrrp_mcast_group6 = self.value(one, "an IPv6 address", host);
+                global.vrrp_mcast_group6 = self.value(line, "an IPv6 address", host);
             }
             "vrrp_version" => {
-                global.vrrp_version = self.value(one, "2 or 3", VrrpVersion::from_word);
+                global.vrrp_version = self.value(line, "2 or 3", VrrpVersion::from_word);
             }
-            "vrrp_garp_interval" => global.garp_interval_us = self.pacing(one),
-            "vrrp_gna_interval" => global.gna_interval_us = self.pacing(one),
+            "vrrp_garp_interval" => global.garp_interval_us = self.pacing(line),
+            "vrrp_gna_interval" => global.gna_interval_us = self.pacing(line),
             "vrrp_min_garp" => {
-                if self.is_on(one) {
+                if self.is_on(line) {
                     global.garp.master_delay_s.get_or_insert(0);
                     global.garp.master_repeat.get_or_insert(1);
                 }
             }
             _ => return,
         }
-        places.record(one);
+        places.record(line);
     }
 
     /// Reads an instance's `garp_*` line or the global `vrrp_garp_*`; ignores other lines.
-    pub(super) fn garp_line(&mut self, one: &Statement, garp: &mut Garp, places: &mut Positions) {
-        let name = one.name();
+    pub(super) fn garp_line(&mut self, line: &Statement, garp: &mut Garp, places: &mut Positions) {
+        let name = line.name();
         let (slot, least, most) = match name.strip_prefix("vrrp_").unwrap_or(name) {
             "garp_master_delay" => (&mut garp.master_delay_s, 0, MAX_GARP_DELAY_S),
             "garp_master_repeat" => (&mut garp.master_repeat, 1, MAX_GARP_REPEAT),
@@ -89,7 +89,7 @@ impl Lower<'_> {
             _ => return,
         };
         let wanted = format!("{least} to {most}");
-        let value = self.located(one, &wanted, number(0, most));
+        let value = self.located(line, &wanted, number(0, most));
         *slot = value.map(|value| {
             if value.value < least {
                 let message = format!("{name} 0 is treated as {least}, as in keepalived");
@@ -97,22 +97,22 @@ impl Lower<'_> {
             }
             value.value.max(least)
         });
-        places.add("garp", one.keyword.at);
+        places.add("garp", line.keyword.at);
     }
 
     /// Reads the pause between gratuitous ARP or NA messages. 0 means no pause, as in keepalived's
     /// sample file.
-    fn pacing(&mut self, one: &Statement) -> Option<u32> {
+    fn pacing(&mut self, line: &Statement) -> Option<u32> {
         let read = |text: &str| microseconds(text).filter(|pacing| *pacing <= MAX_PACING_US);
-        let pacing = self.value(one, "0 to 1 second", read)?;
+        let pacing = self.value(line, "0 to 1 second", read)?;
         (pacing != 0).then_some(pacing)
     }
 
-    fn sync_daemon(&mut self, one: &Statement) -> Option<At<LoweredSyncDaemon>> {
-        self.no_block(one);
-        let mut words = one.arguments.iter().peekable();
+    fn sync_daemon(&mut self, line: &Statement) -> Option<At<LoweredSyncDaemon>> {
+        self.no_block(line);
+        let mut words = line.arguments.iter().peekable();
         let Some(interface) = words.next() else {
-            self.report.error(one.keyword.at, "lvs_sync_daemon has no interface", "");
+            self.report.error(line.keyword.at, "lvs_sync_daemon has no interface", "");
             return None;
         };
         let mut daemon = SyncDaemon { interface: interface.text.clone(), ..SyncDaemon::default() };
@@ -152,13 +152,13 @@ impl Lower<'_> {
                 }
             }
         }
-        Some(At { value: LoweredSyncDaemon { daemon, has_id }, at: one.keyword.at })
+        Some(At { value: LoweredSyncDaemon { daemon, has_id }, at: line.keyword.at })
     }
 
-    fn timeouts(&mut self, one: &Statement) -> Option<At<LvsTimeouts>> {
-        self.no_block(one);
+    fn timeouts(&mut self, line: &Statement) -> Option<At<LvsTimeouts>> {
+        self.no_block(line);
         let mut timeouts = LvsTimeouts::default();
-        let mut words = one.arguments.iter();
+        let mut words = line.arguments.iter();
         while let Some(option) = words.next() {
             let slot = match option.text.as_str() {
                 "tcp" => &mut timeouts.tcp,
@@ -175,6 +175,6 @@ impl Lower<'_> {
             // 0 keeps the kernel's current timeout.
             *slot = self.after(option, words.next(), &wanted, read).filter(|value| *value != 0);
         }
-        (timeouts != LvsTimeouts::default()).then_some(At { value: timeouts, at: one.keyword.at })
+        (timeouts != LvsTimeouts::default()).then_some(At { value: timeouts, at: line.keyword.at })
     }
 }

@@ -59,8 +59,8 @@ impl Default for Settings {
 
 impl Router {
     fn is_v6(&self) -> bool {
-        let vips = self.addresses.iter().map(|one| one.value.address);
-        vips.chain(self.peers.iter().map(|peer| peer.value)).next().is_some_and(|one| one.is_ipv6())
+        let vips = self.addresses.iter().map(|vip| vip.value.address);
+        vips.chain(self.peers.iter().map(|peer| peer.value)).next().is_some_and(|ip| ip.is_ipv6())
     }
 
     pub(crate) fn interface_name(&self) -> &str {
@@ -75,8 +75,8 @@ impl Lower<'_> {
         let mut router = Router { name: name.text.clone(), at: name.at, ..Router::default() };
         let errors = self.report.errors;
         self.unserved(Block::Instance, block);
-        for one in self.counted(Block::Instance, block) {
-            self.router_line(one, &mut router);
+        for line in self.counted(Block::Instance, block) {
+            self.router_line(line, &mut router);
         }
         if router.addresses.is_empty() {
             vip::refuse_misspelt(self, block);
@@ -96,74 +96,76 @@ impl Lower<'_> {
     }
 
     /// Reads a line into a field of [`Router`], or else into its [`Settings`].
-    fn router_line(&mut self, one: &Statement, router: &mut Router) {
-        match one.name() {
-            "state" => self.state(one, router),
-            "interface" => self.read_into(one, &mut router.interface, "an interface", any),
+    fn router_line(&mut self, line: &Statement, router: &mut Router) {
+        match line.name() {
+            "state" => self.state(line, router),
+            "interface" => self.read_into(line, &mut router.interface, "an interface", any),
             "virtual_router_id" => {
-                self.read_into(one, &mut router.virtual_router_id, "1 to 255", number(1, 255));
+                self.read_into(line, &mut router.virtual_router_id, "1 to 255", number(1, 255));
             }
-            "priority" => self.read_into(one, &mut router.priority, "1 to 255", number(1, 255)),
+            "priority" => self.read_into(line, &mut router.priority, "1 to 255", number(1, 255)),
             "advert_int" => {
                 self.read_into(
-                    one,
+                    line,
                     &mut router.advert_int_ms,
                     "0.01 to 255 seconds",
                     timer(10, 255_000),
                 );
             }
-            "version" => self.read_into(one, &mut router.version, "2 or 3", VrrpVersion::from_word),
+            "version" => {
+                self.read_into(line, &mut router.version, "2 or 3", VrrpVersion::from_word)
+            }
             "preempt_delay" => {
                 self.read_into(
-                    one,
+                    line,
                     &mut router.preempt_delay_ms,
                     "0 to 1000 seconds",
                     timer(0, 1_000_000),
                 );
             }
-            "nopreempt" => router.nopreempt = Some(one.keyword.at),
+            "nopreempt" => router.nopreempt = Some(line.keyword.at),
             "preempt" => router.nopreempt = None,
-            "authentication" => self.authentication(one, router),
-            "virtual_ipaddress" => router.addresses.extend(vip::addresses(self, one)),
-            "virtual_ipaddress_excluded" => router.excluded.extend(vip::addresses(self, one)),
+            "authentication" => self.authentication(line, router),
+            "virtual_ipaddress" => router.addresses.extend(vip::addresses(self, line)),
+            "virtual_ipaddress_excluded" => router.excluded.extend(vip::addresses(self, line)),
             "mcast_src_ip" | "unicast_src_ip" => {
-                self.read_into(one, &mut router.source, "an IP address", host);
+                self.read_into(line, &mut router.source, "an IP address", host);
             }
-            "unicast_peer" => self.peers(one, router),
-            _ => self.settings_line(one, &mut router.settings),
+            "unicast_peer" => self.peers(line, router),
+            _ => self.settings_line(line, &mut router.settings),
         }
     }
 
-    fn settings_line(&mut self, one: &Statement, settings: &mut Settings) {
+    fn settings_line(&mut self, line: &Statement, settings: &mut Settings) {
         let Settings { value, places, xmit_base } = settings;
-        self.track_line(one, &mut value.tracking, places);
-        self.notify_line(one, &mut value.notify, places);
-        self.garp_line(one, &mut value.garp, places);
+        self.track_line(line, &mut value.tracking, places);
+        self.notify_line(line, &mut value.notify, places);
+        self.garp_line(line, &mut value.garp, places);
         let adverts = &mut value.adverts;
-        match one.name() {
-            "mcast_dst_ip" => adverts.mcast_dst_ip = self.value(one, "an IP address", host),
-            "unicast_ttl" => adverts.unicast_ttl = self.value(one, "1 to 255", number(1, 255)),
-            "v3_checksum_as_v2" => adverts.v3_checksum_as_v2 = self.is_on(one),
-            "use_vmac" => value.use_vmac = Some(self.vmac(one)),
+        match line.name() {
+            "mcast_dst_ip" => adverts.mcast_dst_ip = self.value(line, "an IP address", host),
+            "unicast_ttl" => adverts.unicast_ttl = self.value(line, "1 to 255", number(1, 255)),
+            "v3_checksum_as_v2" => adverts.v3_checksum_as_v2 = self.is_on(line),
+            "use_vmac" => value.use_vmac = Some(self.vmac(line)),
             "vmac_xmit_base" => {
-                *xmit_base = self.flag(one).filter(|flag| flag.value).map(|flag| flag.at);
+                *xmit_base = self.flag(line).filter(|flag| flag.value).map(|flag| flag.at);
             }
-            "dont_track_primary" => value.dont_track_primary = self.is_on(one),
+            "dont_track_primary" => value.dont_track_primary = self.is_on(line),
             "virtual_routes" => {
                 let routes = &mut value.virtual_routes;
-                self.routing_block(one, Block::VirtualRoute, routing::route, routes, places);
+                self.routing_block(line, Block::VirtualRoute, routing::route, routes, places);
             }
             "virtual_rules" => {
                 let rules = &mut value.virtual_rules;
-                self.routing_block(one, Block::VirtualRule, routing::rule, rules, places);
+                self.routing_block(line, Block::VirtualRule, routing::rule, rules, places);
             }
             _ => return,
         }
-        places.record(one);
+        places.record(line);
     }
 
-    fn state(&mut self, one: &Statement, router: &mut Router) {
-        let Some(word) = self.argument(one) else { return };
+    fn state(&mut self, line: &Statement, router: &mut Router) {
+        let Some(word) = self.argument(line) else { return };
         let master = match word.text.as_str() {
             "MASTER" => true,
             "BACKUP" => false,
@@ -174,25 +176,25 @@ impl Lower<'_> {
                 false
             }
         };
-        self.set(one, &mut router.master, At { value: master, at: word.at });
+        self.set(line, &mut router.master, At { value: master, at: word.at });
     }
 
-    fn authentication(&mut self, one: &Statement, router: &mut Router) {
-        let Some(block) = self.block(one) else { return };
+    fn authentication(&mut self, line: &Statement, router: &mut Router) {
+        let Some(block) = self.block(line) else { return };
         self.unserved(Block::Authentication, block);
         let mut auth_type = None;
         let mut auth_pass = None;
-        for one in self.counted(Block::Authentication, block) {
-            match one.name() {
-                "auth_type" => auth_type = self.argument(one),
-                "auth_pass" => auth_pass = self.argument(one),
+        for statement in self.counted(Block::Authentication, block) {
+            match statement.name() {
+                "auth_type" => auth_type = self.argument(statement),
+                "auth_pass" => auth_pass = self.argument(statement),
                 _ => {}
             }
         }
         let Some(word) = auth_type else {
             let message =
                 "authentication without auth_type is ignored: adverts are not authenticated";
-            return self.report.warn(one.keyword.at, message, "add auth_type PASS");
+            return self.report.warn(line.keyword.at, message, "add auth_type PASS");
         };
         let Some(auth_type) = AuthType::from_word(&word.text) else {
             let message =
@@ -206,10 +208,14 @@ impl Lower<'_> {
         let Some(auth_pass) = auth_pass else {
             let message =
                 "authentication without auth_pass is ignored: adverts are not authenticated";
-            return self.report.warn(one.keyword.at, message, "add auth_pass, or remove the block");
+            return self.report.warn(
+                line.keyword.at,
+                message,
+                "add auth_pass, or remove the block",
+            );
         };
         let auth = Auth { auth_type, auth_pass: auth_pass.text.clone() };
-        self.set(one, &mut router.authentication, At { value: auth, at: auth_pass.at });
+        self.set(line, &mut router.authentication, At { value: auth, at: auth_pass.at });
     }
 
     fn required(&mut self, router: &Router) {
@@ -290,9 +296,9 @@ impl Lower<'_> {
 
     /// Reads `unicast_peer`: one address per line. The TTL options after an address are
     /// unsupported.
-    fn peers(&mut self, one: &Statement, router: &mut Router) {
-        router.settings.places.record(one);
-        for line in self.block(one).unwrap_or_default() {
+    fn peers(&mut self, statement: &Statement, router: &mut Router) {
+        router.settings.places.record(statement);
+        for line in self.block(statement).unwrap_or_default() {
             let Some(peer) = host(&line.keyword.text) else {
                 let message = format!("{:?} is not a valid IP address", line.keyword.text);
                 self.report.error(line.keyword.at, message, "write one peer address per line");
@@ -312,9 +318,9 @@ impl Lower<'_> {
     }
 
     /// `use_vmac [NAME]`.
-    fn vmac(&mut self, one: &Statement) -> Vmac {
-        self.no_block(one);
-        let mut words = one.arguments.iter();
+    fn vmac(&mut self, statement: &Statement) -> Vmac {
+        self.no_block(statement);
+        let mut words = statement.arguments.iter();
         let mut vmac = Vmac::default();
         while let Some(word) = words.next() {
             match word.text.as_str() {
@@ -349,15 +355,15 @@ impl Lower<'_> {
     /// Appends the lines of `virtual_routes` or `virtual_rules` to `list`.
     fn routing_block<T>(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         block: Block,
         read: impl Fn(&[&str]) -> (Option<T>, Vec<Problem>),
         list: &mut Vec<T>,
         places: &mut Positions,
     ) {
-        for line in self.block(one).unwrap_or_default() {
+        for line in self.block(statement).unwrap_or_default() {
             if let Some(item) = self.routing_line(line, block, &read) {
-                places.add(format!("{}.{}", one.name(), list.len()), line.keyword.at);
+                places.add(format!("{}.{}", statement.name(), list.len()), line.keyword.at);
                 list.push(item);
             }
         }

@@ -127,9 +127,9 @@ pub(super) fn lower(
     lower.rewrite_bfd(&mut statements, directors);
     let statements = statements.as_slice();
     lower.unserved(Block::Root, statements);
-    for one in statements.iter().filter(|one| one.name() == "global_defs") {
-        if let Some(block) = lower.block(one) {
-            file.at = one.keyword.at;
+    for statement in statements.iter().filter(|statement| statement.name() == "global_defs") {
+        if let Some(block) = lower.block(statement) {
+            file.at = statement.keyword.at;
             lower.global(block, &mut file);
         }
     }
@@ -165,10 +165,14 @@ impl Lower<'_> {
         file.processes = self.named(statements, &["vrrp_track_process"], Self::track_process);
         let names = ["track_file", "vrrp_track_file"];
         file.files = self.named(statements, &names, Self::track_file);
-        let scripts = file.scripts.iter().map(|one| (Tracked::Script, &one.name, one.value.weight));
-        let processes =
-            file.processes.iter().map(|one| (Tracked::Process, &one.name, one.value.weight));
-        let files = file.files.iter().map(|one| (Tracked::File, &one.name, one.value.weight));
+        let scripts =
+            file.scripts.iter().map(|script| (Tracked::Script, &script.name, script.value.weight));
+        let processes = file
+            .processes
+            .iter()
+            .map(|process| (Tracked::Process, &process.name, process.value.weight));
+        let files =
+            file.files.iter().map(|tracked| (Tracked::File, &tracked.name, tracked.value.weight));
         for (kind, name, weight) in scripts.chain(processes).chain(files) {
             self.weights.insert((kind, name.clone()), weight);
         }
@@ -176,13 +180,14 @@ impl Lower<'_> {
 
     fn routers(&mut self, statements: &[Statement], file: &mut NodeFile) {
         let mut firsts: BTreeMap<String, Pos> = BTreeMap::new();
-        self.scripts_below = file.scripts.iter().map(|one| one.name.clone()).collect();
-        for one in statements {
-            if let ("vrrp_script", [name, ..]) = (one.name(), one.arguments.as_slice()) {
+        self.scripts_below = file.scripts.iter().map(|script| script.name.clone()).collect();
+        for statement in statements {
+            if let ("vrrp_script", [name, ..]) = (statement.name(), statement.arguments.as_slice())
+            {
                 self.scripts_below.remove(&name.text);
-            } else if one.name() == "vrrp_instance"
-                && let Some(router) = self.router(one, file)
-                && !self.is_redefined(one, &router.name, router.at, &firsts)
+            } else if statement.name() == "vrrp_instance"
+                && let Some(router) = self.router(statement, file)
+                && !self.is_redefined(statement, &router.name, router.at, &firsts)
             {
                 firsts.insert(router.name.clone(), router.at);
                 file.routers.push(router);
@@ -200,18 +205,23 @@ impl Lower<'_> {
     ) -> Vec<Named<T>> {
         let mut all: Vec<Named<T>> = Vec::new();
         let mut firsts: BTreeMap<String, Pos> = BTreeMap::new();
-        for one in statements.iter().filter(|one| keywords.contains(&one.name())) {
-            let Some(name) = self.block_name(one) else { continue };
-            let Some(lines) = self.block(one) else { continue };
-            if firsts.contains_key(&name.text) && one.name() != "vrrp_sync_group" {
-                self.warn_repeated(one, &format!("{} {}", one.name(), name.text), "first");
+        for statement in statements.iter().filter(|statement| keywords.contains(&statement.name()))
+        {
+            let Some(name) = self.block_name(statement) else { continue };
+            let Some(lines) = self.block(statement) else { continue };
+            if firsts.contains_key(&name.text) && statement.name() != "vrrp_sync_group" {
+                self.warn_repeated(
+                    statement,
+                    &format!("{} {}", statement.name(), name.text),
+                    "first",
+                );
                 continue;
             }
             let mut places = Positions::default();
             let errors = self.report.errors;
             let value = read(self, name, lines, &mut places);
             let broken = self.report.errors > errors;
-            if !self.is_redefined(one, &name.text, name.at, &firsts)
+            if !self.is_redefined(statement, &name.text, name.at, &firsts)
                 && let Some(value) = value
             {
                 firsts.insert(name.text.clone(), name.at);
@@ -224,14 +234,14 @@ impl Lower<'_> {
     /// Whether `name` is among the earlier definitions `firsts`; reports an error if so.
     fn is_redefined(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         name: &str,
         at: Pos,
         firsts: &BTreeMap<String, Pos>,
     ) -> bool {
         let Some(first) = firsts.get(name) else { return false };
         let first = self.report.place(*first);
-        let message = format!("{} {name} is already defined at {first}", one.name());
+        let message = format!("{} {name} is already defined at {first}", statement.name());
         self.report.error(at, message, "rename one of them; names must be unique");
         true
     }

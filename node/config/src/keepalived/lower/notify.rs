@@ -22,92 +22,92 @@ impl Lower<'_> {
     /// Reads a notify setting of an instance or sync group; ignores other lines.
     pub(super) fn notify_line(
         &mut self,
-        one: &Statement,
+        line: &Statement,
         notify: &mut Notify,
         places: &mut Positions,
     ) {
-        match one.name() {
-            "notify" => notify.notify = self.notify_script(one),
-            "notify_master" => notify.notify_master = self.notify_script(one),
-            "notify_backup" => notify.notify_backup = self.notify_script(one),
-            "notify_fault" => notify.notify_fault = self.notify_script(one),
-            "notify_stop" => notify.notify_stop = self.notify_script(one),
-            "notify_deleted" if one.arguments.is_empty() => {
+        match line.name() {
+            "notify" => notify.notify = self.notify_script(line),
+            "notify_master" => notify.notify_master = self.notify_script(line),
+            "notify_backup" => notify.notify_backup = self.notify_script(line),
+            "notify_fault" => notify.notify_fault = self.notify_script(line),
+            "notify_stop" => notify.notify_stop = self.notify_script(line),
+            "notify_deleted" if line.arguments.is_empty() => {
                 let message =
                     "notify_deleted without a script is ignored: a removal is reported as FAULT";
                 self.report.warn(
-                    one.keyword.at,
+                    line.keyword.at,
                     message,
                     "give a script, for example notify_deleted /bin/true",
                 );
             }
-            "notify_deleted" => notify.notify_deleted = self.notify_script(one),
+            "notify_deleted" => notify.notify_deleted = self.notify_script(line),
             "notify_master_rx_lower_pri" => {
-                notify.notify_master_rx_lower_pri = self.notify_script(one);
+                notify.notify_master_rx_lower_pri = self.notify_script(line);
             }
-            "notify_priority_changes" => notify.notify_priority_changes = self.switch(one),
-            "smtp_alert" => notify.smtp_alert = self.switch(one),
+            "notify_priority_changes" => notify.notify_priority_changes = self.switch(line),
+            "smtp_alert" => notify.smtp_alert = self.switch(line),
             _ => return,
         }
-        places.record(one);
+        places.record(line);
     }
 
     /// Reads a script, FIFO or mail setting of `global_defs`; ignores other lines.
     pub(super) fn alert_line(
         &mut self,
-        one: &Statement,
+        line: &Statement,
         alerts: &mut Alerts,
         places: &mut Positions,
     ) {
-        match one.name() {
-            "notification_email" => self.recipients(one, alerts, places),
+        match line.name() {
+            "notification_email" => self.recipients(line, alerts, places),
             "notification_email_from" => {
-                let word = self.argument(one);
+                let word = self.argument(line);
                 alerts.notification_email_from = word.and_then(|word| self.mail_address(word));
             }
-            "smtp_server" => alerts.smtp_server = self.smtp_server(one),
-            "smtp_connect_timeout" if self.is_zero_for_one(one) => {
+            "smtp_server" => alerts.smtp_server = self.smtp_server(line),
+            "smtp_connect_timeout" if self.is_zero_for_one(line) => {
                 alerts.smtp_connect_timeout_ms = Some(1000);
             }
             "smtp_connect_timeout" => {
                 let read = timer(1, MAX_SMTP_TIMEOUT_MS);
-                alerts.smtp_connect_timeout_ms = self.value(one, "0.001 to 3600 seconds", read);
+                alerts.smtp_connect_timeout_ms = self.value(line, "0.001 to 3600 seconds", read);
             }
-            "smtp_helo_name" => alerts.smtp_helo_name = self.text(one),
-            "no_email_faults" => alerts.no_email_faults = self.is_on(one),
+            "smtp_helo_name" => alerts.smtp_helo_name = self.text(line),
+            "no_email_faults" => alerts.no_email_faults = self.is_on(line),
             "script_user" => {
-                if let Some((user, group)) = self.user(one) {
+                if let Some((user, group)) = self.user(line) {
                     (alerts.script_user, alerts.script_group) = (Some(user), group);
                 }
             }
-            "notify_fifo" => alerts.notify_fifo = self.text(one),
-            "notify_fifo_script" => alerts.notify_fifo_script = self.notify_script(one),
-            "vrrp_notify_fifo" => alerts.vrrp_notify_fifo = self.text(one),
-            "vrrp_notify_fifo_script" => alerts.vrrp_notify_fifo_script = self.notify_script(one),
-            "lvs_notify_fifo" => alerts.lvs_notify_fifo = self.text(one),
-            "lvs_notify_fifo_script" => alerts.lvs_notify_fifo_script = self.notify_script(one),
+            "notify_fifo" => alerts.notify_fifo = self.text(line),
+            "notify_fifo_script" => alerts.notify_fifo_script = self.notify_script(line),
+            "vrrp_notify_fifo" => alerts.vrrp_notify_fifo = self.text(line),
+            "vrrp_notify_fifo_script" => alerts.vrrp_notify_fifo_script = self.notify_script(line),
+            "lvs_notify_fifo" => alerts.lvs_notify_fifo = self.text(line),
+            "lvs_notify_fifo_script" => alerts.lvs_notify_fifo_script = self.notify_script(line),
             _ => return,
         }
-        places.record(one);
+        places.record(line);
     }
 
     /// Reads an `smtp_alert*` line of `global_defs`; ignores other lines. `smtp_alert_vrrp` and
     /// `smtp_alert_checker` override `smtp_alert` in any order (keepalived's
     /// `vrrp_complete_instance` in `vrrp.c` and `validate_check_config` in `check_data.c`).
-    pub(super) fn smtp_alert_line(&mut self, one: &Statement, file: &mut NodeFile) {
-        let name = one.name();
+    pub(super) fn smtp_alert_line(&mut self, line: &Statement, file: &mut NodeFile) {
+        let name = line.name();
         let (slot, settings): (_, &[&str]) = match name {
             "smtp_alert" => (&mut file.smtp_alerts.all, &["smtp_alert", "smtp_alert_checker"]),
             "smtp_alert_vrrp" => (&mut file.smtp_alerts.vrrp, &["smtp_alert"]),
             "smtp_alert_checker" => (&mut file.smtp_alerts.checks, &["smtp_alert_checker"]),
             _ => return,
         };
-        *slot = self.switch(one);
+        *slot = self.switch(line);
         let SmtpAlerts { all, vrrp, checks } = file.smtp_alerts;
         file.global.alerts.smtp_alert = vrrp.or(all).unwrap_or(false);
         file.global.alerts.smtp_alert_checker = checks.or(all);
         for setting in settings {
-            file.places.add(*setting, one.keyword.at);
+            file.places.add(*setting, line.keyword.at);
         }
     }
 
@@ -145,8 +145,8 @@ impl Lower<'_> {
         }
     }
 
-    fn recipients(&mut self, one: &Statement, alerts: &mut Alerts, places: &mut Positions) {
-        for line in self.block(one).unwrap_or_default() {
+    fn recipients(&mut self, statement: &Statement, alerts: &mut Alerts, places: &mut Positions) {
+        for line in self.block(statement).unwrap_or_default() {
             for word in line.words() {
                 if let Some(address) = self.mail_address(word) {
                     places.add(format!("notification_email.{address}"), word.at);
@@ -175,10 +175,10 @@ impl Lower<'_> {
     }
 
     /// Reads `smtp_server HOST [PORT]`.
-    fn smtp_server(&mut self, one: &Statement) -> Option<SmtpServer> {
-        self.no_block(one);
-        let host = self.first_argument(one, "give a host and an optional port")?;
-        let port = match one.arguments.get(1) {
+    fn smtp_server(&mut self, line: &Statement) -> Option<SmtpServer> {
+        self.no_block(line);
+        let host = self.first_argument(line, "give a host and an optional port")?;
+        let port = match line.arguments.get(1) {
             Some(word) => self.after(host, Some(word), "a port", number(1, u16::MAX))?,
             None => SmtpServer::PORT,
         };

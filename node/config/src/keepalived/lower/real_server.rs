@@ -30,7 +30,7 @@ impl LoweredRealServer {
     /// Whether `alpha` (down until the first success) applies to all its checks. `outer` is the
     /// virtual server's setting.
     pub(super) fn is_alpha(&self, outer: bool) -> bool {
-        self.alpha.unwrap_or(outer) && self.check_alphas.iter().all(|said| *said != Some(false))
+        self.alpha.unwrap_or(outer) && self.check_alphas.iter().all(|own| *own != Some(false))
     }
 }
 
@@ -38,11 +38,11 @@ impl Lower<'_> {
     /// `port` is the service's port, the default for a real server that has none.
     pub(super) fn real_server(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         draft: &ServerDraft,
         port: u16,
     ) -> Option<LoweredRealServer> {
-        let (address, own_port) = self.socket(&one.keyword, &one.arguments)?;
+        let (address, own_port) = self.socket(&statement.keyword, &statement.arguments)?;
         let address = SocketAddr::new(address, own_port.unwrap_or(port));
         let mut value = RealServer::new(address);
         value.weight = draft.weight.as_ref().map_or(1, |weight| weight.value);
@@ -52,10 +52,10 @@ impl Lower<'_> {
             alpha: None,
             inhibit_on_failure: None,
             check_alphas: Vec::new(),
-            places: vec![(vec!["address".to_owned()], one.keyword.at)],
+            places: vec![(vec!["address".to_owned()], statement.keyword.at)],
         };
         let mut times = Timers::default();
-        let lines = self.block(one)?;
+        let lines = self.block(statement)?;
         for line in self.counted(Block::RealServer, lines) {
             if self.is_placeholder(line) {
                 continue;
@@ -82,22 +82,22 @@ impl Lower<'_> {
         Some(real)
     }
 
-    fn real_server_line(&mut self, one: &Statement, real: &mut LoweredRealServer) -> bool {
-        match one.name() {
+    fn real_server_line(&mut self, line: &Statement, real: &mut LoweredRealServer) -> bool {
+        match line.name() {
             "weight" => {
-                if let Some(weight) = self.value(one, "0 to 65535", number(0, 65535)) {
+                if let Some(weight) = self.value(line, "0 to 65535", number(0, 65535)) {
                     real.value.weight = weight;
                 }
             }
-            "lvs_method" => real.value.lb_kind = self.forward(one).map(|kind| kind.value),
-            "uthreshold" => real.value.uthreshold = self.value(one, "a number", any).unwrap_or(0),
-            "lthreshold" => real.value.lthreshold = self.value(one, "a number", any).unwrap_or(0),
-            "inhibit_on_failure" => real.inhibit_on_failure = self.switch(one),
-            "alpha" => real.alpha = self.switch(one),
-            "virtualhost" => real.value.virtualhost = self.text(one),
-            "smtp_alert" => real.value.smtp_alert = self.switch(one),
-            "notify_up" => real.value.notify_up = self.notify_script(one),
-            "notify_down" => real.value.notify_down = self.notify_script(one),
+            "lvs_method" => real.value.lb_kind = self.forward(line).map(|kind| kind.value),
+            "uthreshold" => real.value.uthreshold = self.value(line, "a number", any).unwrap_or(0),
+            "lthreshold" => real.value.lthreshold = self.value(line, "a number", any).unwrap_or(0),
+            "inhibit_on_failure" => real.inhibit_on_failure = self.switch(line),
+            "alpha" => real.alpha = self.switch(line),
+            "virtualhost" => real.value.virtualhost = self.text(line),
+            "smtp_alert" => real.value.smtp_alert = self.switch(line),
+            "notify_up" => real.value.notify_up = self.notify_script(line),
+            "notify_down" => real.value.notify_down = self.notify_script(line),
             _ => return false,
         }
         true
@@ -125,16 +125,16 @@ impl Lower<'_> {
     }
 
     /// Reads `NAT`, `DR`, or `TUN` with its tunnel options.
-    pub(super) fn forward(&mut self, one: &Statement) -> Option<At<Forward>> {
-        self.no_block(one);
-        let word = self.first_argument(one, "expected NAT, DR or TUN")?;
-        let mut words = one.arguments[1..].iter();
+    pub(super) fn forward(&mut self, line: &Statement) -> Option<At<Forward>> {
+        self.no_block(line);
+        let word = self.first_argument(line, "expected NAT, DR or TUN")?;
+        let mut words = line.arguments[1..].iter();
         let mut kind = match word.text.as_str() {
             "NAT" => Forward::Nat,
             "DR" => Forward::Dr,
             "TUN" => Forward::Tun(Tunnel::default()),
             other => {
-                let message = format!("{} {other} is not NAT, DR or TUN", one.keyword.text);
+                let message = format!("{} {other} is not NAT, DR or TUN", line.keyword.text);
                 self.report.error(word.at, message, "write it in capitals");
                 return None;
             }
@@ -173,6 +173,6 @@ impl Lower<'_> {
                 }
             }
         }
-        Some(At { value: kind, at: one.keyword.at })
+        Some(At { value: kind, at: line.keyword.at })
     }
 }

@@ -15,27 +15,29 @@ pub(super) fn move_to_trackers(unreversed: &BTreeSet<(Tracked, String)>, file: &
     let clear = |kind, name: &String, weight: &mut Weight| weight.reverse &= !moves(kind, name);
     file.scripts
         .iter_mut()
-        .for_each(|one| clear(Tracked::Script, &one.name, &mut one.value.weight));
-    for one in &mut file.processes {
-        clear(Tracked::Process, &one.name, &mut one.value.weight);
+        .for_each(|script| clear(Tracked::Script, &script.name, &mut script.value.weight));
+    for process in &mut file.processes {
+        clear(Tracked::Process, &process.name, &mut process.value.weight);
     }
-    file.files.iter_mut().for_each(|one| clear(Tracked::File, &one.name, &mut one.value.weight));
+    file.files
+        .iter_mut()
+        .for_each(|tracked| clear(Tracked::File, &tracked.name, &mut tracked.value.weight));
 
     // A tracker with its own weight inherited `reverse` when its line was read.
     let inherit = |kind, (name, weight): (&String, &mut Weight)| {
         weight.reverse |= weight.weight.is_none() && moves(kind, name);
     };
-    let of_routers = file.routers.iter_mut().map(|one| &mut one.settings.value.tracking);
-    let of_groups = file.sync_groups.iter_mut().map(|one| &mut one.value.group.tracking);
+    let of_routers = file.routers.iter_mut().map(|router| &mut router.settings.value.tracking);
+    let of_groups = file.sync_groups.iter_mut().map(|group| &mut group.value.group.tracking);
     for tracking in of_routers.chain(of_groups) {
-        tracking.scripts.iter_mut().for_each(|one| inherit(Tracked::Script, one));
-        tracking.processes.iter_mut().for_each(|one| inherit(Tracked::Process, one));
-        tracking.files.iter_mut().for_each(|one| inherit(Tracked::File, one));
+        tracking.scripts.iter_mut().for_each(|tracker| inherit(Tracked::Script, tracker));
+        tracking.processes.iter_mut().for_each(|tracker| inherit(Tracked::Process, tracker));
+        tracking.files.iter_mut().for_each(|tracker| inherit(Tracked::File, tracker));
     }
-    let reals = file.servers.iter_mut().flat_map(|one| &mut one.value.real_servers);
+    let reals = file.servers.iter_mut().flat_map(|server| &mut server.value.real_servers);
     for check in reals.flat_map(|real| &mut real.checks) {
-        if let CheckKind::File(one) = &mut check.kind {
-            inherit(Tracked::File, (&one.track_file, &mut one.weight));
+        if let CheckKind::File(file_check) = &mut check.kind {
+            inherit(Tracked::File, (&file_check.track_file, &mut file_check.weight));
         }
     }
 }

@@ -15,11 +15,11 @@ type Who = (String, Option<String>);
 impl Lower<'_> {
     /// Reads `COMMAND [USER [GROUP]]`. In `notify /bin/up now`, keepalived takes `now` for a user
     /// and not for an argument, so that form gets a warning.
-    pub(super) fn notify_script(&mut self, one: &Statement) -> Option<Script> {
-        self.no_block(one);
-        let first = self.first_argument(one, "give the path of a program")?;
-        let (command, who) = match &one.arguments[1..] {
-            [_, _, _, ..] if !is_whole(first) => (self.command(one)?, None),
+    pub(super) fn notify_script(&mut self, line: &Statement) -> Option<Script> {
+        self.no_block(line);
+        let first = self.first_argument(line, "give the path of a program")?;
+        let (command, who) = match &line.arguments[1..] {
+            [_, _, _, ..] if !is_whole(first) => (self.command(line)?, None),
             [] => (self.startable(first.unescaped(), first.at), None),
             [user, rest @ ..] => {
                 if !is_whole(first) || rest.len() > 1 {
@@ -33,17 +33,17 @@ impl Lower<'_> {
                 (self.startable(first.unescaped(), first.at), Some(who))
             }
         };
-        Some(self.script(command, who, one.keyword.at))
+        Some(self.script(command, who, line.keyword.at))
     }
 
     /// Reads the `script` of a `vrrp_script`. keepalived ignores a user and group after the quoted
     /// command. Leasehold applies them, because the script would otherwise run as root.
-    pub(super) fn tracked_command(&mut self, one: &Statement) -> (String, Option<Who>) {
-        if let [first, user, rest @ ..] = one.arguments.as_slice()
+    pub(super) fn tracked_command(&mut self, line: &Statement) -> (String, Option<Who>) {
+        if let [first, user, rest @ ..] = line.arguments.as_slice()
             && is_whole(first)
             && user.text.starts_with(|c: char| c.is_alphabetic() || c == '_')
         {
-            self.no_block(one);
+            self.no_block(line);
             let message = format!(
                 "{} is treated as the user that runs the script; keepalived ignores it",
                 user.text
@@ -53,16 +53,16 @@ impl Lower<'_> {
             let who = (user.text.clone(), rest.first().map(|group| group.text.clone()));
             return (self.startable(first.unescaped(), first.at), Some(who));
         }
-        (self.command(one).unwrap_or_default(), None)
+        (self.command(line).unwrap_or_default(), None)
     }
 
     /// Reads a line that has only a command. keepalived uses only the first word, which may be
     /// quoted.
-    pub(super) fn command(&mut self, one: &Statement) -> Option<String> {
-        self.no_block(one);
-        let first = self.first_argument(one, "give the path of a program")?;
+    pub(super) fn command(&mut self, line: &Statement) -> Option<String> {
+        self.no_block(line);
+        let first = self.first_argument(line, "give the path of a program")?;
         let mut command = first.unescaped();
-        match one.arguments.get(1) {
+        match line.arguments.get(1) {
             None => {}
             Some(extra) if is_whole(first) => {
                 let message = "the text after the quoted command is ignored, as in keepalived";
@@ -75,7 +75,7 @@ impl Lower<'_> {
                 );
                 self.report.warn(extra.at, message, QUOTES);
                 command =
-                    shell_join(&one.arguments.iter().map(Word::unescaped).collect::<Vec<_>>());
+                    shell_join(&line.arguments.iter().map(Word::unescaped).collect::<Vec<_>>());
             }
         }
         Some(self.startable(command, first.at))

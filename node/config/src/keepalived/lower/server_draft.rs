@@ -55,8 +55,8 @@ impl Lower<'_> {
             self.report.warn(at, message, "add protocol TCP if you want TCP");
         }
         value.protocol = protocol.unwrap_or(Protocol::Udp);
-        value.lb_algo = draft.lb_algo.as_ref().map_or(Scheduler::Wlc, |one| one.value);
-        value.lb_kind = draft.lb_kind.as_ref().map_or(Forward::Nat, |one| one.value);
+        value.lb_algo = draft.lb_algo.as_ref().map_or(Scheduler::Wlc, |algo| algo.value);
+        value.lb_kind = draft.lb_kind.as_ref().map_or(Forward::Nat, |kind| kind.value);
         self.flags(draft, value);
         value.persistence = self.persistence(draft);
         self.quorum(draft, value);
@@ -130,7 +130,10 @@ impl Lower<'_> {
             (None, None) => 0,
         };
         if timeout_s == 0 {
-            let unused = [granularity.map(|one| one.at), draft.engine.as_ref().map(|one| one.at)];
+            let unused = [
+                granularity.map(|prefix| prefix.at),
+                draft.engine.as_ref().map(|engine| engine.at),
+            ];
             for at in unused.into_iter().flatten() {
                 let message = "this setting has no effect without persistence_timeout";
                 self.report.warn(at, message, "add a line such as persistence_timeout 360");
@@ -139,13 +142,13 @@ impl Lower<'_> {
         }
         Some(Persistence {
             timeout_s,
-            granularity: granularity.map(|one| one.value),
-            engine: draft.engine.as_ref().map(|one| one.value.clone()),
+            granularity: granularity.map(|prefix| prefix.value),
+            engine: draft.engine.as_ref().map(|engine| engine.value.clone()),
         })
     }
 
     fn quorum(&mut self, draft: &ServerDraft, value: &mut VirtualServer) {
-        value.quorum = draft.quorum.as_ref().map_or(1, |one| one.value);
+        value.quorum = draft.quorum.as_ref().map_or(1, |quorum| quorum.value);
         let Some(hysteresis) = &draft.hysteresis else { return };
         value.hysteresis = hysteresis.value;
         if hysteresis.value >= value.quorum {
@@ -162,7 +165,7 @@ impl Lower<'_> {
     /// keepalived.
     pub(super) fn port(
         &mut self,
-        one: &Statement,
+        line: &Statement,
         real: &mut LoweredRealServer,
         server: &VirtualServer,
         port: Option<u16>,
@@ -174,7 +177,7 @@ impl Lower<'_> {
             return;
         }
         if real.has_port {
-            self.warn_other_port(one.keyword.at, own, service);
+            self.warn_other_port(line.keyword.at, own, service);
         }
         real.value.address.set_port(service);
     }

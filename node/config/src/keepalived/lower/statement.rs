@@ -14,104 +14,113 @@ impl Lower<'_> {
     /// Parses the statement's value into `slot`.
     pub(super) fn read_into<T>(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         slot: &mut Option<At<T>>,
         wanted: &str,
         read: impl FnOnce(&str) -> Option<T>,
     ) {
-        if let Some(value) = self.located(one, wanted, read) {
-            self.set(one, slot, value);
+        if let Some(value) = self.located(statement, wanted, read) {
+            self.set(statement, slot, value);
         }
     }
 
     /// Stores a value in `slot`, with a warning if it replaces an earlier value.
-    pub(super) fn set<T>(&mut self, one: &Statement, slot: &mut Option<At<T>>, value: At<T>) {
+    pub(super) fn set<T>(&mut self, statement: &Statement, slot: &mut Option<At<T>>, value: At<T>) {
         if slot.replace(value).is_some() {
-            self.warn_repeated(one, one.name(), "last");
+            self.warn_repeated(statement, statement.name(), "last");
         }
     }
 
     /// Warns that `what` is repeated. `which` names the line that is used: "first" or "last".
-    pub(super) fn warn_repeated(&mut self, one: &Statement, what: &str, which: &str) {
+    pub(super) fn warn_repeated(&mut self, statement: &Statement, what: &str, which: &str) {
         let message = format!("{what} is given twice: the {which} is used, as in keepalived");
-        self.report.warn(one.keyword.at, message, "remove one of them");
+        self.report.warn(statement.keyword.at, message, "remove one of them");
     }
 
     /// The argument of a keyword that takes exactly one.
-    pub(super) fn argument<'s>(&mut self, one: &'s Statement) -> Option<&'s Word> {
-        let name = &one.keyword.text;
-        if let Some(extra) = one.arguments.get(1) {
+    pub(super) fn argument<'s>(&mut self, statement: &'s Statement) -> Option<&'s Word> {
+        let name = &statement.keyword.text;
+        if let Some(extra) = statement.arguments.get(1) {
             let message = format!("{:?} after the value of {name} is ignored", extra.text);
             self.report.warn(extra.at, message, "write only one value");
         }
         if name != "vrrp_instance" {
-            self.no_block(one);
+            self.no_block(statement);
         }
-        self.first_argument(one, "")
+        self.first_argument(statement, "")
     }
 
     /// Returns the first argument, or reports an error with `hint` if there is none.
     pub(super) fn first_argument<'s>(
         &mut self,
-        one: &'s Statement,
+        statement: &'s Statement,
         hint: &str,
     ) -> Option<&'s Word> {
-        if one.arguments.is_empty() {
-            self.report.error(one.keyword.at, format!("{} has no value", one.keyword.text), hint);
+        if statement.arguments.is_empty() {
+            self.report.error(
+                statement.keyword.at,
+                format!("{} has no value", statement.keyword.text),
+                hint,
+            );
         }
-        one.arguments.first()
+        statement.arguments.first()
     }
 
     /// The `NAME` in `KEYWORD NAME { ... }`.
-    pub(super) fn block_name<'s>(&mut self, one: &'s Statement) -> Option<&'s Word> {
-        if let Some(extra) = one.arguments.get(1) {
+    pub(super) fn block_name<'s>(&mut self, statement: &'s Statement) -> Option<&'s Word> {
+        if let Some(extra) = statement.arguments.get(1) {
             let message = format!("{:?} after the name is ignored", extra.text);
             self.report.warn(extra.at, message, "use a single word");
         }
-        let word = one.arguments.first();
+        let word = statement.arguments.first();
         if word.is_none() {
-            let message = format!("{} has no name", one.keyword.text);
-            self.report.error(one.keyword.at, message, "");
+            let message = format!("{} has no name", statement.keyword.text);
+            self.report.error(statement.keyword.at, message, "");
         }
         word
     }
 
-    pub(super) fn no_block(&mut self, one: &Statement) {
-        if one.block.is_some() {
-            let message = format!("{} does not take a {{ }} block", one.keyword.text);
-            self.report.error(one.keyword.at, message, "remove the braces");
+    pub(super) fn no_block(&mut self, statement: &Statement) {
+        if statement.block.is_some() {
+            let message = format!("{} does not take a {{ }} block", statement.keyword.text);
+            self.report.error(statement.keyword.at, message, "remove the braces");
         }
     }
 
     /// The statement's value with its position.
     pub(super) fn located<T>(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         wanted: &str,
         read: impl FnOnce(&str) -> Option<T>,
     ) -> Option<At<T>> {
-        let word = self.argument(one)?;
-        Some(At { value: self.after(&one.keyword, Some(word), wanted, read)?, at: word.at })
+        let word = self.argument(statement)?;
+        Some(At { value: self.after(&statement.keyword, Some(word), wanted, read)?, at: word.at })
     }
 
     pub(super) fn value<T>(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         wanted: &str,
         read: impl FnOnce(&str) -> Option<T>,
     ) -> Option<T> {
-        self.located(one, wanted, read).map(|found| found.value)
+        self.located(statement, wanted, read).map(|found| found.value)
     }
 
-    pub(super) fn text(&mut self, one: &Statement) -> Option<String> {
-        self.argument(one).map(|word| word.text.clone())
+    pub(super) fn text(&mut self, statement: &Statement) -> Option<String> {
+        self.argument(statement).map(|word| word.text.clone())
     }
 
     /// The entry of `choices` that the value names, ignoring case.
-    pub(super) fn choice<T: Copy>(&mut self, one: &Statement, choices: &[(&str, T)]) -> Option<T> {
+    pub(super) fn choice<T: Copy>(
+        &mut self,
+        statement: &Statement,
+        choices: &[(&str, T)],
+    ) -> Option<T> {
         let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
         let read = |text: &str| choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
-        self.value(one, &format!("one of {}", names.join(", ")), read).map(|(_, value)| *value)
+        self.value(statement, &format!("one of {}", names.join(", ")), read)
+            .map(|(_, value)| *value)
     }
 
     /// Parses the word that follows `option` on a line, such as the `5` in `ttl 5`.
@@ -135,32 +144,32 @@ impl Lower<'_> {
     }
 
     /// A boolean with its position. The keyword alone means `on`.
-    pub(super) fn flag(&mut self, one: &Statement) -> Option<At<bool>> {
-        if one.arguments.is_empty() && one.block.is_none() {
-            return Some(At { value: true, at: one.keyword.at });
+    pub(super) fn flag(&mut self, statement: &Statement) -> Option<At<bool>> {
+        if statement.arguments.is_empty() && statement.block.is_none() {
+            return Some(At { value: true, at: statement.keyword.at });
         }
         let read = |text: &str| match text {
             "on" | "true" | "yes" => Some(true),
             "off" | "false" | "no" => Some(false),
             _ => None,
         };
-        self.located(one, "on or off", read)
+        self.located(statement, "on or off", read)
     }
 
     /// A boolean for a setting that is inherited when it is `None`.
-    pub(super) fn switch(&mut self, one: &Statement) -> Option<bool> {
-        self.flag(one).map(|flag| flag.value)
+    pub(super) fn switch(&mut self, statement: &Statement) -> Option<bool> {
+        self.flag(statement).map(|flag| flag.value)
     }
 
-    pub(super) fn is_on(&mut self, one: &Statement) -> bool {
-        self.switch(one) == Some(true)
+    pub(super) fn is_on(&mut self, statement: &Statement) -> bool {
+        self.switch(statement) == Some(true)
     }
 
     /// Reads `user USER [GROUP]`.
-    pub(super) fn user(&mut self, one: &Statement) -> Option<(String, Option<String>)> {
-        self.no_block(one);
-        let user = self.first_argument(one, "give a user and an optional group")?;
-        Some((user.text.clone(), one.arguments.get(1).map(|group| group.text.clone())))
+    pub(super) fn user(&mut self, statement: &Statement) -> Option<(String, Option<String>)> {
+        self.no_block(statement);
+        let user = self.first_argument(statement, "give a user and an optional group")?;
+        Some((user.text.clone(), statement.arguments.get(1).map(|group| group.text.clone())))
     }
 
     /// The lines of a block that keepalived uses. Drops unknown keywords, and repeats of a keyword
@@ -171,8 +180,8 @@ impl Lower<'_> {
         lines: &'s [Statement],
     ) -> Vec<&'s Statement> {
         let mut seen = BTreeSet::new();
-        let counts = |one: &&'s Statement| {
-            let name = one.name();
+        let counts = |statement: &&'s Statement| {
+            let name = statement.name();
             // Unknown keywords are kept in a check, since each kind of check has its own keyword
             // table.
             if block != Block::Checker && keywords::find(block, name).is_none() {
@@ -182,13 +191,13 @@ impl Lower<'_> {
                 return true;
             }
             if keywords::first_counts(block, name) {
-                self.warn_repeated(one, one.name(), "first");
+                self.warn_repeated(statement, statement.name(), "first");
                 return false;
             }
-            let adds_up = one.block.is_some()
+            let adds_up = statement.block.is_some()
                 || ["real_server", "status_code", "regex_options"].contains(&name);
             if !adds_up {
-                self.warn_repeated(one, one.name(), "last");
+                self.warn_repeated(statement, statement.name(), "last");
             }
             true
         };
@@ -196,37 +205,39 @@ impl Lower<'_> {
     }
 
     /// Whether the value is 0, which keepalived replaces with the default of 1; warns if so.
-    pub(super) fn is_zero_for_one(&mut self, one: &Statement) -> bool {
-        let Some(zero) = one.arguments.first().filter(|word| word.text == "0") else {
+    pub(super) fn is_zero_for_one(&mut self, statement: &Statement) -> bool {
+        let Some(zero) = statement.arguments.first().filter(|word| word.text == "0") else {
             return false;
         };
         self.report.warn(
             zero.at,
-            format!("{} 0 is treated as 1, as in keepalived", one.name()),
+            format!("{} 0 is treated as 1, as in keepalived", statement.name()),
             "write 1",
         );
         true
     }
 
     /// Whether an argument is an unfilled placeholder such as `<NETMASK>`; warns if so.
-    pub(super) fn is_placeholder(&mut self, one: &Statement) -> bool {
+    pub(super) fn is_placeholder(&mut self, statement: &Statement) -> bool {
         let blank = |word: &&Word| word.text.starts_with('<') && word.text.ends_with('>');
-        let Some(word) = one.arguments.iter().find(blank) else { return false };
-        let message =
-            format!("{} is an unfilled placeholder, so {} is ignored", word.text, one.keyword.text);
+        let Some(word) = statement.arguments.iter().find(blank) else { return false };
+        let message = format!(
+            "{} is an unfilled placeholder, so {} is ignored",
+            word.text, statement.keyword.text
+        );
         self.report.warn(word.at, message, "give a value, or remove the line");
         true
     }
 
-    pub(super) fn block<'s>(&mut self, one: &'s Statement) -> Option<&'s [Statement]> {
-        if one.block.is_none() {
-            let name = &one.keyword.text;
+    pub(super) fn block<'s>(&mut self, statement: &'s Statement) -> Option<&'s [Statement]> {
+        if statement.block.is_none() {
+            let name = &statement.keyword.text;
             self.report.error(
-                one.keyword.at,
+                statement.keyword.at,
                 format!("{name} has no {{ }} block"),
                 "add the missing `{`",
             );
         }
-        one.block.as_deref()
+        statement.block.as_deref()
     }
 }

@@ -33,8 +33,8 @@ impl Lower<'_> {
                 lowered.tracking_weight = true;
             } else if line.name() == "group" {
                 places.record(line);
-                for one in self.block(line).unwrap_or_default() {
-                    group.members.extend(one.words().map(|word| word.text.clone()));
+                for members in self.block(line).unwrap_or_default() {
+                    group.members.extend(members.words().map(|word| word.text.clone()));
                 }
             } else {
                 self.track_line(line, &mut group.tracking, places);
@@ -60,13 +60,14 @@ impl Lower<'_> {
     /// `sync_group_tracking_weight`. Both apply the group's own weights.
     pub(super) fn warn_of_group_weights(&mut self, file: &NodeFile) {
         let weighted =
-            file.routers.iter().filter(|one| self.is_weighted(&one.settings.value.tracking));
-        let weighted: Vec<(&str, Pos)> = weighted.map(|one| (one.name.as_str(), one.at)).collect();
+            file.routers.iter().filter(|router| self.is_weighted(&router.settings.value.tracking));
+        let weighted: Vec<(&str, Pos)> =
+            weighted.map(|router| (router.name.as_str(), router.at)).collect();
         for group in file.sync_groups.iter().filter(|group| !group.value.tracking_weight) {
             let name = &group.name;
             let members: BTreeSet<&str> =
                 group.value.group.members.iter().map(String::as_str).collect();
-            for (_, at) in weighted.iter().filter(|(one, _)| members.contains(one)) {
+            for (_, at) in weighted.iter().filter(|(member, _)| members.contains(member)) {
                 let message = format!(
                     "Leasehold applies the tracking weights of the members of {name}, but \
                      keepalived ignores them"
@@ -108,7 +109,7 @@ impl Lower<'_> {
         };
         [Tracked::Interface, Tracked::Script, Tracked::File].into_iter().any(|kind| {
             let mut all = kind.of(tracking).iter();
-            all.any(|(name, one)| one.weight.or_else(|| own(kind, name)).unwrap_or(0) != 0)
+            all.any(|(name, tracker)| tracker.weight.or_else(|| own(kind, name)).unwrap_or(0) != 0)
         })
     }
 }

@@ -77,7 +77,7 @@ impl Lower<'_> {
                     let words: Vec<String> = line.arguments.iter().map(Word::unescaped).collect();
                     process.process = match words.as_slice() {
                         // `process "nginx -g x"` means the same as without the quotes.
-                        [one] if !one.contains(['"', '\'', '\\']) => one.clone(),
+                        [only] if !only.contains(['"', '\'', '\\']) => only.clone(),
                         words => shell_join(words),
                     };
                     process.full_command |= process.process.contains(' ');
@@ -179,23 +179,23 @@ impl Lower<'_> {
     /// Reads a `track_*` block of an instance or sync group; ignores other lines.
     pub(super) fn track_line(
         &mut self,
-        one: &Statement,
+        statement: &Statement,
         tracking: &mut Tracking,
         places: &mut Positions,
     ) {
-        let (kind, slot) = match one.name() {
+        let (kind, slot) = match statement.name() {
             "track_interface" => (Tracked::Interface, &mut tracking.interfaces),
             "track_script" => (Tracked::Script, &mut tracking.scripts),
             "track_process" => (Tracked::Process, &mut tracking.processes),
             "track_file" => (Tracked::File, &mut tracking.files),
             _ => return,
         };
-        places.record(one);
-        for line in self.block(one).unwrap_or_default() {
+        places.record(statement);
+        for line in self.block(statement).unwrap_or_default() {
             self.no_block(line);
             let name = &line.keyword.text;
             if slot.contains_key(name) {
-                self.warn_repeated(line, &format!("{} {name}", one.name()), "first");
+                self.warn_repeated(line, &format!("{} {name}", statement.name()), "first");
                 continue;
             }
             if !self.is_defined(kind, &line.keyword) {

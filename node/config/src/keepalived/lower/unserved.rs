@@ -12,14 +12,14 @@ use crate::keepalived::syntax::Statement;
 impl Lower<'_> {
     /// Reports a top-level block inside another block. This finds a missing `}` even if a stray `}`
     /// further down balances the braces.
-    fn is_misplaced(&mut self, block: Block, one: &Statement) -> bool {
-        let name = one.name();
-        let misplaced = one.block.is_some()
+    fn is_misplaced(&mut self, block: Block, statement: &Statement) -> bool {
+        let name = statement.name();
+        let misplaced = statement.block.is_some()
             && keywords::find(block, name).is_none()
             && keywords::find(Block::Root, name).is_some();
         if misplaced {
             let message = format!("`{name}` is not allowed inside {block}");
-            self.report.error(one.keyword.at, message, "check for a missing `}` above it");
+            self.report.error(statement.keyword.at, message, "check for a missing `}` above it");
         }
         misplaced
     }
@@ -31,11 +31,11 @@ impl Lower<'_> {
         statements: impl IntoIterator<Item = &'s Statement>,
     ) {
         let mut groups: BTreeMap<&str, Vec<Pos>> = BTreeMap::new();
-        for one in statements {
-            if self.is_misplaced(block, one) {
+        for statement in statements {
+            if self.is_misplaced(block, statement) {
                 continue;
             }
-            groups.entry(&one.keyword.text).or_default().push(one.keyword.at);
+            groups.entry(&statement.keyword.text).or_default().push(statement.keyword.at);
         }
         for (name, places) in groups {
             if self.report.diagnostics.is_full_of_warnings() {
@@ -61,20 +61,20 @@ impl Lower<'_> {
         let mut common: Vec<&'s Statement> = Vec::new();
         let mut pages: Vec<&'s Statement> = Vec::new();
         for (name, kind) in CHECKERS {
-            let checks = reals.iter().filter(|one| one.name() == name);
+            let checks = reals.iter().filter(|line| line.name() == name);
             let lines: Vec<&'s Statement> =
-                checks.flat_map(|one| one.block.iter().flatten()).collect();
-            let is_own = |one: &&Statement| {
+                checks.flat_map(|check| check.block.iter().flatten()).collect();
+            let is_own = |line: &&Statement| {
                 own_block(kind)
-                    .is_some_and(|block| keywords::find(block, &one.keyword.text).is_some())
+                    .is_some_and(|block| keywords::find(block, &line.keyword.text).is_some())
             };
             let (own, rest): (Vec<_>, Vec<_>) = lines.into_iter().partition(is_own);
-            let (idle, rest): (Vec<_>, Vec<_>) = rest
-                .into_iter()
-                .partition(|one| one.name() == "nb_get_retry" || is_ignored_in(kind, one.name()));
+            let (idle, rest): (Vec<_>, Vec<_>) = rest.into_iter().partition(|line| {
+                line.name() == "nb_get_retry" || is_ignored_in(kind, line.name())
+            });
             self.warn_ignored(name, &idle);
             common.extend(rest);
-            let nested = own.iter().flat_map(|one| one.block.iter().flatten());
+            let nested = own.iter().flat_map(|line| line.block.iter().flatten());
             match kind {
                 Kind::Http => pages.extend(nested),
                 Kind::Smtp => self.unserved_smtp_hosts(nested, &mut common),
@@ -93,8 +93,8 @@ impl Lower<'_> {
         nested: impl Iterator<Item = &'s Statement>,
         common: &mut Vec<&'s Statement>,
     ) {
-        let (idle, rest): (Vec<_>, Vec<_>) = nested.partition(|one| {
-            let name = one.name();
+        let (idle, rest): (Vec<_>, Vec<_>) = nested.partition(|line| {
+            let name = line.name();
             let known = keywords::find(Block::Checker, name).is_some();
             known && (!CONNECTION.contains(&name) || name == "connect_timeout")
         });
@@ -104,11 +104,11 @@ impl Lower<'_> {
 
     /// Warns of keywords that are valid elsewhere but have no effect in `block`.
     fn warn_ignored(&mut self, block: &str, lines: &[&Statement]) {
-        for one in lines {
-            let name = one.name();
+        for line in lines {
+            let name = line.name();
             let (why, hint) = match (block, name) {
                 (_, "nb_get_retry") => {
-                    let value = one.arguments.first().map_or("1", |word| word.text.as_str());
+                    let value = line.arguments.first().map_or("1", |word| word.text.as_str());
                     (
                         ", as in keepalived 2: it belongs in HTTP_GET",
                         format!("write retry {value} instead"),
@@ -121,7 +121,7 @@ impl Lower<'_> {
                 (_, _) => (", as in keepalived", "remove it".to_owned()),
             };
             let message = format!("`{name}` has no effect in {block}{why}");
-            self.report.warn(one.keyword.at, message, &hint);
+            self.report.warn(line.keyword.at, message, &hint);
         }
     }
 }

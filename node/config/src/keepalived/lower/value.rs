@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pacing_is_in_microseconds() {
+    fn seconds_are_parsed_to_microseconds() {
         let cases =
             [("0", Some(0)), ("0.001", Some(1000)), ("0.000001", Some(1)), ("1", Some(1_000_000))];
         for (text, expected) in cases {

@@ -41,14 +41,16 @@ pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
 /// Refuses an unknown block of addresses in an instance without VIPs. It is probably a misspelt
 /// `virtual_ipaddress`, and applying the file would take the VIPs away.
 pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
-    for one in lines.iter().filter(|one| keywords::find(Block::Instance, one.name()).is_none()) {
-        if one.block.iter().flatten().any(|line| looks_like_address(line.name())) {
+    for statement in
+        lines.iter().filter(|line| keywords::find(Block::Instance, line.name()).is_none())
+    {
+        if statement.block.iter().flatten().any(|line| looks_like_address(line.name())) {
             let message = format!(
                 "the instance has no VIP, but the unknown block `{}` contains addresses",
-                one.name()
+                statement.name()
             );
             lower.report.error(
-                one.keyword.at,
+                statement.keyword.at,
                 message,
                 "rename the block to virtual_ipaddress, or remove it",
             );
@@ -58,7 +60,7 @@ pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
 
 /// Warns about an instance without VIPs, which may be caused by an empty include or a typo.
 pub(super) fn warn_of_none(lower: &mut Lower<'_>, router: &Router, lines: &[Statement]) {
-    let is_meant = lines.iter().any(|one| one.name() == "no_virtual_ipaddress");
+    let is_meant = lines.iter().any(|line| line.name() == "no_virtual_ipaddress");
     if router.addresses.is_empty() && router.excluded.is_empty() && !router.broken && !is_meant {
         let hint = "add virtual_ipaddress, or no_virtual_ipaddress if it needs none";
         lower.report.warn(router.at, format!("{} has no virtual address", router.name), hint);

@@ -34,20 +34,23 @@ pub(crate) struct LoweredServer {
 
 impl Lower<'_> {
     pub(super) fn servers(&mut self, statements: &[Statement], file: &mut NodeFile) {
-        let servers = statements.iter().filter(|one| one.name() == "virtual_server");
+        let servers = statements.iter().filter(|statement| statement.name() == "virtual_server");
         let servers: Vec<&Statement> = servers.collect();
         let inside: Vec<&Statement> =
-            servers.iter().flat_map(|one| one.block.iter().flatten()).collect();
-        let reals = inside.iter().filter(|one| one.name() == "real_server");
-        let reals: Vec<&Statement> = reals.flat_map(|one| one.block.iter().flatten()).collect();
+            servers.iter().flat_map(|server| server.block.iter().flatten()).collect();
+        let reals = inside.iter().filter(|line| line.name() == "real_server");
+        let reals: Vec<&Statement> = reals.flat_map(|real| real.block.iter().flatten()).collect();
         self.unserved(Block::VirtualServer, inside);
         self.unserved(Block::RealServer, reals.iter().copied());
         self.unserved_checks(&reals);
-        let ports: Ports =
-            file.groups.iter().map(|one| (one.name.clone(), common_port(&one.value))).collect();
+        let ports: Ports = file
+            .groups
+            .iter()
+            .map(|group| (group.name.clone(), common_port(&group.value)))
+            .collect();
         let mut firsts = BTreeMap::new();
-        for one in servers {
-            let Some(server) = self.server(one, file, &ports) else { continue };
+        for statement in servers {
+            let Some(server) = self.server(statement, file, &ports) else { continue };
             let key = server.value.key();
             match firsts.get(&key) {
                 Some(first) => {
@@ -64,13 +67,18 @@ impl Lower<'_> {
         }
     }
 
-    fn server(&mut self, one: &Statement, file: &NodeFile, ports: &Ports) -> Option<LoweredServer> {
+    fn server(
+        &mut self,
+        statement: &Statement,
+        file: &NodeFile,
+        ports: &Ports,
+    ) -> Option<LoweredServer> {
         let errors = self.report.errors;
-        let service = self.service(one)?;
-        let block = self.block(one)?;
+        let service = self.service(statement)?;
+        let block = self.block(statement)?;
         let block = self.counted(Block::VirtualServer, block);
         let mut server = LoweredServer {
-            at: one.keyword.at,
+            at: statement.keyword.at,
             value: VirtualServer::new(service, Protocol::Udp),
             places: Vec::new(),
             broken: false,
@@ -107,8 +115,8 @@ impl Lower<'_> {
         Some(server)
     }
 
-    fn service(&mut self, one: &Statement) -> Option<Service> {
-        let words = &one.arguments;
+    fn service(&mut self, line: &Statement) -> Option<Service> {
+        let words = &line.arguments;
         match words.first().map(|word| word.text.as_str()) {
             Some("fwmark") => {
                 let read = number(1, u32::MAX);
@@ -117,7 +125,7 @@ impl Lower<'_> {
             }
             Some("group") => self.after(&words[0], words.get(1), "a name", any).map(Service::Group),
             Some(_) | None => {
-                let (address, port) = self.socket(&one.keyword, words)?;
+                let (address, port) = self.socket(&line.keyword, words)?;
                 Some(Service::Address(SocketAddr::new(address, port.unwrap_or(0))))
             }
         }
@@ -126,88 +134,95 @@ impl Lower<'_> {
     /// Reads a setting of the virtual server; returns false for any other line.
     fn server_line(
         &mut self,
-        one: &Statement,
+        line: &Statement,
         draft: &mut ServerDraft,
         value: &mut VirtualServer,
     ) -> bool {
-        match one.name() {
-            "alpha" => value.alpha = self.is_on(one),
-            "omega" => value.omega = self.is_on(one),
-            "inhibit_on_failure" => value.inhibit_on_failure = self.is_on(one),
+        match line.name() {
+            "alpha" => value.alpha = self.is_on(line),
+            "omega" => value.omega = self.is_on(line),
+            "inhibit_on_failure" => value.inhibit_on_failure = self.is_on(line),
             "ha_suspend" => {
-                self.no_block(one);
+                self.no_block(line);
                 value.ha_suspend = true;
             }
-            "smtp_alert" => value.smtp_alert = self.switch(one),
-            "ops" => value.ops = self.is_on(one),
-            "virtualhost" => value.virtualhost = self.text(one),
-            "quorum" if self.is_zero_for_one(one) => {}
-            "quorum" => self.read_into(one, &mut draft.quorum, "1 or more", number(1, u32::MAX)),
+            "smtp_alert" => value.smtp_alert = self.switch(line),
+            "ops" => value.ops = self.is_on(line),
+            "virtualhost" => value.virtualhost = self.text(line),
+            "quorum" if self.is_zero_for_one(line) => {}
+            "quorum" => self.read_into(line, &mut draft.quorum, "1 or more", number(1, u32::MAX)),
             "hysteresis" => {
-                self.read_into(one, &mut draft.hysteresis, "a number", number(0, u32::MAX));
+                self.read_into(line, &mut draft.hysteresis, "a number", number(0, u32::MAX));
             }
-            "quorum_up" => value.quorum_up = self.notify_script(one),
-            "quorum_down" => value.quorum_down = self.notify_script(one),
+            "quorum_up" => value.quorum_up = self.notify_script(line),
+            "quorum_down" => value.quorum_down = self.notify_script(line),
             "sorry_server" => {
-                self.no_block(one);
-                if let Some(address) = self.socket(&one.keyword, &one.arguments) {
-                    let address = At { value: address, at: one.keyword.at };
-                    self.set(one, &mut draft.sorry, address);
+                self.no_block(line);
+                if let Some(address) = self.socket(&line.keyword, &line.arguments) {
+                    let address = At { value: address, at: line.keyword.at };
+                    self.set(line, &mut draft.sorry, address);
                 }
             }
-            "sorry_server_inhibit" => draft.sorry_inhibit = self.flag(one),
-            "sorry_server_lvs_method" => draft.sorry_kind = self.forward(one),
-            _ => return self.timer_line(one, 1, &mut draft.times) || self.scheduling(one, draft),
+            "sorry_server_inhibit" => draft.sorry_inhibit = self.flag(line),
+            "sorry_server_lvs_method" => draft.sorry_kind = self.forward(line),
+            _ => return self.timer_line(line, 1, &mut draft.times) || self.scheduling(line, draft),
         }
         true
     }
 
-    fn scheduling(&mut self, one: &Statement, draft: &mut ServerDraft) -> bool {
-        match one.name() {
+    fn scheduling(&mut self, line: &Statement, draft: &mut ServerDraft) -> bool {
+        match line.name() {
             "ip_family" => {
-                self.read_into(one, &mut draft.family, "expected inet or inet6", Family::from_word);
+                self.read_into(
+                    line,
+                    &mut draft.family,
+                    "expected inet or inet6",
+                    Family::from_word,
+                );
             }
             "protocol" => {
                 let read = |text: &str| {
-                    Protocol::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(text))
+                    Protocol::ALL
+                        .into_iter()
+                        .find(|protocol| protocol.name().eq_ignore_ascii_case(text))
                 };
-                self.read_into(one, &mut draft.protocol, "TCP, UDP or SCTP", read);
+                self.read_into(line, &mut draft.protocol, "TCP, UDP or SCTP", read);
             }
             "lb_algo" | "lvs_sched" => {
-                let read = |text: &str| Scheduler::ALL.into_iter().find(|one| one.name() == text);
+                let read = |text: &str| Scheduler::ALL.into_iter().find(|algo| algo.name() == text);
                 let names = Scheduler::ALL.map(Scheduler::name).join(", ");
-                self.read_into(one, &mut draft.lb_algo, &format!("one of {names}"), read);
+                self.read_into(line, &mut draft.lb_algo, &format!("one of {names}"), read);
             }
             "lb_kind" | "lvs_method" => {
-                if let Some(value) = self.forward(one) {
-                    self.set(one, &mut draft.lb_kind, value);
+                if let Some(value) = self.forward(line) {
+                    self.set(line, &mut draft.lb_kind, value);
                 }
             }
-            "weight" => self.read_into(one, &mut draft.weight, "0 to 65535", number(0, 65535)),
+            "weight" => self.read_into(line, &mut draft.weight, "0 to 65535", number(0, 65535)),
             name if keywords::toml_key(name) == "flags" => {
-                self.no_block(one);
-                draft.flags.push(one.keyword.clone());
+                self.no_block(line);
+                draft.flags.push(line.keyword.clone());
             }
-            "persistence_timeout" => self.persistence_timeout(one, draft),
+            "persistence_timeout" => self.persistence_timeout(line, draft),
             "persistence_granularity" => {
                 let read =
                     |text: &str| canonical::prefix_of_mask(text).or_else(|| number(1, 128)(text));
-                self.read_into(one, &mut draft.granularity, "a netmask or prefix length", read);
+                self.read_into(line, &mut draft.granularity, "a netmask or prefix length", read);
             }
-            "persistence_engine" => self.read_into(one, &mut draft.engine, "a name", any),
+            "persistence_engine" => self.read_into(line, &mut draft.engine, "a name", any),
             _ => return false,
         }
         true
     }
 
-    fn persistence_timeout(&mut self, one: &Statement, draft: &mut ServerDraft) {
+    fn persistence_timeout(&mut self, line: &Statement, draft: &mut ServerDraft) {
         let wanted = format!("0 to {MAX_LVS_TIMEOUT_S} seconds");
-        let value = match one.arguments.is_empty() {
-            true => Some(At { value: DEFAULT_PERSISTENCE_S, at: one.keyword.at }),
-            false => self.located(one, &wanted, number(0, MAX_LVS_TIMEOUT_S)),
+        let value = match line.arguments.is_empty() {
+            true => Some(At { value: DEFAULT_PERSISTENCE_S, at: line.keyword.at }),
+            false => self.located(line, &wanted, number(0, MAX_LVS_TIMEOUT_S)),
         };
         if let Some(value) = value {
-            self.set(one, &mut draft.persistence_timeout, value);
+            self.set(line, &mut draft.persistence_timeout, value);
         }
     }
 }
@@ -242,8 +257,8 @@ fn put_reals(reals: Vec<LoweredRealServer>, server: &mut LoweredServer) {
     for (index, mut real) in reals.into_iter().enumerate() {
         let own = real.alpha.unwrap_or(alpha);
         real.value.alpha = real.is_alpha(alpha);
-        for (check, said) in real.value.checks.iter_mut().zip(&real.check_alphas) {
-            check.alpha = said.unwrap_or(own);
+        for (check, of_check) in real.value.checks.iter_mut().zip(&real.check_alphas) {
+            check.alpha = of_check.unwrap_or(own);
         }
         real.value.inhibit_on_failure = real.inhibit_on_failure.unwrap_or(inhibit);
         for (path, at) in real.places {

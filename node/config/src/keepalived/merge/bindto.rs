@@ -21,7 +21,8 @@ pub(super) fn without_own_addresses(
     members: &[&LoweredServer],
     report: &mut Report,
 ) -> Vec<VirtualServer> {
-    let mut values: Vec<VirtualServer> = members.iter().map(|one| one.value.clone()).collect();
+    let mut values: Vec<VirtualServer> =
+        members.iter().map(|member| member.value.clone()).collect();
     let mut addresses_of: BTreeMap<SourceId, BTreeSet<Option<IpAddr>>> = BTreeMap::new();
     for (place, source) in values.iter_mut().flat_map(sources) {
         addresses_of.entry(place).or_default().insert(source.bindto);
@@ -35,7 +36,7 @@ pub(super) fn without_own_addresses(
             source.bindto = None;
         }
     }
-    let written = members.iter().flat_map(|one| &one.places);
+    let written = members.iter().flat_map(|member| &member.places);
     let mut written = written.filter(|(path, _)| path.iter().any(|step| step == "bindto"));
     let at = written.next().map_or(members[0].at, |(_, at)| *at);
     let message = "bindto differs between the nodes, and is ignored: the routing table chooses \
@@ -56,7 +57,11 @@ fn sources(server: &mut VirtualServer) -> Vec<(SourceId, &mut Source)> {
             all.push(((address, index, 0), &mut check.source));
             if let CheckKind::Smtp(smtp) = &mut check.kind {
                 let hosts = smtp.hosts.iter_mut().enumerate();
-                all.extend(hosts.map(|(host, one)| ((address, index, host + 1), &mut one.source)));
+                all.extend(
+                    hosts.map(|(host, smtp_host)| {
+                        ((address, index, host + 1), &mut smtp_host.source)
+                    }),
+                );
             }
         }
     }

@@ -12,7 +12,7 @@ impl Merge<'_> {
     /// Adds the member's director to the instance, with its priority, interface and source address.
     pub(super) fn candidate(&mut self, name: &str, member: Member<'_>, instance: &mut Instance) {
         let priority = member.router.priority();
-        let at = member.router.priority.as_ref().map_or(member.router.at, |one| one.at);
+        let at = member.router.priority.as_ref().map_or(member.router.at, |given| given.at);
         let Some(node) = member.node else {
             if priority == 255 {
                 let message = "priority 255 is allowed for only one director, but this file \
@@ -119,15 +119,17 @@ impl Merge<'_> {
         let notify = |member: &Member<'_>| member.router.settings.value.notify.clone();
         let mut own: Vec<Notify> = members.iter().map(notify).collect();
         instance.notify = Notify {
-            notify: common(&mut own, |one| &mut one.notify),
-            notify_master: common(&mut own, |one| &mut one.notify_master),
-            notify_backup: common(&mut own, |one| &mut one.notify_backup),
-            notify_fault: common(&mut own, |one| &mut one.notify_fault),
-            notify_stop: common(&mut own, |one| &mut one.notify_stop),
-            notify_deleted: common(&mut own, |one| &mut one.notify_deleted),
-            notify_master_rx_lower_pri: common(&mut own, |one| &mut one.notify_master_rx_lower_pri),
-            notify_priority_changes: common(&mut own, |one| &mut one.notify_priority_changes),
-            smtp_alert: common(&mut own, |one| &mut one.smtp_alert),
+            notify: common(&mut own, |notify| &mut notify.notify),
+            notify_master: common(&mut own, |notify| &mut notify.notify_master),
+            notify_backup: common(&mut own, |notify| &mut notify.notify_backup),
+            notify_fault: common(&mut own, |notify| &mut notify.notify_fault),
+            notify_stop: common(&mut own, |notify| &mut notify.notify_stop),
+            notify_deleted: common(&mut own, |notify| &mut notify.notify_deleted),
+            notify_master_rx_lower_pri: common(&mut own, |notify| {
+                &mut notify.notify_master_rx_lower_pri
+            }),
+            notify_priority_changes: common(&mut own, |notify| &mut notify.notify_priority_changes),
+            smtp_alert: common(&mut own, |notify| &mut notify.smtp_alert),
         };
         for (Member { node, router }, own) in members.iter().zip(own) {
             let Some(node) = node else { continue };
@@ -152,8 +154,8 @@ fn common<T: Clone + PartialEq>(
     if others.iter_mut().any(|other| *field(other) != value) {
         return None;
     }
-    for one in all {
-        *field(one) = None;
+    for notify in all {
+        *field(notify) = None;
     }
     value
 }

@@ -36,9 +36,9 @@ impl Merge<'_> {
         for (_, other) in others {
             let both = [first, other].map(|file| &file.global.alerts);
             for (key, scripts) in [
-                ("notify_fifo_script", both.map(|one| &one.notify_fifo_script)),
-                ("vrrp_notify_fifo_script", both.map(|one| &one.vrrp_notify_fifo_script)),
-                ("lvs_notify_fifo_script", both.map(|one| &one.lvs_notify_fifo_script)),
+                ("notify_fifo_script", both.map(|alerts| &alerts.notify_fifo_script)),
+                ("vrrp_notify_fifo_script", both.map(|alerts| &alerts.vrrp_notify_fifo_script)),
+                ("lvs_notify_fifo_script", both.map(|alerts| &alerts.lvs_notify_fifo_script)),
             ] {
                 let at = [first, other].map(|file| file.places.find(key).unwrap_or(file.at));
                 self.compare_users(key, scripts, at);

@@ -54,22 +54,23 @@ impl Merge<'_> {
         let mut seen: BTreeMap<(u8, IpAddr), Vec<Member<'_>>> = BTreeMap::new();
         for member in members.values().flatten() {
             let Some(vrid) = &member.router.virtual_router_id else { continue };
-            let addresses = member.router.addresses.iter().map(|one| one.value.address);
+            let addresses = member.router.addresses.iter().map(|vip| vip.value.address);
             let addresses: BTreeSet<IpAddr> = addresses.collect();
             let mut twin: Option<Member<'_>> = None;
             for address in addresses {
                 let others = seen.entry((vrid.value, address)).or_default();
-                twin = twin.or_else(|| others.iter().find(|one| one.is_twin_of(member)).copied());
+                twin =
+                    twin.or_else(|| others.iter().find(|other| other.is_twin_of(member)).copied());
                 // Two entries per node suffice: at least one of them has a different name than any
                 // later member.
-                if others.iter().filter(|one| one.node == member.node).count() < 2 {
+                if others.iter().filter(|other| other.node == member.node).count() < 2 {
                     others.push(*member);
                 }
             }
             // A node that has both names really has two routers, for example with fe80::1 on two
             // links.
             let has_both = |twin: &Member<'_>| {
-                members[twin.router.name.as_str()].iter().any(|one| one.node == member.node)
+                members[twin.router.name.as_str()].iter().any(|other| other.node == member.node)
             };
             if let Some(twin) = twin.filter(|twin| !has_both(twin)) {
                 let first = self.report.place(twin.router.at);
@@ -195,7 +196,7 @@ impl Merge<'_> {
     ) {
         let base = first.interface_name();
         let located = |router: &Router, all: &[At<Vip>]| -> Vec<(Vip, Pos)> {
-            router.vips(base, all).into_iter().zip(all.iter().map(|one| one.at)).collect()
+            router.vips(base, all).into_iter().zip(all.iter().map(|vip| vip.at)).collect()
         };
         let (mine, theirs) = (located(first, mine), located(other, theirs));
         let zoned = |vip: &Vip| Zoned::new(vip.address, vip.dev.as_deref().unwrap_or(base));
@@ -238,12 +239,12 @@ impl Merge<'_> {
     fn note_instance(&mut self, name: &str, router: &Router) {
         self.note(&["instance", name], router.at);
         let fields = [
-            ("virtual_router_id", router.virtual_router_id.as_ref().map(|one| one.at)),
-            ("interface", router.interface.as_ref().map(|one| one.at)),
-            ("advert_int_ms", router.advert_int_ms.as_ref().map(|one| one.at)),
-            ("authentication", router.authentication.as_ref().map(|one| one.at)),
-            ("version", router.version.as_ref().map(|one| one.at)),
-            ("preempt_delay_ms", router.preempt_delay_ms.as_ref().map(|one| one.at)),
+            ("virtual_router_id", router.virtual_router_id.as_ref().map(|setting| setting.at)),
+            ("interface", router.interface.as_ref().map(|setting| setting.at)),
+            ("advert_int_ms", router.advert_int_ms.as_ref().map(|setting| setting.at)),
+            ("authentication", router.authentication.as_ref().map(|setting| setting.at)),
+            ("version", router.version.as_ref().map(|setting| setting.at)),
+            ("preempt_delay_ms", router.preempt_delay_ms.as_ref().map(|setting| setting.at)),
         ];
         for (field, at) in fields {
             if let Some(at) = at {
@@ -301,8 +302,8 @@ impl Router {
     /// the label `ens3:1` becomes `eth0:1`.
     fn vips(&self, base: &str, all: &[At<Vip>]) -> Vec<Vip> {
         let own = self.interface_name();
-        let vip = |one: &At<Vip>| {
-            let Vip { address, prefix, dev, label, broadcast, scope } = one.value.clone();
+        let vip = |located: &At<Vip>| {
+            let Vip { address, prefix, dev, label, broadcast, scope } = located.value.clone();
             let dev = dev.filter(|dev| dev != own);
             let label = label.map(|label| match label.strip_prefix(own) {
                 Some(rest) if dev.is_none() => format!("{base}{rest}"),

@@ -61,7 +61,8 @@ pub(super) fn merge(
     merge.mcast_group4(files);
     let groups =
         merge.named(files, "sync_group", |file| &file.sync_groups, Merge::compare_sync_groups);
-    merge.config.sync_groups = groups.into_iter().map(|(name, one)| (name, one.group)).collect();
+    merge.config.sync_groups =
+        groups.into_iter().map(|(name, lowered)| (name, lowered.group)).collect();
     merge.config.scripts =
         merge.named(files, "script", |file| &file.scripts, Merge::compare_scripts);
     merge.own_commands(files);
@@ -94,25 +95,28 @@ impl Merge<'_> {
         compare: impl Fn(&mut Self, &Named<T>, &Named<T>),
     ) -> BTreeMap<String, T> {
         let mut firsts: BTreeMap<&str, &Named<T>> = BTreeMap::new();
-        for one in files.iter().flat_map(|(_, file)| of(file)) {
-            let Some(first) = firsts.get(one.name.as_str()) else {
-                firsts.insert(&one.name, one);
+        for definition in files.iter().flat_map(|(_, file)| of(file)) {
+            let Some(first) = firsts.get(definition.name.as_str()) else {
+                firsts.insert(&definition.name, definition);
                 continue;
             };
-            if !first.broken && !one.broken {
-                compare(self, first, one);
+            if !first.broken && !definition.broken {
+                compare(self, first, definition);
             }
         }
-        for (name, one) in &firsts {
-            self.note(&[section, name], one.at);
-            for (setting, at) in &one.places.0 {
+        for (name, definition) in &firsts {
+            self.note(&[section, name], definition.at);
+            for (setting, at) in &definition.places.0 {
                 self.note_setting(&[section, name], setting, *at);
             }
-            if one.broken {
+            if definition.broken {
                 self.places.put_unread(&[section, name]);
             }
         }
-        firsts.into_iter().map(|(name, one)| (name.to_owned(), one.value.clone())).collect()
+        firsts
+            .into_iter()
+            .map(|(name, definition)| (name.to_owned(), definition.value.clone()))
+            .collect()
     }
 
     /// Records a position below the path `before`. `setting` may be dotted, as in
@@ -185,7 +189,7 @@ fn by_settings<T>(
 ) -> impl Fn(&mut Merge<'_>, &Named<T>, &Named<T>) {
     move |merge, first, other| {
         for (key, mine, theirs) in differences(&settings(&first.value), &settings(&other.value)) {
-            let at = |one: &Named<T>| one.places.find(key).unwrap_or(one.at);
+            let at = |definition: &Named<T>| definition.places.find(key).unwrap_or(definition.at);
             merge.report_difference(key, &mine, at(first), &theirs, at(other));
         }
     }

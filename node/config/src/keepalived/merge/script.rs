@@ -82,9 +82,9 @@ impl Merge<'_> {
         other: &Named<TrackScript>,
     ) {
         let both = [first, other];
-        let at = both.map(|one| one.places.find("user").unwrap_or(one.at));
+        let at = both.map(|script| script.places.find("user").unwrap_or(script.at));
         let name = format!("vrrp_script {}", first.name);
-        self.compare_users(&name, both.map(|one| [&one.value.script]), at);
+        self.compare_users(&name, both.map(|script| [&script.value.script]), at);
         let others = |script: &TrackScript| {
             let mut all = script_settings(script);
             all.retain(|(key, _)| !["user", "group"].contains(key));
@@ -101,9 +101,9 @@ impl Merge<'_> {
         [first, other]: [Pos; 2],
     ) {
         let alerts = &self.config.global.alerts;
-        let who = |one: &'s Script| match one.user.as_deref() {
+        let who = |script: &'s Script| match script.user.as_deref() {
             None => shown(&(alerts.script_user.as_deref(), alerts.script_group.as_deref())),
-            user => shown(&(user, one.group.as_deref())),
+            user => shown(&(user, script.group.as_deref())),
         };
         let [mut mine, mut theirs] =
             scripts.map(|all| all.into_iter().map(who).collect::<Vec<_>>());

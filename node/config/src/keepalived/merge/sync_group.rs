@@ -25,7 +25,7 @@ pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
         for (index, group) in file.sync_groups.iter().enumerate() {
             groups.entry(group.name.clone()).or_default().push((number, index));
         }
-        routers.push(first_indices(file.routers.iter().map(|one| one.name.clone())));
+        routers.push(first_indices(file.routers.iter().map(|router| router.name.clone())));
     }
     let keys = Notify::default().scripts().map(|(key, _)| key);
     for (slot, key) in keys.into_iter().enumerate().filter(|(_, key)| ALIKE.contains(key)) {
@@ -33,7 +33,8 @@ pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
             let mut all = copies.iter().map(|(file, index)| &files[*file].1.sync_groups[*index]);
             let Some(first) = all.next() else { continue };
             let script = first.value.group.notify.scripts()[slot].1;
-            let Some(other) = all.find(|one| one.value.group.notify.scripts()[slot].1 != script)
+            let Some(other) =
+                all.find(|group| group.value.group.notify.scripts()[slot].1 != script)
             else {
                 continue;
             };
@@ -73,10 +74,11 @@ impl Merge<'_> {
         first: &Named<LoweredSyncGroup>,
         other: &Named<LoweredSyncGroup>,
     ) {
-        let settings = |one: &Named<LoweredSyncGroup>| sync_group_settings(&one.value.group);
+        let settings = |group: &Named<LoweredSyncGroup>| sync_group_settings(&group.value.group);
         let scripts = first.value.group.notify.scripts().map(|(key, _)| key);
         for (key, mine, theirs) in differences(&settings(first), &settings(other)) {
-            let [there, here] = [first, other].map(|one| one.places.find(key).unwrap_or(one.at));
+            let [there, here] =
+                [first, other].map(|group| group.places.find(key).unwrap_or(group.at));
             if scripts.contains(&key) {
                 let message =
                     format!("{key} differs from the value at {}", self.report.place(there));

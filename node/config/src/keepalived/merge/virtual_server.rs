@@ -83,22 +83,22 @@ impl Merge<'_> {
         if self.config.instances.len() < 2 {
             return;
         }
-        let entrances = document::entrances(&self.config, server);
-        let at_home = self.config.homes().of_entrances(server, &entrances);
-        let homes: BTreeSet<&str> = at_home.iter().copied().flatten().collect();
-        if at_home.iter().all(Option::is_some) || homes.len() > 1 {
+        let matches = document::entrances(&self.config, server);
+        let owner_of_each = self.config.homes().of_entrances(server, &matches);
+        let owners: BTreeSet<&str> = owner_of_each.iter().copied().flatten().collect();
+        if owner_of_each.iter().all(Option::is_some) || owners.len() > 1 {
             return;
         }
-        let family = entrances.first().map(|one| match one {
+        let family = matches.first().map(|service| match service {
             ServiceMatch::Address { address, .. } => Family::of(*address),
             ServiceMatch::Fwmark { family, .. } => *family,
         });
-        let mut like = self.config.instances.iter().filter(|(_, one)| {
-            one.virtual_ipaddress.first().map(|vip| Family::of(vip.address)) == family
+        let mut like = self.config.instances.iter().filter(|(_, instance)| {
+            instance.virtual_ipaddress.first().map(|vip| Family::of(vip.address)) == family
         });
         let any = || self.config.instances.keys().next().map(String::as_str);
         let like = || like.next().map(|(name, _)| name.as_str());
-        let taken = homes.first().copied().or_else(like).or_else(any);
+        let taken = owners.first().copied().or_else(like).or_else(any);
         let Some(name) = taken.map(str::to_owned) else { return };
         let service = &server.service;
         let message = format!(
@@ -132,8 +132,9 @@ impl Merge<'_> {
         ] {
             self.compare_users(key, scripts, [of_first.place(key), of_other.place(key)]);
         }
-        let by_address =
-            |one: &VirtualServer| first_indices(one.real_servers.iter().map(|real| real.address));
+        let by_address = |server: &VirtualServer| {
+            first_indices(server.real_servers.iter().map(|real| real.address))
+        };
         let (here, there) = (by_address(mine), by_address(theirs));
         for (index, real) in theirs.real_servers.iter().enumerate() {
             match here.get(&real.address) {
@@ -147,12 +148,12 @@ impl Merge<'_> {
                     };
                     self.compare_users(
                         "notify_up",
-                        both.map(|one| &one.notify_up),
+                        both.map(|server| &server.notify_up),
                         at("notify_up"),
                     );
                     self.compare_users(
                         "notify_down",
-                        both.map(|one| &one.notify_down),
+                        both.map(|server| &server.notify_down),
                         at("notify_down"),
                     );
                     self.compare_users("MISC_CHECK", both.map(check_scripts), at("check"));

@@ -167,10 +167,10 @@ impl Expander<'_> {
             } else if let Some((start, end, value)) = self.substitution(text) {
                 let (before, after) = (&text[..start], &text[end..]);
                 let joined = [before, &value, after].concat();
-                if value.iter().any(|one| one.c == '\n') {
+                if value.iter().any(|ch| ch.c == '\n') {
                     return self.holding(first.at, joined.len(), |this| {
-                        for one in joined.split(|one| one.c == '\n') {
-                            this.line(one.to_vec(), depth + 1);
+                        for part in joined.split(|ch| ch.c == '\n') {
+                            this.line(part.to_vec(), depth + 1);
                         }
                     });
                 }
@@ -243,7 +243,7 @@ impl Expander<'_> {
 
     /// Strips a trailing backslash with a warning: only definitions continue on the next line.
     fn uncontinued<'l>(&mut self, line: &'l [Char]) -> &'l [Char] {
-        let backslashes = line.iter().rev().take_while(|one| one.c == '\\').count();
+        let backslashes = line.iter().rev().take_while(|ch| ch.c == '\\').count();
         let Some((last, rest)) = line.split_last().filter(|_| backslashes % 2 == 1) else {
             return line;
         };
@@ -272,8 +272,8 @@ impl Expander<'_> {
     /// Evaluates `@id rest` or the negated `@^id rest`. Returns `rest` if the condition holds for
     /// this node.
     fn condition(&mut self, line: &[Char]) -> Option<Vec<Char>> {
-        let end = line.iter().position(|one| one.c.is_whitespace()).unwrap_or(line.len());
-        let word: String = line[1..end].iter().map(|one| one.c).collect();
+        let end = line.iter().position(|ch| ch.c.is_whitespace()).unwrap_or(line.len());
+        let word: String = line[1..end].iter().map(|ch| ch.c).collect();
         let (negative, wanted) = match word.strip_prefix('^') {
             Some(wanted) => (true, wanted),
             None => (false, word.as_str()),
@@ -316,23 +316,23 @@ impl Expander<'_> {
 
     /// Finds the first defined `$NAME` or `${NAME}` and returns its start, end and value.
     fn substitution(&mut self, line: &[Char]) -> Option<(usize, usize, Vec<Char>)> {
-        let dollars = line.iter().enumerate().filter(|(_, one)| one.c == '$');
+        let dollars = line.iter().enumerate().filter(|(_, ch)| ch.c == '$');
         for (start, dollar) in dollars {
             let rest = &line[start + 1..];
-            let (name, end) = if rest.first().is_some_and(|one| one.c == '{') {
+            let (name, end) = if rest.first().is_some_and(|ch| ch.c == '{') {
                 let mut near = rest.iter().take(MAX_NAME);
-                let Some(close) = near.position(|one| one.c == '}') else { continue };
+                let Some(close) = near.position(|ch| ch.c == '}') else { continue };
                 (&rest[1..close], start + close + 2)
             } else {
                 let near = rest.iter().take(MAX_NAME);
-                let length = near.take_while(|one| is_name(one.c)).count();
-                let ends = |one: &Char| one.c.is_whitespace() || one.c == ',' || one.c == ')';
+                let length = near.take_while(|ch| is_name(ch.c)).count();
+                let ends = |ch: &Char| ch.c.is_whitespace() || ch.c == ',' || ch.c == ')';
                 if !rest.get(length).is_none_or(ends) {
                     continue;
                 }
                 (&rest[..length], start + 1 + length)
             };
-            let name: String = name.iter().map(|one| one.c).collect();
+            let name: String = name.iter().map(|ch| ch.c).collect();
             if let Some(value) = self.value(&name, dollar.at) {
                 return Some((start, end, value));
             }
@@ -372,7 +372,7 @@ impl Expander<'_> {
     fn generate(&mut self, line: &[Char], depth: usize) {
         let at = line[0].at;
         let position = |wanted: char, from: usize| {
-            line[from..].iter().position(|one| one.c == wanted).map(|index| from + index)
+            line[from..].iter().position(|ch| ch.c == wanted).map(|index| from + index)
         };
         let open = position('(', 0);
         let Some((open, close)) = open.and_then(|open| Some((open, position(')', open)?))) else {
@@ -390,8 +390,8 @@ impl Expander<'_> {
             }
             header = [&header[..start], &value, &header[end..]].concat();
         }
-        let text: String = header[1..header.len() - 1].iter().map(|one| one.c).collect();
-        let kind: String = line[..open].iter().map(|one| one.c).collect();
+        let text: String = header[1..header.len() - 1].iter().map(|ch| ch.c).collect();
+        let kind: String = line[..open].iter().map(|ch| ch.c).collect();
         let rounds = match generator::rounds(kind.trim(), &text) {
             Ok(rounds) => rounds,
             Err(why) => {
@@ -415,12 +415,12 @@ impl Expander<'_> {
 /// Parses `$NAME=value` at the beginning of a line.
 fn definition(line: &[Char]) -> Option<(String, &[Char])> {
     let (dollar, rest) = line.split_first()?;
-    let length = rest.iter().take_while(|one| is_name(one.c)).count();
+    let length = rest.iter().take_while(|ch| is_name(ch.c)).count();
     let is_definition = dollar.c == '$'
         && length > 0
         && !rest[0].c.is_ascii_digit()
-        && rest.get(length).is_some_and(|one| one.c == '=');
-    let name = rest[..length].iter().map(|one| one.c).collect();
+        && rest.get(length).is_some_and(|ch| ch.c == '=');
+    let name = rest[..length].iter().map(|ch| ch.c).collect();
     is_definition.then(|| (name, &rest[length + 1..]))
 }
 
@@ -434,8 +434,8 @@ fn continued(line: &[Char]) -> (bool, &[Char]) {
 }
 
 fn trimmed(line: &[Char]) -> &[Char] {
-    let start = line.iter().position(|one| !one.c.is_whitespace()).unwrap_or(line.len());
-    let end = line.iter().rposition(|one| !one.c.is_whitespace()).map_or(start, |last| last + 1);
+    let start = line.iter().position(|ch| !ch.c.is_whitespace()).unwrap_or(line.len());
+    let end = line.iter().rposition(|ch| !ch.c.is_whitespace()).map_or(start, |last| last + 1);
     &line[start..end]
 }
 

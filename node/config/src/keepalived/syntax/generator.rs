@@ -26,7 +26,7 @@ fn sequence(text: &str, hex: bool) -> Result<Vec<Round>, String> {
     let usage = || "expected ~SEQ(NAME, start, step, end)".to_owned();
     let (name, numbers) =
         parts.split_first().filter(|(name, _)| !name.is_empty()).ok_or_else(usage)?;
-    let numbers: Option<Vec<i64>> = numbers.iter().map(|one| number(one)).collect();
+    let numbers: Option<Vec<i64>> = numbers.iter().map(|part| number(part)).collect();
     let (start, step, end) = match numbers
         .ok_or("its numbers must be decimal, hexadecimal (0x...) or octal (0...)")?
         .as_slice()
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_names_of_its_own() {
+    fn a_list_can_set_several_variables() {
         assert_eq!(values("~LST", "N, a, b").unwrap(), ["a", "b"]);
         assert_eq!(values("~LST", "{A, B}, {10,1},{20}").unwrap(), ["10+1", "20+"]);
     }

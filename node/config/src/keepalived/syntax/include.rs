@@ -47,7 +47,7 @@ const STRICT: [&str; 3] = ["includem", "includew", "includea"];
 
 /// Splits an include line into keyword and pattern; `None` for any other line.
 pub(super) fn parse(line: &[Char]) -> Option<(String, String)> {
-    let text: String = line.iter().map(|one| one.c).collect();
+    let text: String = line.iter().map(|ch| ch.c).collect();
     let (keyword, pattern) = text.split_once(char::is_whitespace)?;
     let names = ["include", "includer", "includem", "includew", "includeb", "includea"];
     let pattern = pattern.trim().trim_matches('"');
@@ -72,11 +72,11 @@ pub(super) fn files(
     };
     let several = patterns.len() > 1;
     let (mut all, mut bytes) = (Vec::new(), 0);
-    for one in patterns {
-        let wild = one.contains(['*', '?', '[']);
-        match includes.include(&from, &one) {
+    for glob in patterns {
+        let wild = glob.contains(['*', '?', '[']);
+        match includes.include(&from, &glob) {
             Ok(Included { files, skipped }) if files.is_empty() && skipped.is_empty() => {
-                let message = format!("no file matches `{keyword} {one}`");
+                let message = format!("no file matches `{keyword} {glob}`");
                 // An alternative in braces may be missing, except with `includeb` and `includea`.
                 let may_miss = if wild { !STRICT.contains(&keyword.as_str()) } else { several };
                 let checked = ["includeb", "includea"].contains(&keyword.as_str());
@@ -101,7 +101,7 @@ pub(super) fn files(
                 }
                 all.extend(files);
                 for (name, what) in skipped {
-                    let message = format!("`{keyword} {one}` skips {name}: it is {what}");
+                    let message = format!("`{keyword} {glob}` skips {name}: it is {what}");
                     if keyword == "include" && (wild || several) {
                         report.warn(at, message, "keepalived skips it too");
                     } else {
@@ -112,7 +112,7 @@ pub(super) fn files(
                 }
             }
             Err(why) => {
-                let message = format!("`{keyword} {one}` can't be read: {why}");
+                let message = format!("`{keyword} {glob}` can't be read: {why}");
                 report.error(at, message, "replace the line with the file's content, or remove it");
             }
         }
@@ -125,16 +125,16 @@ pub(super) fn files(
 fn braces(pattern: &str) -> Option<Vec<String>> {
     let mut open = vec![pattern.to_owned()];
     let mut done = Vec::new();
-    while let Some(one) = open.pop() {
+    while let Some(partial) = open.pop() {
         if open.len() + done.len() > MAX_PATTERNS {
             return None;
         }
-        match first_group(&one) {
+        match first_group(&partial) {
             Some((start, end, parts)) => {
-                let whole = |part: &&str| format!("{}{part}{}", &one[..start], &one[end..]);
+                let whole = |part: &&str| format!("{}{part}{}", &partial[..start], &partial[end..]);
                 open.extend(parts.iter().rev().map(whole));
             }
-            None => done.push(one),
+            None => done.push(partial),
         }
     }
     Some(done)
@@ -187,7 +187,7 @@ mod tests {
         }
     }
 
-    fn told(line: &str) -> (usize, Vec<String>) {
+    fn messages(line: &str) -> (usize, Vec<String>) {
         let mut report = Report::default();
         let file = report.open("a.conf");
         let chars = lex::Lines::new(file, line, &mut report).next(&mut report).unwrap().chars;
@@ -198,21 +198,24 @@ mod tests {
     #[test]
     fn skipped_matches_are_reported_at_the_include() {
         let warned = |what: &str| {
-            let said = format!("`include d/*` skips d/{what}\n  hint: keepalived skips it too");
-            format!("a.conf:1:1: warning: {said}")
+            let reported = format!("`include d/*` skips d/{what}\n  hint: keepalived skips it too");
+            format!("a.conf:1:1: warning: {reported}")
         };
         let all = vec![warned("b: it is a directory"), warned("c: it is executable")];
-        assert_eq!(told("include d/*"), (1, all));
-        let (files, said) = told("includer d/*");
-        assert!(files == 1 && said.iter().all(|line| line.contains(": error: ")), "{said:?}");
-        let (_, said) = told("include d/b");
+        assert_eq!(messages("include d/*"), (1, all));
+        let (files, reported) = messages("includer d/*");
         assert!(
-            said[0].contains(": error: `include d/b` skips d/b: it is a directory"),
-            "{said:?}"
+            files == 1 && reported.iter().all(|line| line.contains(": error: ")),
+            "{reported:?}"
         );
-        let (_, said) = told("include {d/b,d/n}");
-        assert!(said.iter().all(|line| line.contains(": warning: ")), "{said:?}");
-        assert_eq!(said.len(), 2);
+        let (_, reported) = messages("include d/b");
+        assert!(
+            reported[0].contains(": error: `include d/b` skips d/b: it is a directory"),
+            "{reported:?}"
+        );
+        let (_, reported) = messages("include {d/b,d/n}");
+        assert!(reported.iter().all(|line| line.contains(": warning: ")), "{reported:?}");
+        assert_eq!(reported.len(), 2);
     }
 
     #[test]

@@ -32,14 +32,14 @@ pub(super) enum Token {
     Newline,
 }
 
-fn report_non_text(one: Char, report: &mut Report) {
-    match one.c {
+fn report_non_text(ch: Char, report: &mut Report) {
+    match ch.c {
         '\0' => report.error(
-            one.at,
+            ch.at,
             "the file contains a NUL byte",
             "check that the file is an undamaged text file",
         ),
-        _ => report.error(one.at, "the text is not valid UTF-8", "save the file as UTF-8"),
+        _ => report.error(ch.at, "the text is not valid UTF-8", "save the file as UTF-8"),
     }
 }
 
@@ -89,17 +89,17 @@ impl<'a> Lines<'a> {
 fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Char> {
     let mut kept: Vec<Char> = Vec::new();
     let (mut quoted, mut escaped) = (false, false);
-    for one in line {
-        match one.c {
+    for ch in line {
+        match ch.c {
             '#' | '!' if escaped && !quoted => {
                 kept.pop();
                 let message = format!(
                     "`\\{}` is read as `{}`, but keepalived 2.2 treats it as the start of a \
                      comment",
-                    one.c, one.c
+                    ch.c, ch.c
                 );
                 report.warn(
-                    one.at,
+                    ch.at,
                     message,
                     "remove the backslash, and put the value in double quotes",
                 );
@@ -109,8 +109,8 @@ fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Cha
             '"' => quoted = !quoted,
             _ => {}
         }
-        escaped = one.c == '\\' && !escaped;
-        kept.push(one);
+        escaped = ch.c == '\\' && !escaped;
+        kept.push(ch);
         if kept.len() > MAX_CHARS {
             // Stop collecting: the preprocessor will refuse a line this long.
             break;
@@ -175,18 +175,18 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
     let mut text = String::new();
     let mut quote: Option<char> = None;
     let mut parameter = false;
-    let mut foreigners: Vec<char> = Vec::new();
+    let mut reported: Vec<char> = Vec::new();
     let mut index = 0;
-    while let Some(one) = chars.get(index) {
+    while let Some(ch) = chars.get(index) {
         let next = chars.get(index + 1).map(|next| next.c);
-        match (quote, one.c) {
+        match (quote, ch.c) {
             (_, '\n') => break,
-            (_, foreign @ ('\0' | char::REPLACEMENT_CHARACTER)) => {
-                if !foreigners.contains(&foreign) {
-                    foreigners.push(foreign);
-                    report_non_text(*one, report);
+            (_, invalid @ ('\0' | char::REPLACEMENT_CHARACTER)) => {
+                if !reported.contains(&invalid) {
+                    reported.push(invalid);
+                    report_non_text(*ch, report);
                 }
-                text.push(foreign);
+                text.push(invalid);
             }
             (Some(open), c) if c == open => quote = None,
             // An escaped quote does not close the string. Keep the backslash: only some keywords
@@ -199,7 +199,7 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
             (None, '\'') if !single_quotes || (index > 0 && !is_closed(&chars[index + 1..])) => {
                 text.push('\'')
             }
-            (None, '"' | '\'') => quote = Some(one.c),
+            (None, '"' | '\'') => quote = Some(ch.c),
             (None, '{') if text.ends_with('$') => {
                 parameter = true;
                 text.push('{');
@@ -218,8 +218,8 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
         report.error(at, "the quote is not closed", "close the quote on the same line");
     }
     let written = &chars[..index];
-    let escaped = written.iter().any(|one| one.c == '\\');
-    let escaped = escaped.then(|| written.iter().map(|one| one.c).collect());
+    let escaped = written.iter().any(|ch| ch.c == '\\');
+    let escaped = escaped.then(|| written.iter().map(|ch| ch.c).collect());
     let quoted = chars[0].c == '"' || (single_quotes && chars[0].c == '\'');
     if !quoted && chars[0].c == '\'' {
         let message = "this ' is read as a part of the word, not as a quote, as in keepalived";
@@ -231,7 +231,7 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
 /// Whether a closing `'` follows on this line. If not, the opening `'` is an apostrophe, as in
 /// `it's`.
 fn is_closed(rest: &[Char]) -> bool {
-    rest.iter().take_while(|one| one.c != '\n').any(|one| one.c == '\'')
+    rest.iter().take_while(|ch| ch.c != '\n').any(|ch| ch.c == '\'')
 }
 
 #[cfg(test)]
@@ -249,7 +249,10 @@ mod tests {
             Token::Newline => None,
         });
         let words = words.collect();
-        (words, report.diagnostics.sorted().into_iter().map(|one| one.message).collect())
+        (
+            words,
+            report.diagnostics.sorted().into_iter().map(|diagnostic| diagnostic.message).collect(),
+        )
     }
 
     #[test]
@@ -264,7 +267,7 @@ mod tests {
             ("a{b}c", &["a", "{", "b", "}", "c"]),
         ];
         for (line, expected) in cases {
-            let expected = expected.iter().map(|one| (*one).to_owned()).collect();
+            let expected = expected.iter().map(|word| (*word).to_owned()).collect();
             assert_eq!(words(line), (expected, vec![]), "{line}");
         }
     }
@@ -278,7 +281,7 @@ mod tests {
             (r#""a\nb" c\d"#, &[r"a\nb", r"c\d"]),
         ];
         for (line, expected) in cases {
-            let expected = expected.iter().map(|one| (*one).to_owned()).collect();
+            let expected = expected.iter().map(|word| (*word).to_owned()).collect();
             assert_eq!(words(line), (expected, vec![]), "{line}");
         }
     }

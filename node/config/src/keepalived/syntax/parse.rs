@@ -89,7 +89,7 @@ impl Parser<'_> {
             self.next += 1;
         }
         // The opening brace may be on a later line.
-        let after = self.tokens[self.next..].iter().position(|one| *one != Token::Newline);
+        let after = self.tokens[self.next..].iter().position(|token| *token != Token::Newline);
         let open = after.map(|skip| self.next + skip);
         let block = match open.map(|index| &self.tokens[index]) {
             Some(Token::Open(at)) => {

@@ -16,37 +16,33 @@ pub(super) fn mended(
     warned: &mut BTreeSet<char>,
     report: &mut Report,
 ) -> Vec<Char> {
-    if line.iter().all(|one| one.c.is_ascii()) {
+    if line.iter().all(|ch| ch.c.is_ascii()) {
         return line;
     }
-    let text: String = line.iter().map(|one| one.c).collect();
+    let text: String = line.iter().map(|ch| ch.c).collect();
     let is_free = text.split_whitespace().any(|word| FREE_TEXT.contains(&word));
     let is_unclosed = text.matches('"').count() % 2 == 1;
     let (mut quote, mut begins_word, mut refused) = (None, true, false);
-    line.retain_mut(|one| {
-        let is_first = std::mem::replace(&mut begins_word, one.c.is_whitespace());
-        let Some(odd) = Lookalike::of(one.c) else {
-            if quote == Some(one.c) {
+    line.retain_mut(|ch| {
+        let is_first = std::mem::replace(&mut begins_word, ch.c.is_whitespace());
+        let Some(odd) = Lookalike::of(ch.c) else {
+            if quote == Some(ch.c) {
                 quote = None;
-            } else if quote.is_none() && (one.c == '"' || (one.c == '\'' && is_first)) {
-                quote = Some(one.c);
+            } else if quote.is_none() && (ch.c == '"' || (ch.c == '\'' && is_first)) {
+                quote = Some(ch.c);
             }
             return true;
         };
         let is_bare = quote.is_none();
         if odd.is_quote() && (refused || is_unclosed || (is_first && is_bare && !is_free)) {
             if !std::mem::replace(&mut refused, true) {
-                report.error(one.at, odd.to_string(), &odd.hint());
+                report.error(ch.at, odd.to_string(), &odd.hint());
             }
             // With a plain quote in its place, the rest of the line causes no further errors.
-            one.c = odd.meant.unwrap_or(one.c);
-        } else if (is_first || is_bare || !odd.is_visible()) && warned.insert(one.c) {
+            ch.c = odd.meant.unwrap_or(ch.c);
+        } else if (is_first || is_bare || !odd.is_visible()) && warned.insert(ch.c) {
             let message = format!("{odd}, which keepalived reads as a part of the word");
-            report.warn(
-                one.at,
-                message,
-                &format!("{}, here and elsewhere in the file", odd.hint()),
-            );
+            report.warn(ch.at, message, &format!("{}, here and elsewhere in the file", odd.hint()));
         }
         odd.meant.is_some() || !is_bare
     });

@@ -120,7 +120,7 @@ fn to_pcre(regex: &str) -> Option<Pcre> {
 
 fn reads_as(options: &[&str], text: &str, regex: &str) -> bool {
     let mut read = Options::default();
-    options.iter().all(|one| read.add(one).is_ok()) && read.inline(text) == regex
+    options.iter().all(|option| read.add(option).is_ok()) && read.inline(text) == regex
 }
 
 /// Whether the pattern avoids syntax that PCRE2 lacks or reads differently: the inline `u` flag,

@@ -29,7 +29,7 @@ impl Writer<'_> {
     pub(super) fn dns(&mut self, dns: &DnsCheck) {
         let DnsCheck { record, name } = dns;
         if *record != RecordType::default() {
-            let known = checks::RECORDS.iter().find(|(_, one)| one == record);
+            let known = checks::RECORDS.iter().find(|(_, known_record)| known_record == record);
             self.optional("type", known.map(|(word, _)| word));
         }
         if name != checks::DNS_NAME {

@@ -148,7 +148,7 @@ impl Writer<'_> {
     }
 
     fn recipients(&mut self, all: &[String]) {
-        let lines: Option<Vec<String>> = all.iter().map(|one| words::word(one)).collect();
+        let lines: Option<Vec<String>> = all.iter().map(|address| words::word(address)).collect();
         match lines {
             Some(lines) => self.list("notification_email", &lines),
             None => self.leave_out("notification_email", UNWRITABLE_TEXT),

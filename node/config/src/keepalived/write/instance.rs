@@ -87,7 +87,7 @@ impl Writer<'_> {
     }
 
     fn preemption(&mut self, instance: &Instance) {
-        let owned = instance.directors.values().any(|one| one.priority == Some(OWNER));
+        let owned = instance.directors.values().any(|director| director.priority == Some(OWNER));
         if !instance.preempt && owned {
             let why = "in keepalived, the address owner (priority 255) always preempts";
             self.leave_out("preempt", why);
@@ -120,7 +120,7 @@ impl Writer<'_> {
         // At its default, version 2, keepalived would round a fractional interval.
         let version = version.or((fraction && !is_v3).then_some(VrrpVersion::V3));
         self.optional("version", version.map(VrrpVersion::word));
-        let source = instance.directors.get(self.director).and_then(|one| one.src_ip);
+        let source = instance.directors.get(self.director).and_then(|director| director.src_ip);
         let word = if unicast_peer.is_empty() { "mcast_src_ip" } else { "unicast_src_ip" };
         self.optional(word, source);
         match mcast_dst_ip {
@@ -265,8 +265,8 @@ impl Writer<'_> {
         push(&mut line, "from", from.as_ref().map(network));
         push(&mut line, "to", to.as_ref().map(network));
         for (word, interface) in [("iif", iif), ("oif", oif)] {
-            let interface = interface.as_ref().map(|one| own(instance, self.director, one));
-            push(&mut line, word, interface.map(|one| self.name(&one)));
+            let interface = interface.as_ref().map(|name| own(instance, self.director, name));
+            push(&mut line, word, interface.map(|name| self.name(&name)));
         }
         push(&mut line, "fwmark", *fwmark);
         push(&mut line, "priority", *priority);
@@ -278,12 +278,13 @@ impl Writer<'_> {
     fn instance_notify(&mut self, name: &str, instance: &Instance) {
         let mut notify = instance.notify_at(self.director);
         let groups = self.config.sync_groups.values();
-        let mut of_groups = groups.filter(|group| group.members.iter().any(|one| one == name));
+        let mut of_groups =
+            groups.filter(|group| group.members.iter().any(|member| member == name));
         if of_groups.any(|group| group.notify.notify_priority_changes == Some(true)) {
             // Otherwise keepalived would inherit `on` from the sync group.
             notify.notify_priority_changes.get_or_insert(false);
         }
-        let own = instance.directors.get(self.director).map(|one| &one.notify);
+        let own = instance.directors.get(self.director).map(|director| &director.notify);
         let is_own = |word: &str| {
             let mut scripts = own.map(Notify::scripts).into_iter().flatten();
             scripts.any(|(name, script)| name == word && script.is_some())

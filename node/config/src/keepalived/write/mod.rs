@@ -91,10 +91,9 @@ pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, Unwrita
 /// Whether any instance has a notify script without a user, on any director. All directors are
 /// checked because all exported files need the same `script_user`.
 fn has_own_script_without_user(config: &Config) -> bool {
-    let all = config
-        .instances
-        .values()
-        .flat_map(|one| one.directors.values().map(|own| &own.notify).chain([&one.notify]));
+    let all = config.instances.values().flat_map(|instance| {
+        instance.directors.values().map(|own| &own.notify).chain([&instance.notify])
+    });
     let mut scripts = all.flat_map(Notify::scripts).filter_map(|(_, script)| script.as_ref());
     scripts.any(|script| script.user.is_none())
 }

@@ -4,8 +4,8 @@ use super::*;
 use crate::document;
 
 fn written(toml: &str, director: &str) -> Written {
-    let (config, told) = document::parse_toml("a.toml", toml);
-    let config = config.unwrap_or_else(|| panic!("{told:?}"));
+    let (config, reported) = document::parse_toml("a.toml", toml);
+    let config = config.unwrap_or_else(|| panic!("{reported:?}"));
     to_keepalived(&config, director).unwrap()
 }
 
@@ -89,30 +89,31 @@ vrrp_instance VI_1 {";
 }
 
 #[test]
-fn what_is_left_out_is_told_with_its_place() {
-    let told: Vec<String> = written(TWO, "ds3").left_out.iter().map(ToString::to_string).collect();
+fn omitted_settings_are_reported_with_their_path() {
+    let reported: Vec<String> =
+        written(TWO, "ds3").left_out.iter().map(ToString::to_string).collect();
     let expected = [
         "instance.VI_1.director.ds3.priority: keepalived has no spare directors, so priority 1 is \
          written",
         "virtual_server 10.0.0.1:80, real_server 10.0.0.9:80, check.0.rise: keepalived always \
          marks a real server up after one successful check",
     ];
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
 }
 
 #[test]
-fn an_instance_on_lo_is_told_of() {
+fn an_instance_on_lo_is_reported() {
     let text = "[instance.A]\nvirtual_router_id = 1\ninterface = \"lo\"\npriority = 100\n\
                 virtual_ipaddress = [\"192.0.2.1/32\"]\n";
-    let told = written(text, "ds1").left_out[0].to_string();
+    let reported = written(text, "ds1").left_out[0].to_string();
     assert!(
-        told.starts_with("instance.A.interface: keepalived can't run an instance on lo"),
-        "{told}"
+        reported.starts_with("instance.A.interface: keepalived can't run an instance on lo"),
+        "{reported}"
     );
 }
 
 #[test]
-fn a_name_that_keepalived_can_not_read_refuses_the_whole() {
+fn a_name_that_keepalived_can_not_read_fails_the_export() {
     let (config, _) = document::parse_toml(
         "a.toml",
         &TWO.replace("\"eth0\"", "\"e\\\"0\"").replace("eth0:1", "e\\\"0:1"),

@@ -17,21 +17,21 @@ const MAX_PROCESS_DELAY_MS: u32 = 3_600_000;
 impl Writer<'_> {
     pub(super) fn tracked(&mut self) {
         let Config { scripts, processes, files, .. } = self.config;
-        for (name, one) in scripts {
-            self.named_block("vrrp_script", "script", name, |writer| writer.track_script(one));
+        for (name, script) in scripts {
+            self.named_block("vrrp_script", "script", name, |writer| writer.track_script(script));
         }
-        for (name, one) in processes {
+        for (name, process) in processes {
             self.named_block("vrrp_track_process", "process", name, |writer| {
-                writer.track_process(one)
+                writer.track_process(process)
             });
         }
-        for (name, one) in files {
-            self.named_block("track_file", "file", name, |writer| writer.track_file(one));
+        for (name, file) in files {
+            self.named_block("track_file", "file", name, |writer| writer.track_file(file));
         }
     }
 
-    fn track_script(&mut self, one: &TrackScript) {
-        let script = &one.at(self.director);
+    fn track_script(&mut self, tracked: &TrackScript) {
+        let script = &tracked.at(self.director);
         let TrackScript {
             script: _,
             script_at: _,
@@ -41,7 +41,7 @@ impl Writer<'_> {
             rise,
             fall,
             init_fail,
-        } = one;
+        } = tracked;
         let command = Script { user: None, group: None, ..script.clone() };
         self.required("script", words::script(&command), &script.command);
         self.script_seconds("interval", Some(*interval_ms));
@@ -66,7 +66,7 @@ impl Writer<'_> {
     /// Writes `user USER [GROUP]` on a line of its own.
     pub(super) fn user(&mut self, script: &Script) {
         let who = [&script.user, &script.group].into_iter().flatten();
-        let who: Option<Vec<String>> = who.map(|one| words::word(one)).collect();
+        let who: Option<Vec<String>> = who.map(|name| words::word(name)).collect();
         match who {
             Some(who) if who.is_empty() => self.needs_user = true,
             who => {
@@ -77,15 +77,15 @@ impl Writer<'_> {
     }
 
     /// `otherwise` is the default weight. keepalived needs an explicit weight before `reverse`.
-    fn weight_line(&mut self, one: &Weight, otherwise: i16) {
-        if *one == Weight::default() {
+    fn weight_line(&mut self, setting: &Weight, otherwise: i16) {
+        if *setting == Weight::default() {
             return;
         }
-        let weight = one.weight.unwrap_or(otherwise);
-        self.line(&format!("weight {weight}{}", reverse(one)));
+        let weight = setting.weight.unwrap_or(otherwise);
+        self.line(&format!("weight {weight}{}", reverse(setting)));
     }
 
-    fn track_process(&mut self, one: &TrackProcess) {
+    fn track_process(&mut self, tracked: &TrackProcess) {
         let TrackProcess {
             process,
             param_match,
@@ -95,11 +95,11 @@ impl Writer<'_> {
             quorum_max,
             fork_delay_ms,
             terminate_delay_ms,
-        } = one;
+        } = tracked;
         let parts = split(process).unwrap_or_default();
         let line: Option<Vec<String>> = parts.iter().map(|part| words::word(part)).collect();
         // A single word with spaces would be read back as a program and its parameters.
-        let alone = matches!(parts.as_slice(), [one] if one.contains(char::is_whitespace));
+        let alone = matches!(parts.as_slice(), [tracked] if tracked.contains(char::is_whitespace));
         self.required("process", line.filter(|_| !alone).map(|line| line.join(" ")), process);
         self.optional(
             "param_match",
@@ -124,8 +124,8 @@ impl Writer<'_> {
         self.flag("full_command", *full_command);
     }
 
-    fn track_file(&mut self, one: &TrackFile) {
-        let TrackFile { file, weight, init, overwrite } = one;
+    fn track_file(&mut self, tracked: &TrackFile) {
+        let TrackFile { file, weight, init, overwrite } = tracked;
         self.required("file", words::word(file), file);
         self.weight_line(weight, 1);
         match (init, overwrite) {
@@ -145,10 +145,10 @@ impl Writer<'_> {
     }
 
     fn sync_group(&mut self, group: &SyncGroup) {
-        let members: Vec<String> = group.members.iter().map(|one| self.name(one)).collect();
-        self.block("group", |writer| members.iter().for_each(|one| writer.line(one)));
-        let instances = group.members.iter().filter_map(|one| self.config.instances.get(one));
-        let mut tracked = instances.map(|one| &one.tracking).chain([&group.tracking]);
+        let members: Vec<String> = group.members.iter().map(|member| self.name(member)).collect();
+        self.block("group", |writer| members.iter().for_each(|member| writer.line(member)));
+        let instances = group.members.iter().filter_map(|member| self.config.instances.get(member));
+        let mut tracked = instances.map(|instance| &instance.tracking).chain([&group.tracking]);
         if tracked.any(|tracking| !tracking.is_empty()) {
             // Leasehold always applies weights in a sync group; keepalived needs this keyword.
             self.line("sync_group_tracking_weight");
@@ -192,29 +192,31 @@ impl Writer<'_> {
         }
     }
 
-    fn tracker(&mut self, kind: Tracked, name: &str, written: &str, one: &Weight) {
+    fn tracker(&mut self, kind: Tracked, name: &str, written: &str, setting: &Weight) {
         let Config { scripts, processes, files, .. } = self.config;
         let followed = match kind {
             Tracked::Interface => Weight::default(),
-            Tracked::Script => scripts.get(name).map(|one| one.weight).unwrap_or_default(),
-            Tracked::Process => processes.get(name).map(|one| one.weight).unwrap_or_default(),
-            Tracked::File => files.get(name).map(|one| one.weight).unwrap_or_default(),
+            Tracked::Script => scripts.get(name).map(|script| script.weight).unwrap_or_default(),
+            Tracked::Process => {
+                processes.get(name).map(|process| process.weight).unwrap_or_default()
+            }
+            Tracked::File => files.get(name).map(|file| file.weight).unwrap_or_default(),
         };
         let otherwise = followed.weight.unwrap_or(if kind == Tracked::File { 1 } else { 0 });
         let word = self.name(written);
-        let is_followed = one.weight.is_none() && (followed.reverse || !one.reverse);
+        let is_followed = setting.weight.is_none() && (followed.reverse || !setting.reverse);
         if is_followed {
             return self.line(&word);
         }
-        if one.weight.is_none() && kind != Tracked::Interface {
+        if setting.weight.is_none() && kind != Tracked::Interface {
             let why = format!(
                 "keepalived accepts reverse only together with a weight, so weight {otherwise} is \
                  written"
             );
             self.leave_out(name, why);
         }
-        let weight = one.weight.unwrap_or(otherwise);
-        self.line(&format!("{word} weight {weight}{}", reverse(one)));
+        let weight = setting.weight.unwrap_or(otherwise);
+        self.line(&format!("{word} weight {weight}{}", reverse(setting)));
     }
 
     /// `is_own` returns whether a script is set for this director only. That decides which TOML
@@ -233,6 +235,6 @@ impl Writer<'_> {
     }
 }
 
-fn reverse(one: &Weight) -> &'static str {
-    if one.reverse { " reverse" } else { "" }
+fn reverse(weight: &Weight) -> &'static str {
+    if weight.reverse { " reverse" } else { "" }
 }

@@ -17,7 +17,7 @@ impl Writer<'_> {
         for (name, group) in &self.config.groups {
             let head = format!("virtual_server_group {}", self.name(name));
             self.block(&head, |writer| {
-                group.entries.iter().for_each(|one| writer.line(&entry(one)));
+                group.entries.iter().for_each(|item| writer.line(&entry(item)));
             });
         }
     }
@@ -27,7 +27,7 @@ impl Writer<'_> {
             let what = match &server.service {
                 Service::Address(at) if at.port() == 0 => at.ip().to_string(),
                 Service::Address(at) => format!("{} {}", at.ip(), at.port()),
-                Service::Fwmark(one) => format!("fwmark {}", one.mark),
+                Service::Fwmark(fwmark) => format!("fwmark {}", fwmark.mark),
                 Service::Group(name) => format!("group {}", self.name(name)),
             };
             let shown = format!("virtual_server {}", server.name());
@@ -45,8 +45,8 @@ impl Writer<'_> {
                  VIP",
             );
         }
-        if let Service::Fwmark(one) = &server.service {
-            self.line(&format!("ip_family {}", one.family.word()));
+        if let Service::Fwmark(fwmark) = &server.service {
+            self.line(&format!("ip_family {}", fwmark.family.word()));
         }
         let every = delay_loop_ms(server);
         if every != checks::default_delay_loop_ms() {
@@ -123,12 +123,12 @@ impl Writer<'_> {
     fn family(&self, server: &VirtualServer) -> Family {
         match &server.service {
             Service::Address(at) => Family::of(at.ip()),
-            Service::Fwmark(one) => one.family,
+            Service::Fwmark(fwmark) => fwmark.family,
             Service::Group(name) => {
                 let entries = self.config.groups.get(name).map(|group| group.entries.as_slice());
                 match entries.and_then(<[GroupEntry]>::first) {
                     Some(GroupEntry::Range { first, .. }) => Family::of(*first),
-                    Some(GroupEntry::Fwmark(one)) => one.family,
+                    Some(GroupEntry::Fwmark(fwmark)) => fwmark.family,
                     None => Family::Inet,
                 }
             }

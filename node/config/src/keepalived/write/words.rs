@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_written_where_both_read_the_same_words() {
+    fn a_script_is_written_only_if_keepalived_splits_it_the_same_way() {
         let plain = |command: &str| {
             let command = command.to_owned();
             script(&Script { command, user: None, group: None })

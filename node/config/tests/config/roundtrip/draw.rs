@@ -41,15 +41,15 @@ impl Draw {
         all[usize::try_from(self.number(0, last)).unwrap()].clone()
     }
 
-    pub(super) fn some<T>(&mut self, one: impl FnOnce(&mut Self) -> T) -> Option<T> {
-        self.rarely(3).then(|| one(self))
+    pub(super) fn some<T>(&mut self, generate: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        self.rarely(3).then(|| generate(self))
     }
 
     pub(super) fn list<T>(
         &mut self,
         most: u32,
-        mut one: impl FnMut(&mut Self, u32) -> T,
+        mut generate: impl FnMut(&mut Self, u32) -> T,
     ) -> Vec<T> {
-        (0..self.number(0, most)).map(|index| one(self, index)).collect()
+        (0..self.number(0, most)).map(|index| generate(self, index)).collect()
     }
 }

@@ -22,9 +22,9 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
     let groups = config.sync_groups.clone();
     for (name, instance) in &mut config.instances {
         let of_group = groups.values().find(|group| group.members.contains(name));
-        let told = of_group.and_then(|group| group.notify.notify_priority_changes);
+        let inherited = of_group.and_then(|group| group.notify.notify_priority_changes);
         version(instance, config.global.vrrp_version);
-        *instance = each(instance, nodes, told);
+        *instance = each(instance, nodes, inherited);
     }
     for process in config.processes.values_mut() {
         self::process(process);
@@ -34,8 +34,8 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
         port_of_each_packet(&mut config.virtual_servers[index], &groups);
     }
     let reversed = reversed(&config);
-    let of_instances = config.instances.values_mut().map(|one| &mut one.tracking);
-    let all = of_instances.chain(config.sync_groups.values_mut().map(|one| &mut one.tracking));
+    let of_instances = config.instances.values_mut().map(|instance| &mut instance.tracking);
+    let all = of_instances.chain(config.sync_groups.values_mut().map(|group| &mut group.tracking));
     for tracking in all {
         let kinds = [&mut tracking.scripts, &mut tracking.processes, &mut tracking.files];
         for (kind, reversed) in kinds.into_iter().zip(&reversed) {
@@ -75,9 +75,9 @@ fn port_of_each_packet(server: &mut VirtualServer, groups: &BTreeMap<String, Vir
 }
 
 fn reversed(config: &Config) -> [Vec<String>; 3] {
-    let scripts = config.scripts.iter().filter(|(_, one)| one.weight.reverse);
-    let processes = config.processes.iter().filter(|(_, one)| one.weight.reverse);
-    let files = config.files.iter().filter(|(_, one)| one.weight.reverse);
+    let scripts = config.scripts.iter().filter(|(_, script)| script.weight.reverse);
+    let processes = config.processes.iter().filter(|(_, process)| process.weight.reverse);
+    let files = config.files.iter().filter(|(_, file)| file.weight.reverse);
     [
         scripts.map(|(name, _)| name.clone()).collect(),
         processes.map(|(name, _)| name.clone()).collect(),
@@ -94,21 +94,22 @@ fn version(instance: &mut Instance, of_cluster: Option<VrrpVersion>) {
     }
 }
 
-fn each(one: &Instance, nodes: &[String], told: Option<bool>) -> Instance {
+fn each(instance: &Instance, nodes: &[String], inherited: Option<bool>) -> Instance {
     let first = nodes[0].as_str();
-    let base = one.interface_at(first).to_owned();
-    let named = |name: &str| if name == one.interface { base.clone() } else { name.to_owned() };
-    let mut each = one.clone();
+    let base = instance.interface_at(first).to_owned();
+    let named =
+        |name: &str| if name == instance.interface { base.clone() } else { name.to_owned() };
+    let mut each = instance.clone();
     each.interface.clone_from(&base);
     each.priority = None;
     let lists = [
-        (&one.virtual_ipaddress, &mut each.virtual_ipaddress),
-        (&one.virtual_ipaddress_excluded, &mut each.virtual_ipaddress_excluded),
+        (&instance.virtual_ipaddress, &mut each.virtual_ipaddress),
+        (&instance.virtual_ipaddress_excluded, &mut each.virtual_ipaddress_excluded),
     ];
     for (before, after) in lists {
         for (before, after) in before.iter().zip(after.iter_mut()) {
-            after.label = one.label_of(before, first);
-            after.dev = before.dev.clone().filter(|dev| *dev != one.interface);
+            after.label = instance.label_of(before, first);
+            after.dev = before.dev.clone().filter(|dev| *dev != instance.interface);
         }
     }
     let tracked = std::mem::take(&mut each.tracking.interfaces);
@@ -121,8 +122,8 @@ fn each(one: &Instance, nodes: &[String], told: Option<bool>) -> Instance {
         rule.iif = rule.iif.as_deref().map(named);
         rule.oif = rule.oif.as_deref().map(named);
     }
-    let mut all: Vec<Notify> = nodes.iter().map(|node| one.notify_at(node)).collect();
-    if told.is_some() {
+    let mut all: Vec<Notify> = nodes.iter().map(|node| instance.notify_at(node)).collect();
+    if inherited.is_some() {
         // keepalived would inherit the sync group's value, so the default has to be explicit.
         let own = all.iter_mut().map(|notify| &mut notify.notify_priority_changes);
         own.for_each(|own| *own = own.or(Some(false)));
@@ -134,9 +135,9 @@ fn each(one: &Instance, nodes: &[String], told: Option<bool>) -> Instance {
         .zip(all)
         .map(|(node, notify)| {
             let candidate = Candidate {
-                priority: Some(one.priority_of(node)).filter(|priority| *priority != 0),
-                interface: Some(one.interface_at(node).to_owned()).filter(|own| *own != base),
-                src_ip: one.directors.get(node).and_then(|own| own.src_ip),
+                priority: Some(instance.priority_of(node)).filter(|priority| *priority != 0),
+                interface: Some(instance.interface_at(node).to_owned()).filter(|own| *own != base),
+                src_ip: instance.directors.get(node).and_then(|own| own.src_ip),
                 notify,
             };
             (node.clone(), candidate)
@@ -149,18 +150,18 @@ fn each(one: &Instance, nodes: &[String], told: Option<bool>) -> Instance {
 fn common(instance: &mut Notify, all: &mut [Notify]) {
     for index in 0..instance.scripts().len() {
         let first = all[0].scripts()[index].1.clone();
-        if all.iter().all(|one| *one.scripts()[index].1 == first) {
-            all.iter_mut().for_each(|one| *one.scripts_mut()[index] = None);
+        if all.iter().all(|notify| *notify.scripts()[index].1 == first) {
+            all.iter_mut().for_each(|notify| *notify.scripts_mut()[index] = None);
             *instance.scripts_mut()[index] = first;
         }
     }
     let (changes, alert) = (all[0].notify_priority_changes, all[0].smtp_alert);
-    if all.iter().all(|one| one.notify_priority_changes == changes) {
-        all.iter_mut().for_each(|one| one.notify_priority_changes = None);
+    if all.iter().all(|notify| notify.notify_priority_changes == changes) {
+        all.iter_mut().for_each(|notify| notify.notify_priority_changes = None);
         instance.notify_priority_changes = changes;
     }
-    if all.iter().all(|one| one.smtp_alert == alert) {
-        all.iter_mut().for_each(|one| one.smtp_alert = None);
+    if all.iter().all(|notify| notify.smtp_alert == alert) {
+        all.iter_mut().for_each(|notify| notify.smtp_alert = None);
         instance.smtp_alert = alert;
     }
 }
@@ -251,36 +252,36 @@ fn alerts(config: &mut Config, path: &[&str]) {
     }
 }
 
-fn instance(one: &mut Instance, path: &[&str]) {
+fn instance(target: &mut Instance, path: &[&str]) {
     match path {
-        ["authentication"] => one.authentication = None,
-        ["preempt"] => one.preempt = true,
-        ["preempt_delay_ms"] => one.preempt_delay_ms = 0,
-        ["foreign_master"] => one.adverts.foreign_master = ForeignMaster::Warn,
-        ["mcast_dst_ip"] => one.adverts.mcast_dst_ip = None,
-        ["unicast_ttl"] => one.adverts.unicast_ttl = None,
+        ["authentication"] => target.authentication = None,
+        ["preempt"] => target.preempt = true,
+        ["preempt_delay_ms"] => target.preempt_delay_ms = 0,
+        ["foreign_master"] => target.adverts.foreign_master = ForeignMaster::Warn,
+        ["mcast_dst_ip"] => target.adverts.mcast_dst_ip = None,
+        ["unicast_ttl"] => target.adverts.unicast_ttl = None,
         ["unicast_peer"] => {
-            let sources: Vec<_> = one.directors.values().filter_map(|own| own.src_ip).collect();
-            one.adverts.unicast_peer.retain(|peer| !sources.contains(peer));
+            let sources: Vec<_> = target.directors.values().filter_map(|own| own.src_ip).collect();
+            target.adverts.unicast_peer.retain(|peer| !sources.contains(peer));
         }
         // The export writes `lo` unchanged and only warns.
-        ["interface"] => assert_eq!(one.interface, "lo"),
-        ["track_gateway"] => one.track_gateway.clear(),
-        ["use_vmac", "name"] => one.use_vmac.as_mut().unwrap().name = None,
-        ["garp", "master_delay_s"] => one.garp.master_delay_s = None,
-        ["garp", "lower_prio_delay_s"] => one.garp.lower_prio_delay_s = None,
+        ["interface"] => assert_eq!(target.interface, "lo"),
+        ["track_gateway"] => target.track_gateway.clear(),
+        ["use_vmac", "name"] => target.use_vmac.as_mut().unwrap().name = None,
+        ["garp", "master_delay_s"] => target.garp.master_delay_s = None,
+        ["garp", "lower_prio_delay_s"] => target.garp.lower_prio_delay_s = None,
         ["director", node, "priority"] => {
-            one.directors.get_mut(*node).unwrap().priority = None;
+            target.directors.get_mut(*node).unwrap().priority = None;
         }
-        ["virtual_ipaddress", index, "scope"] => scope(&mut one.virtual_ipaddress, index),
+        ["virtual_ipaddress", index, "scope"] => scope(&mut target.virtual_ipaddress, index),
         ["virtual_ipaddress_excluded", index, "scope"] => {
-            scope(&mut one.virtual_ipaddress_excluded, index);
+            scope(&mut target.virtual_ipaddress_excluded, index);
         }
         ["director", _, script] | [script] => {
-            let own = one.directors.values_mut().map(|own| &mut own.notify);
-            own.chain([&mut one.notify]).for_each(|notify| forget_script(notify, script));
+            let own = target.directors.values_mut().map(|own| &mut own.notify);
+            own.chain([&mut target.notify]).for_each(|notify| forget_script(notify, script));
         }
-        [kind, tracked] => forget_weight(&mut one.tracking, kind, tracked),
+        [kind, tracked] => forget_weight(&mut target.tracking, kind, tracked),
         _ => unknown(path),
     }
 }

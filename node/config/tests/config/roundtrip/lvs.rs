@@ -68,18 +68,18 @@ pub(super) fn servers(draw: &mut Draw, config: &mut Config) {
         services.push((Service::Group(name), home(draw)));
     }
     for (number, (service, instance)) in (1u8..).zip(services) {
-        let one = server(draw, config, service, instance, number);
-        config.virtual_servers.insert(one);
+        let generated = server(draw, config, service, instance, number);
+        config.virtual_servers.insert(generated);
     }
 }
 
 fn family_of(config: &Config, service: &Service) -> Family {
     match service {
         Service::Address(at) => Family::of(at.ip()),
-        Service::Fwmark(one) => one.family,
+        Service::Fwmark(fwmark) => fwmark.family,
         Service::Group(name) => match &config.groups[name].entries[0] {
             GroupEntry::Range { first, .. } => Family::of(*first),
-            GroupEntry::Fwmark(one) => one.family,
+            GroupEntry::Fwmark(fwmark) => fwmark.family,
         },
     }
 }
@@ -96,45 +96,45 @@ fn server(
         Service::Address(at) => at.port() == 0,
         Service::Fwmark(_) => false,
         Service::Group(name) => {
-            let zero = |one: &GroupEntry| matches!(one, GroupEntry::Range { port: 0, .. });
+            let zero = |entry: &GroupEntry| matches!(entry, GroupEntry::Range { port: 0, .. });
             config.groups[name].entries.iter().any(zero)
         }
     };
     let is_mark = matches!(service, Service::Fwmark(_));
     let protocol = draw.pick(&[Protocol::Tcp, Protocol::Udp, Protocol::Sctp]);
-    let mut one = VirtualServer::new(service, if is_mark { Protocol::Tcp } else { protocol });
-    let udp = one.protocol == Protocol::Udp || is_mark;
-    one.instance = instance;
-    one.lb_algo = draw.pick(&Scheduler::ALL);
-    one.lb_kind = forward(draw);
-    let hashes = matches!(one.lb_algo, Scheduler::Sh | Scheduler::Mh);
-    one.flags = SchedulerFlags {
+    let mut server = VirtualServer::new(service, if is_mark { Protocol::Tcp } else { protocol });
+    let udp = server.protocol == Protocol::Udp || is_mark;
+    server.instance = instance;
+    server.lb_algo = draw.pick(&Scheduler::ALL);
+    server.lb_kind = forward(draw);
+    let hashes = matches!(server.lb_algo, Scheduler::Sh | Scheduler::Mh);
+    server.flags = SchedulerFlags {
         flag_1: draw.rarely(3) && hashes,
         flag_2: draw.rarely(3) && hashes,
         flag_3: draw.rarely(5),
     };
-    one.ops = udp && draw.rarely(3);
-    let persistence = draw.some(|draw| persistence(draw, family, &one));
-    one.persistence = persistence.or(any_port.then_some(Persistence {
+    server.ops = udp && draw.rarely(3);
+    let persistence = draw.some(|draw| persistence(draw, family, &server));
+    server.persistence = persistence.or(any_port.then_some(Persistence {
         timeout_s: 300,
         granularity: None,
         engine: None,
     }));
-    rest(draw, &mut one);
-    let port = match one.service {
+    rest(draw, &mut server);
+    let port = match server.service {
         Service::Address(at) => Some(at.port()),
         Service::Fwmark(_) | Service::Group(_) => None,
     };
-    reals(draw, config, &mut one, (family, port), number);
-    canonical(&mut one);
-    one
+    reals(draw, config, &mut server, (family, port), number);
+    canonical(&mut server);
+    server
 }
 
-fn persistence(draw: &mut Draw, family: Family, one: &VirtualServer) -> Persistence {
+fn persistence(draw: &mut Draw, family: Family, server: &VirtualServer) -> Persistence {
     let longest = if family == Family::Inet { 32 } else { 128 };
-    let is_group = matches!(one.service, Service::Group(_));
+    let is_group = matches!(server.service, Service::Group(_));
     let prefix = draw.some(|draw| u8::try_from(draw.number(1, longest)).unwrap());
-    let sip = one.protocol == Protocol::Udp;
+    let sip = server.protocol == Protocol::Udp;
     Persistence {
         timeout_s: draw.number(1, 2_147_483),
         granularity: prefix.filter(|prefix| is_group || u32::from(*prefix) != longest),
@@ -142,18 +142,18 @@ fn persistence(draw: &mut Draw, family: Family, one: &VirtualServer) -> Persiste
     }
 }
 
-fn rest(draw: &mut Draw, one: &mut VirtualServer) {
-    one.virtualhost = draw.some(|draw| draw.pick(&["www.example.org", "a#b"]).to_owned());
-    one.alpha = draw.rarely(3);
-    one.omega = draw.rarely(3);
-    one.inhibit_on_failure = draw.rarely(3);
-    one.quorum = draw.pick(&[1, 1, 2, 5]);
-    one.hysteresis = draw.number(0, one.quorum - 1);
-    one.quorum_up = draw.some(script);
-    one.quorum_down = draw.some(script);
-    one.ha_suspend = draw.rarely(3);
-    one.smtp_alert = draw.some(Draw::flag);
-    one.damping = draw.some(|_| Damping { flaps: 3, window_ms: 60_000, hold_ms: 300_000 });
+fn rest(draw: &mut Draw, server: &mut VirtualServer) {
+    server.virtualhost = draw.some(|draw| draw.pick(&["www.example.org", "a#b"]).to_owned());
+    server.alpha = draw.rarely(3);
+    server.omega = draw.rarely(3);
+    server.inhibit_on_failure = draw.rarely(3);
+    server.quorum = draw.pick(&[1, 1, 2, 5]);
+    server.hysteresis = draw.number(0, server.quorum - 1);
+    server.quorum_up = draw.some(script);
+    server.quorum_down = draw.some(script);
+    server.ha_suspend = draw.rarely(3);
+    server.smtp_alert = draw.some(Draw::flag);
+    server.damping = draw.some(|_| Damping { flaps: 3, window_ms: 60_000, hold_ms: 300_000 });
 }
 
 fn forward(draw: &mut Draw) -> Forward {
@@ -170,7 +170,7 @@ fn forward(draw: &mut Draw) -> Forward {
 fn reals(
     draw: &mut Draw,
     config: &Config,
-    one: &mut VirtualServer,
+    server: &mut VirtualServer,
     (family, port): (Family, Option<u16>),
     number: u8,
 ) {
@@ -187,9 +187,9 @@ fn reals(
         (Forward::Dr | Forward::Tun(_), Some(port)) => port,
         (Forward::Dr | Forward::Tun(_), None) => 0,
     };
-    one.real_servers = draw.list(3, |draw, index| {
+    server.real_servers = draw.list(3, |draw, index| {
         let lb_kind = draw.some(forward);
-        let port = port_of(draw, lb_kind.unwrap_or(one.lb_kind));
+        let port = port_of(draw, lb_kind.unwrap_or(server.lb_kind));
         let address = SocketAddr::new(at(u8::try_from(index).unwrap() + 1), port);
         let mut real = RealServer::new(address);
         real.weight = u16::try_from(draw.pick(&[1, 0, 5, 65_535])).unwrap();
@@ -206,27 +206,27 @@ fn reals(
         real.checks = draw.list(3, |draw, _| check::check(draw, &around));
         real
     });
-    one.sorry_server = draw.some(|draw| {
+    server.sorry_server = draw.some(|draw| {
         let lb_kind = draw.some(forward);
-        let port = port_of(draw, lb_kind.unwrap_or(one.lb_kind));
+        let port = port_of(draw, lb_kind.unwrap_or(server.lb_kind));
         SorryServer { address: SocketAddr::new(at(200), port), lb_kind, inhibit: draw.flag() }
     });
 }
 
 /// Drops the values that real servers and the sorry server would inherit from the virtual server.
-fn canonical(one: &mut VirtualServer) {
-    let kind = one.lb_kind;
-    for real in &mut one.real_servers {
+fn canonical(server: &mut VirtualServer) {
+    let kind = server.lb_kind;
+    for real in &mut server.real_servers {
         real.lb_kind = real.lb_kind.filter(|own| *own != kind);
-        real.alpha &= !one.alpha;
-        real.inhibit_on_failure &= !one.inhibit_on_failure;
+        real.alpha &= !server.alpha;
+        real.inhibit_on_failure &= !server.inhibit_on_failure;
         real.virtualhost =
-            real.virtualhost.take().filter(|own| Some(own) != one.virtualhost.as_ref());
-        let alpha = one.alpha || real.alpha;
-        let host = real.virtualhost.as_ref().or(one.virtualhost.as_ref());
+            real.virtualhost.take().filter(|own| Some(own) != server.virtualhost.as_ref());
+        let alpha = server.alpha || real.alpha;
+        let host = real.virtualhost.as_ref().or(server.virtualhost.as_ref());
         real.checks.iter_mut().for_each(|check| check::canonical(check, alpha, host));
     }
-    if let Some(sorry) = &mut one.sorry_server {
+    if let Some(sorry) = &mut server.sorry_server {
         sorry.lb_kind = sorry.lb_kind.filter(|own| *own != kind);
     }
 }

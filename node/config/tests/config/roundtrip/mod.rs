@@ -30,13 +30,13 @@ proptest! {
         let config = valid::config(&mut Draw::new(choices));
         is_valid(&config);
         let text = document::to_toml(&config);
-        let (again, told) = document::parse_toml("export.toml", &text);
-        prop_assert_eq!(again.as_ref(), Some(&config), "{}\n{:?}", text, told);
+        let (again, reported) = document::parse_toml("export.toml", &text);
+        prop_assert_eq!(again.as_ref(), Some(&config), "{}\n{:?}", text, reported);
         prop_assert_eq!(document::to_toml(&again.unwrap()), text);
     }
 
     #[test]
-    fn a_document_goes_to_keepalived_and_back(
+    fn a_document_round_trips_through_keepalived(
         choices in prop::collection::vec(0..30_000u32, 0..CHOICES),
     ) {
         there_and_back(&valid::config(&mut Draw::new(choices)));
@@ -50,20 +50,23 @@ proptest! {
         let config = valid::config(&mut Draw::new(choices));
         let nodes = nodes(&config);
         let spelled = expressible::spelled_out(&config, &nodes);
-        for (name, one) in &config.instances {
-            let other = &spelled.instances[name];
+        for (name, original) in &config.instances {
+            let explicit = &spelled.instances[name];
             for node in &nodes {
-                prop_assert_eq!(one.interface_at(node), other.interface_at(node));
-                prop_assert_eq!(one.priority_of(node), other.priority_of(node));
-                prop_assert_eq!(one.version(&config.global), other.version(&config.global));
-                let (mut own, mut same) = (one.notify_at(node), other.notify_at(node));
+                prop_assert_eq!(original.interface_at(node), explicit.interface_at(node));
+                prop_assert_eq!(original.priority_of(node), explicit.priority_of(node));
+                prop_assert_eq!(original.version(&config.global), explicit.version(&config.global));
+                let (mut own, mut same) = (original.notify_at(node), explicit.notify_at(node));
                 // An unset value means false.
                 own.notify_priority_changes.get_or_insert(false);
                 same.notify_priority_changes.get_or_insert(false);
                 prop_assert_eq!(own, same);
-                for (vip, twin) in one.vips().zip(other.vips()) {
-                    prop_assert_eq!(one.interface_of(vip, node), other.interface_of(twin, node));
-                    prop_assert_eq!(one.label_of(vip, node), other.label_of(twin, node));
+                for (vip, twin) in original.vips().zip(explicit.vips()) {
+                    prop_assert_eq!(
+                        original.interface_of(vip, node),
+                        explicit.interface_of(twin, node)
+                    );
+                    prop_assert_eq!(original.label_of(vip, node), explicit.label_of(twin, node));
                 }
             }
         }
@@ -72,7 +75,7 @@ proptest! {
 
 /// Round-trips the expected configuration of every conformance case, both imported and TOML.
 #[test]
-fn every_case_goes_to_keepalived_and_back() {
+fn every_case_round_trips_through_keepalived() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
     let mut count = 0;
     for kind in ["keepalived", "toml"] {
@@ -92,7 +95,7 @@ fn every_case_goes_to_keepalived_and_back() {
 
 /// Keeps `tests/data/generated` current. These documents are for tests against the real keepalived.
 #[test]
-fn the_generated_documents_are_those_in_the_data() {
+fn the_generated_documents_are_current() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/generated");
     for seed in 1..=36u64 {
         let config =
@@ -115,7 +118,7 @@ fn the_generated_documents_are_those_in_the_data() {
 fn is_valid(config: &Config) {
     let errors: Vec<String> = document::validate(config)
         .iter()
-        .filter(|one| Diagnostic::is_error(one))
+        .filter(|diagnostic| Diagnostic::is_error(diagnostic))
         .map(ToString::to_string)
         .collect();
     assert_eq!(errors, Vec::<String>::new(), "{}", document::to_toml(config));
@@ -123,7 +126,7 @@ fn is_valid(config: &Config) {
 
 /// The directors that the document names, or just `ds1` if it names none.
 fn nodes(config: &Config) -> Vec<String> {
-    let of_instances = config.instances.values().flat_map(|one| one.directors.keys());
+    let of_instances = config.instances.values().flat_map(|instance| instance.directors.keys());
     let all = of_instances.chain(config.global.router_id.keys());
     // Skip names with a space: `router_id` accepts such a key, but no director can have that name.
     let named: BTreeSet<&String> = all.filter(|name| !name.contains(' ')).collect();
@@ -142,17 +145,17 @@ fn there_and_back(config: &Config) {
     let (mut texts, mut left_out) = (Vec::new(), BTreeSet::new());
     for node in &nodes {
         let written = to_keepalived(config, node).unwrap();
-        left_out.extend(written.left_out.into_iter().map(|one| one.path));
+        left_out.extend(written.left_out.into_iter().map(|setting| setting.path));
         texts.push((node, written.text));
     }
     let sources: Vec<Source<'_>> = texts
         .iter()
         .map(|(node, text)| Source { node: Some(node.as_str()), file: node.as_str(), text })
         .collect();
-    let (read, told) = keepalived::to_config(&sources, &NoIncludes);
+    let (read, reported) = keepalived::to_config(&sources, &NoIncludes);
     let shown = || {
-        let told: Vec<String> = told.iter().map(ToString::to_string).collect();
-        format!("{}\n{:#?}\n{}", document::to_toml(config), texts, told.join("\n"))
+        let reported: Vec<String> = reported.iter().map(ToString::to_string).collect();
+        format!("{}\n{:#?}\n{}", document::to_toml(config), texts, reported.join("\n"))
     };
     let mut read = read.unwrap_or_else(|| panic!("{}", shown()));
     if left_out.remove(["global", "alerts", "script_user"].map(String::from).as_slice()) {

@@ -51,7 +51,7 @@ fn global(draw: &mut Draw) -> Global {
     };
     let seconds = |draw: &mut Draw| draw.some(|draw| draw.number(1, 2_147_483));
     let timeouts = LvsTimeouts { tcp: seconds(draw), tcpfin: seconds(draw), udp: seconds(draw) };
-    global.lvs_timeouts = Some(timeouts).filter(|one| *one != LvsTimeouts::default());
+    global.lvs_timeouts = Some(timeouts).filter(|timeouts| *timeouts != LvsTimeouts::default());
     for director in DIRECTORS {
         if let Some(id) = draw.some(|draw| draw.pick(&["id", "a b", "#1", "it's", "a\"b"])) {
             global.router_id.insert(director.to_owned(), id.to_owned());
@@ -89,7 +89,7 @@ fn alerts(draw: &mut Draw) -> Alerts {
     alerts.notify_fifo_script = draw.some(script);
     let all = ["day@example.org", "night+1@example.org"];
     alerts.notification_email =
-        all.iter().take(index(draw, 2)).map(|one| (*one).to_owned()).collect();
+        all.iter().take(index(draw, 2)).map(|address| (*address).to_owned()).collect();
     let port = draw.pick(&[25, 587]);
     alerts.smtp_server = draw.some(|draw| {
         SmtpServer::new(draw.pick(&["127.0.0.1", "fd00::25", "mail-1.example.org"]), port)

@@ -15,8 +15,8 @@ const NAMES: [&str; 4] = ["VI_1", "db-2", "web.3", "x:4"];
 pub(super) fn instances(draw: &mut Draw, config: &mut Config) {
     let count = usize::try_from(draw.number(0, 4)).unwrap();
     for (number, name) in (1u8..).zip(NAMES).take(count) {
-        let one = instance(draw, config, number);
-        config.instances.insert(name.to_owned(), one);
+        let generated = instance(draw, config, number);
+        config.instances.insert(name.to_owned(), generated);
     }
 }
 
@@ -30,45 +30,47 @@ fn address(family: Family, number: u8, third: u8, last: u8) -> IpAddr {
 fn instance(draw: &mut Draw, config: &Config, number: u8) -> Instance {
     let family = draw.pick(&[Family::Inet, Family::Inet, Family::Inet6]);
     let interface = draw.pick(&["eth0", "eth1"]);
-    let mut one = Instance::new(number * 50, interface);
+    let mut instance = Instance::new(number * 50, interface);
     for director in DIRECTORS.iter().take(usize::try_from(draw.number(0, 3)).unwrap()) {
-        one.directors.insert((*director).to_owned(), Candidate::default());
+        instance.directors.insert((*director).to_owned(), Candidate::default());
     }
-    one.priority = draw.some(|draw| u8::try_from(draw.number(1, 254)).unwrap());
-    timing(draw, &mut one);
-    one.authentication = draw.some(|draw| Auth {
+    instance.priority = draw.some(|draw| u8::try_from(draw.number(1, 254)).unwrap());
+    timing(draw, &mut instance);
+    instance.authentication = draw.some(|draw| Auth {
         auth_type: draw.pick(&[AuthType::Pass, AuthType::Ah]),
         auth_pass: draw.pick(&["1111", "pa ss", "#!{}", "a\\b", "a'b", "a\"b", "$_PWD"]).to_owned(),
     });
-    one.preempt = !draw.rarely(3);
-    one.preempt_delay_ms = draw.some(|draw| draw.number(1, 1_000_000)).unwrap_or(0);
+    instance.preempt = !draw.rarely(3);
+    instance.preempt_delay_ms = draw.some(|draw| draw.number(1, 1_000_000)).unwrap_or(0);
     let more = draw.list(2, |draw, index| {
         vip(draw, address(family, number, 0, u8::try_from(index).unwrap() + 2), interface)
     });
-    one.virtual_ipaddress = vec![vip(draw, address(family, number, 0, 1), interface)];
-    one.virtual_ipaddress.extend(more);
-    one.virtual_ipaddress_excluded = draw.list(2, |draw, index| {
+    instance.virtual_ipaddress = vec![vip(draw, address(family, number, 0, 1), interface)];
+    instance.virtual_ipaddress.extend(more);
+    instance.virtual_ipaddress_excluded = draw.list(2, |draw, index| {
         let family = draw.pick(&[Family::Inet, Family::Inet6]);
         vip(draw, address(family, number, 1, u8::try_from(index).unwrap() + 1), interface)
     });
-    one.virtual_routes = draw.list(2, |draw, index| route(draw, family, number, index));
-    one.virtual_rules = draw.list(2, |draw, _| rule(draw, family, number));
-    candidates(draw, family, number, &mut one);
-    adverts(draw, family, number, &mut one);
-    one.garp = garp(draw);
-    one.tracking = tracking(draw, config);
-    one.dont_track_primary = draw.rarely(4);
+    instance.virtual_routes = draw.list(2, |draw, index| route(draw, family, number, index));
+    instance.virtual_rules = draw.list(2, |draw, _| rule(draw, family, number));
+    candidates(draw, family, number, &mut instance);
+    adverts(draw, family, number, &mut instance);
+    instance.garp = garp(draw);
+    instance.tracking = tracking(draw, config);
+    instance.dont_track_primary = draw.rarely(4);
     // This reuses an earlier choice: drawing a new one would change all documents in the test data.
-    one.track_gateway.extend(one.dont_track_primary.then(|| address(family, number, 200, 1)));
-    one.notify = notify(draw);
-    canonical(&mut one);
-    one
+    instance
+        .track_gateway
+        .extend(instance.dont_track_primary.then(|| address(family, number, 200, 1)));
+    instance.notify = notify(draw);
+    canonical(&mut instance);
+    instance
 }
 
 /// Makes the instance canonical: drops per-director notify settings that equal the instance's.
-fn canonical(one: &mut Instance) {
-    let all = one.notify.clone();
-    for own in one.directors.values_mut().map(|one| &mut one.notify) {
+fn canonical(instance: &mut Instance) {
+    let all = instance.notify.clone();
+    for own in instance.directors.values_mut().map(|director| &mut director.notify) {
         for (own, (_, all)) in own.scripts_mut().into_iter().zip(all.scripts()) {
             *own = own.take().filter(|own| Some(own) != all.as_ref());
         }
@@ -78,22 +80,22 @@ fn canonical(one: &mut Instance) {
     }
 }
 
-fn timing(draw: &mut Draw, one: &mut Instance) {
+fn timing(draw: &mut Draw, instance: &mut Instance) {
     let fraction = draw.rarely(3);
-    one.advert_int_ms = match fraction {
+    instance.advert_int_ms = match fraction {
         true => draw.number(1, 4095) * 10,
         false => draw.number(1, 40) * 1000,
     };
-    let may_be_2 = one.advert_int_ms.is_multiple_of(1000);
-    one.adverts.version = match draw.number(0, 3) {
+    let may_be_2 = instance.advert_int_ms.is_multiple_of(1000);
+    instance.adverts.version = match draw.number(0, 3) {
         1 => Some(VrrpVersion::V3),
         2 if may_be_2 => Some(VrrpVersion::V2),
         _ => None,
     };
 }
 
-fn candidates(draw: &mut Draw, family: Family, number: u8, one: &mut Instance) {
-    for (last, own) in (1u8..).zip(one.directors.values_mut()) {
+fn candidates(draw: &mut Draw, family: Family, number: u8, instance: &mut Instance) {
+    for (last, own) in (1u8..).zip(instance.directors.values_mut()) {
         own.priority = draw.some(|draw| u8::try_from(draw.number(1, 255)).unwrap());
         own.interface = draw.some(|draw| draw.pick(&["ens3", "ens4"]).to_owned());
         own.src_ip = draw.some(|_| address(family, number, 200, last));
@@ -101,12 +103,12 @@ fn candidates(draw: &mut Draw, family: Family, number: u8, one: &mut Instance) {
     }
 }
 
-fn adverts(draw: &mut Draw, family: Family, number: u8, one: &mut Instance) {
+fn adverts(draw: &mut Draw, family: Family, number: u8, instance: &mut Instance) {
     let version = match family {
-        Family::Inet => one.adverts.version,
-        Family::Inet6 => one.adverts.version.filter(|one| *one == VrrpVersion::V3),
+        Family::Inet => instance.adverts.version,
+        Family::Inet6 => instance.adverts.version.filter(|version| *version == VrrpVersion::V3),
     };
-    let own: Vec<IpAddr> = one.directors.values().filter_map(|own| own.src_ip).collect();
+    let own: Vec<IpAddr> = instance.directors.values().filter_map(|own| own.src_ip).collect();
     let mut unicast_peer = Vec::new();
     // IPv6 unicast needs the source address of every director, including those the instance does
     // not name.
@@ -116,18 +118,18 @@ fn adverts(draw: &mut Draw, family: Family, number: u8, one: &mut Instance) {
         unicast_peer.extend(draw.list(1, |_, _| address(family, number, 200, 9)));
         unicast_peer.sort();
     }
-    one.use_vmac = draw.some(|draw| Vmac {
+    instance.use_vmac = draw.some(|draw| Vmac {
         name: draw.some(|draw| format!("{}{number}", draw.pick(&["mac", "a:b", "m c"]))),
         xmit_base: draw.flag() || !unicast_peer.is_empty(),
     });
-    one.use_vmac.iter_mut().for_each(|vmac| {
+    instance.use_vmac.iter_mut().for_each(|vmac| {
         vmac.name = vmac.name.take().filter(|name| !name.contains(' '));
     });
     let groups: &[&str] = match family {
         Family::Inet => &["224.0.0.50", "239.1.1.1"],
         Family::Inet6 => &["ff02::50", "ff05::50"],
     };
-    one.adverts = Adverts {
+    instance.adverts = Adverts {
         version,
         mcast_dst_ip: draw.some(|draw| draw.pick(groups).parse().unwrap()),
         unicast_peer,
