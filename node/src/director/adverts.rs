@@ -91,13 +91,13 @@ impl Spoken {
         let interface = instance.interface_at(director).to_owned();
         let family = instance.family();
         let up = interfaces_up.contains(&interface);
-        let named = instance.directors.get(director).and_then(|one| one.src_ip);
-        let kept = known.filter(|one| {
-            one.source.is_some_and(|source| !sources.vips.contains(&source))
-                && (&one.interface, one.family, one.up) == (&interface, family, up)
+        let named = instance.directors.get(director).and_then(|settings| settings.src_ip);
+        let kept = known.filter(|known| {
+            known.source.is_some_and(|source| !sources.vips.contains(&source))
+                && (&known.interface, known.family, known.up) == (&interface, family, up)
         });
         let source = named
-            .or_else(|| kept.and_then(|one| one.source))
+            .or_else(|| kept.and_then(|known| known.source))
             .or_else(|| sources.of(&interface, family));
         // Unicast adverts need no ARP, as on an ipvlan or a multipoint tunnel.
         let has_peers = !instance.adverts.unicast_peer.is_empty() && interface != "lo";
@@ -108,12 +108,12 @@ impl Spoken {
         };
         let peers: BTreeSet<IpAddr> = instance.adverts.unicast_peer.iter().copied().collect();
         let group = peers.is_empty().then(|| instance.adverts.mcast_dst_ip.unwrap_or(default));
-        let others = peers.iter().copied().filter(|peer| Some(*peer) != source);
-        let to = group.map_or_else(|| others.collect(), |group| vec![group]);
+        let rest = peers.iter().copied().filter(|peer| Some(*peer) != source);
+        let to = group.map_or_else(|| rest.collect(), |group| vec![group]);
         let version = instance.version(global);
         let base = instance.use_vmac.as_ref().is_none_or(|vmac| vmac.xmit_base);
         let macvlan = Macvlan::of(instance, director).filter(|_| !base);
-        let leaves_by = macvlan.map_or_else(|| interface.clone(), |one| one.name);
+        let leaves_by = macvlan.map_or_else(|| interface.clone(), |macvlan| macvlan.name);
         Self {
             interface,
             leaves_by,
@@ -150,7 +150,7 @@ impl Spoken {
 
     /// Whether the instance advertises any of `addresses`.
     pub(crate) fn has_any(&self, addresses: &BTreeSet<IpAddr>) -> bool {
-        self.addresses.iter().any(|one| addresses.contains(one))
+        self.addresses.iter().any(|address| addresses.contains(address))
     }
 
     /// The settings for the VRRP state machine. `heard` is the highest authentication sequence
@@ -233,9 +233,9 @@ pub(crate) struct Farewell {
 
 impl Farewell {
     /// Whether both are equal, ignoring the sequence number.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_like(&self, farewell: &Self) -> bool {
         let sequence = self.sequence;
-        *self == Self { sequence, ..other.clone() }
+        *self == Self { sequence, ..farewell.clone() }
     }
 
     pub(crate) fn advert(&self, unix_seconds: u64) -> Advert {
@@ -265,9 +265,9 @@ impl Farewell {
 /// with the Virtual Router." The list is cut because keepalived reads only one MTU of an advert.
 fn listed(all: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let is_first =
-        |one: &IpAddr| matches!(one, IpAddr::V6(address) if address.is_unicast_link_local());
-    let (mut first, others): (Vec<IpAddr>, Vec<IpAddr>) = all.partition(is_first);
-    first.extend(others);
+        |ip: &IpAddr| matches!(ip, IpAddr::V6(address) if address.is_unicast_link_local());
+    let (mut first, rest): (Vec<IpAddr>, Vec<IpAddr>) = all.partition(is_first);
+    first.extend(rest);
     if first.first().is_some_and(IpAddr::is_ipv6) {
         first.truncate(LISTED_V6);
     }
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn an_advert_begins_with_the_link_local_address_and_fits_a_link() {
-        let of = |texts: &[&str]| listed(texts.iter().map(|one| one.parse().unwrap()));
+        let of = |texts: &[&str]| listed(texts.iter().map(|text| text.parse().unwrap()));
         let names = |all: Vec<IpAddr>| all.iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(names(of(&["fd00::1", "fe80::1"])), ["fe80::1", "fd00::1"]);
         assert_eq!(names(of(&["10.0.0.2", "10.0.0.1"])), ["10.0.0.2", "10.0.0.1"]);

@@ -39,7 +39,8 @@ pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sende
 }
 
 fn leaving(state: &State, groups: &BTreeMap<GroupId, BootNanos>) -> Leaving {
-    let leaves = |name: &str| state.groups.get(name).is_some_and(|one| groups.contains_key(one));
+    let leaves =
+        |name: &str| state.groups.get(name).is_some_and(|group| groups.contains_key(group));
     let (config, mut leaving) = (&state.config, Leaving::default());
     for (_, instance) in config.instances.iter().filter(|(name, _)| leaves(name)) {
         leaving.vips.extend(instance.vips().map(|vip| vip.address));

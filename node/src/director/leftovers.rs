@@ -37,8 +37,8 @@ pub(crate) async fn unbind(directory: &Directory) -> anyhow::Result<()> {
 /// the configuration while `node` held them.
 fn bindable(state: &State, node: NodeId) -> BTreeSet<IpAddr> {
     let configured = state.config.instances.values().flat_map(Instance::vips);
-    let leaving = state.retiring.iter().filter(|one| one.holder == node);
-    configured.map(|vip| vip.address).chain(leaving.map(|one| one.vip.address)).collect()
+    let leaving = state.retiring.iter().filter(|entry| entry.holder == node);
+    configured.map(|vip| vip.address).chain(leaving.map(|entry| entry.vip.address)).collect()
 }
 
 /// Closes the BPF fence pinned at `pin_dir`, if there is one, and unbinds its VIPs.
@@ -112,7 +112,7 @@ pub(crate) async fn remove_fence(pin_dir: &Path) -> anyhow::Result<()> {
 async fn refuse_if_bound(vips: &Fenced) -> anyhow::Result<()> {
     let bound = Addresses::open()?.read().await?;
     let Some(Bound { address, interface, .. }) =
-        bound.iter().find(|it| vips.contains_key(&it.vip()))
+        bound.iter().find(|entry| vips.contains_key(&entry.vip()))
     else {
         return Ok(());
     };
@@ -130,7 +130,7 @@ pub(crate) async fn abandon(pin_dir: &Path) -> anyhow::Result<()> {
     if let Ok(mut gate) = Gate::adopt(pin_dir) {
         gate.close_all()?;
         let bound = Addresses::open()?.read().await?;
-        let theirs = |vip: &Zoned| bound.iter().any(|one| one.own && one.vip() == *vip);
+        let theirs = |vip: &Zoned| bound.iter().any(|entry| entry.own && entry.vip() == *vip);
         let ours = gate.vips()?.into_keys().filter(|vip| !theirs(vip));
         let ours = ours.map(|vip| vip.address).collect();
         let stripped = leasehold_dataplane::strip(None, &ours).await;
@@ -147,8 +147,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_left_the_configuration_while_held_here_may_be_bound_still() {
-        let [mine, theirs] = ["10.0.0.1", "10.0.0.2"].map(|one| one.parse().unwrap());
+    fn a_vip_that_was_removed_while_held_here_may_still_be_bound() {
+        let [mine, theirs] = ["10.0.0.1", "10.0.0.2"].map(|text| text.parse().unwrap());
         let retiring = |address, holder| Retiring {
             vip: Zoned::new(address, "eth0"),
             group: GroupId(1),

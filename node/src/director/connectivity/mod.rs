@@ -57,8 +57,8 @@ pub(crate) struct Inputs {
 /// Runs until the daemon stops. If the sockets can't be opened, this director reports nothing and
 /// is left out of the comparison.
 pub(crate) async fn run(inputs: Inputs) {
-    let opened = HelloSocket::open().and_then(|greeter| Ok((greeter, Addresses::open()?)));
-    let (greeter, addresses) = match opened {
+    let opened = HelloSocket::open().and_then(|socket| Ok((socket, Addresses::open()?)));
+    let (socket, addresses) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             inputs.eligibility.send_modify(|own| (own.ways, own.other_clusters) = (None, None));
@@ -69,16 +69,16 @@ pub(crate) async fn run(inputs: Inputs) {
             );
         }
     };
-    let greeting = Hello {
+    let hello = Hello {
         cluster: mark_of(&inputs.cluster),
         director: inputs.node,
         start: u32::try_from(inputs.incarnation).unwrap_or(u32::MAX),
     };
-    let mut reach = ConnectivityThread {
+    let mut thread = ConnectivityThread {
         inputs,
-        greeter,
+        greeter: socket,
         addresses,
-        greeting,
+        greeting: hello,
         rounds: 0,
         caught_up: None,
         config: Arc::default(),
@@ -97,22 +97,22 @@ pub(crate) async fn run(inputs: Inputs) {
     let mut rounds = interval(ROUND);
     // Don't catch up on missed rounds: the other directors would appear to have missed hellos.
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !reach.inputs.eligibility.borrow().stopping {
+    while !thread.inputs.eligibility.borrow().stopping {
         let outcome = tokio::select! {
-            _ = rounds.tick() => reach.round().await,
-            changed = reach.inputs.state.changed() => {
+            _ = rounds.tick() => thread.round().await,
+            changed = thread.inputs.state.changed() => {
                 if changed.is_err() { return }
                 // Only a change of instances is handled at once. Other changes wait for the next
                 // round, so a burst of them costs no netlink calls.
-                let config = reach.inputs.state.borrow().config.clone();
-                let same = Arc::ptr_eq(&config, &reach.config)
-                    || config.instances == reach.config.instances;
-                if same && reach.caught_up.is_some() { continue }
-                reach.follow().await
+                let config = thread.inputs.state.borrow().config.clone();
+                let same = Arc::ptr_eq(&config, &thread.config)
+                    || config.instances == thread.config.instances;
+                if same && thread.caught_up.is_some() { continue }
+                thread.follow().await
             }
         };
-        reach.report(outcome.err());
-        reach.report_other_clusters();
+        thread.report(outcome.err());
+        thread.report_other_clusters();
     }
 }
 
@@ -157,17 +157,17 @@ impl ConnectivityThread {
         // trigger a report.
         self.ways.revision = self.revision;
         self.place_ears(&links);
-        let (greetings, answers) = (self.greeter.hear(), self.greeter.answered());
-        self.hear(&links, &greetings);
-        let followed = self.probe_for_other_clusters(&links, &greetings, &answers).and(followed);
+        let (hellos, replies) = (self.greeter.hear(), self.greeter.answered());
+        self.hear(&links, &hellos);
+        let followed = self.probe_for_other_clusters(&links, &hellos, &replies).and(followed);
         let state = self.inputs.state.borrow().clone();
         let is_director =
-            |node| state.members.get(&node).is_some_and(|one| one.role == Role::Director);
+            |node| state.members.get(&node).is_some_and(|member| member.role == Role::Director);
         self.ways.hearing.clear();
-        for (name, ear) in &mut self.ears {
+        for (name, monitor) in &mut self.ears {
             // An interface that is down is reported as a fault already.
             if links.get(name).is_some_and(|link| link.up)
-                && let Some(hearing) = ear.handle_round(is_director)
+                && let Some(hearing) = monitor.handle_round(is_director)
             {
                 self.ways.hearing.insert(name.clone(), hearing);
             }
@@ -178,7 +178,7 @@ impl ConnectivityThread {
         // to report them as unreachable.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
         self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
-        let answered = self.ask(&links, &answers)?;
+        let answered = self.ask(&links, &replies)?;
         self.ways.looking &=
             !(waited.is_some() && answered && self.ears.values().all(HelloMonitor::has_heard));
         self.greet(&links)?;
@@ -191,7 +191,7 @@ impl ConnectivityThread {
         let state = self.inputs.state.borrow_and_update().clone();
         let own = state.members.get(&self.inputs.node);
         // The configuration may be outdated until the log contains this daemon's incarnation.
-        let caught_up = own.is_some_and(|one| one.incarnation >= self.inputs.incarnation);
+        let caught_up = own.is_some_and(|member| member.incarnation >= self.inputs.incarnation);
         if Arc::ptr_eq(&state.config, &self.config) && self.caught_up.is_some() == caught_up {
             return Ok(());
         }
@@ -201,10 +201,11 @@ impl ConnectivityThread {
         self.gateways.follow(&self.config, name);
         self.census.handle_config(&self.config, self.revision, name);
         self.sources.clear();
-        let all = self.config.instances.values().flat_map(|one| interfaces(one, name));
+        let all = self.config.instances.values().flat_map(|instance| interfaces(instance, name));
         self.interfaces = all.map(str::to_owned).collect();
-        let untracked = self.config.instances.values().filter(|it| it.dont_track_primary);
-        self.untracked = untracked.map(|it| it.interface_at(name).to_owned()).collect();
+        let untracked =
+            self.config.instances.values().filter(|instance| instance.dont_track_primary);
+        self.untracked = untracked.map(|instance| instance.interface_at(name).to_owned()).collect();
         let links = links::list(self.addresses.handle()).await?;
         self.place_ears(&links);
         // Send a hello at once. After a restart, the other directors consider this director
@@ -235,23 +236,26 @@ impl ConnectivityThread {
         self.ways.lacks.extend(way_out::unseen(&self.needs, links));
         self.ways.lacks.extend(self.gateways.lacks(&self.config, &self.inputs.name));
         self.ways.lacks.extend(forwarding::filtered(&self.config, &self.inputs.name));
-        for lack in &mut self.ways.lacks {
-            lack.since = reported
+        for fault in &mut self.ways.lacks {
+            fault.since = reported
                 .iter()
-                .find(|one| one.is_like(lack))
-                .map_or(self.revision, |one| one.since);
+                .find(|known| known.is_like(fault))
+                .map_or(self.revision, |known| known.since);
         }
         Ok(())
     }
 
-    fn hear(&mut self, links: &BTreeMap<String, Link>, greetings: &[ReceivedHello]) {
-        for ReceivedHello { interface, greeting, .. } in greetings {
-            let is_it = |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
+    fn hear(&mut self, links: &BTreeMap<String, Link>, hellos: &[ReceivedHello]) {
+        for ReceivedHello { interface, greeting: hello, .. } in hellos {
+            let is_receiver =
+                |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
             // Ignore our own hellos: a bridge or a bond may loop them back.
-            let other =
-                greeting.cluster == self.greeting.cluster && greeting.director != self.inputs.node;
-            if let Some((_, ear)) = self.ears.iter_mut().find(|(name, _)| other && is_it(name)) {
-                ear.handle_greeting(greeting.director, greeting.start);
+            let is_peer =
+                hello.cluster == self.greeting.cluster && hello.director != self.inputs.node;
+            if let Some((_, monitor)) =
+                self.ears.iter_mut().find(|(name, _)| is_peer && is_receiver(name))
+            {
+                monitor.handle_greeting(hello.director, hello.start);
             }
         }
     }
@@ -260,10 +264,10 @@ impl ConnectivityThread {
     fn ask(
         &mut self,
         links: &BTreeMap<String, Link>,
-        answers: &[Answer],
+        replies: &[Answer],
     ) -> Result<bool, DataplaneError> {
         let answered: BTreeSet<_> =
-            answers.iter().map(|answer| (answer.interface, answer.address)).collect();
+            replies.iter().map(|reply| (reply.interface, reply.address)).collect();
         let up =
             |interface: &str| links.get(interface).filter(|link| link.up && link.has_neighbours);
         self.gateways.handle_round(|interface, address| {
@@ -308,19 +312,20 @@ impl ConnectivityThread {
 
     /// Updates the report for the leader, and logs new problems.
     fn report(&mut self, error: Option<DataplaneError>) {
-        self.inputs.eligibility.send_if_modified(|one| {
-            let differs = one.ways.as_ref() != Some(&self.ways);
+        self.inputs.eligibility.send_if_modified(|eligibility| {
+            let differs = eligibility.ways.as_ref() != Some(&self.ways);
             if differs {
-                one.ways = Some(self.ways.clone());
+                eligibility.ways = Some(self.ways.clone());
             }
             differs
         });
         let state = self.inputs.state.borrow();
-        let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
+        let name =
+            |node| state.members.get(&node).map_or_else(String::new, |member| member.name.clone());
         let mut all = complaints(&self.ways, name);
         all.extend(error.map(|error| format!("the connectivity check failed: {error}")));
-        for one in all.difference(&self.said) {
-            tracing::info!("{one}");
+        for problem in all.difference(&self.said) {
+            tracing::info!("{problem}");
         }
         self.said = all;
     }

@@ -17,15 +17,15 @@ impl ConnectivityThread {
     pub(super) fn probe_for_other_clusters(
         &mut self,
         links: &BTreeMap<String, Link>,
-        greetings: &[ReceivedHello],
-        answers: &[Answer],
+        hellos: &[ReceivedHello],
+        replies: &[Answer],
     ) -> Result<(), DataplaneError> {
         let mut heard: BTreeMap<u32, Heard> = BTreeMap::new();
-        for ReceivedHello { interface, from, greeting } in greetings {
-            let is_own = greeting.cluster == self.greeting.cluster;
+        for ReceivedHello { interface, from, greeting: hello } in hellos {
+            let is_own = hello.cluster == self.greeting.cluster;
             heard.entry(*interface).or_default().greeters.insert(*from, is_own);
         }
-        for Answer { interface, from, address } in answers {
+        for Answer { interface, from, address } in replies {
             heard.entry(*interface).or_default().answers.entry(*address).or_default().insert(*from);
         }
         let usable = links.iter().filter(|(_, link)| link.up && link.carries_greetings());

@@ -23,7 +23,8 @@ pub(super) struct Need {
 
 pub(super) fn needs(config: &Config, director: &str) -> Needs {
     let mut needs = Needs::new();
-    let all = config.instances.values().flat_map(|one| placement::networks(one, director));
+    let all =
+        config.instances.values().flat_map(|instance| placement::networks(instance, director));
     for (interface, network, vip) in all {
         let need = needs.entry((interface.to_owned(), network)).or_default();
         need.vips.insert(vip.address);
@@ -41,12 +42,12 @@ pub(super) async fn look(
 ) -> Result<Vec<ConnectivityFault>, DataplaneError> {
     let actual = addresses.read().await?;
     let vips: BTreeSet<IpAddr> = needs.values().flat_map(|need| &need.vips).copied().collect();
-    let own: Vec<&Bound> = actual.iter().filter(|one| !vips.contains(&one.address)).collect();
-    let bound: BTreeSet<IpAddr> = actual.iter().map(|one| one.address).collect();
+    let own: Vec<&Bound> = actual.iter().filter(|entry| !vips.contains(&entry.address)).collect();
+    let bound: BTreeSet<IpAddr> = actual.iter().map(|entry| entry.address).collect();
     let taken = vips.union(&bound).copied().collect();
     let handle = addresses.handle();
     let far = [way(handle, elsewhere(true)).await, way(handle, elsewhere(false)).await];
-    let mut lacks = Vec::new();
+    let mut faults = Vec::new();
     for ((interface, network), need) in needs {
         let Some(vip) = need.vips.first().copied() else { continue };
         // Without neighbours, clients arrive on another interface, which the routing daemon
@@ -55,14 +56,14 @@ pub(super) async fn look(
             continue;
         }
         let link = links.get(interface).filter(|link| link.up);
-        let is_it =
-            |lack: &&ConnectivityFault| lack.interface == *interface && lack.network == *network;
-        let known = before.iter().find(is_it);
+        let is_same_network =
+            |fault: &&ConnectivityFault| fault.interface == *interface && fault.network == *network;
+        let known = before.iter().find(is_same_network);
         // Keep a known fault while a VIP is bound. The VIP's prefix or a notify script may add
         // routes that exist only during the lease, and these would hide the fault.
         let here = !need.vips.is_disjoint(&bound);
         let kept = known.filter(|_| here || link.is_none());
-        lacks.extend(kept.cloned());
+        faults.extend(kept.cloned());
         let Some(link) = link else { continue };
         let Some(near) = beside(vip, *network, &taken) else { continue };
         // A failed route lookup may be caused by a deliberate blackhole route, which is not a
@@ -71,12 +72,12 @@ pub(super) async fn look(
         else {
             continue;
         };
-        let is_beside = |one: &&Bound| {
-            one.interface == *interface && Network::of(one.address, one.prefix).contains(vip)
+        let is_in_subnet = |entry: &&Bound| {
+            entry.interface == *interface && Network::of(entry.address, entry.prefix).contains(vip)
         };
-        let ways = ClientRoutes {
+        let routes = ClientRoutes {
             index: link.index,
-            at_home: own.iter().any(is_beside),
+            at_home: own.iter().any(is_in_subnet),
             alone: need.alone,
             here,
             near,
@@ -87,7 +88,7 @@ pub(super) async fn look(
         let is_new = |found: &Shortfall| {
             kept.is_none_or(|kept| !kept.cut_off && *found == Shortfall::Nothing)
         };
-        lacks.extend(ways.shortfall().filter(is_new).map(|found| {
+        faults.extend(routes.shortfall().filter(is_new).map(|found| {
             ConnectivityFault::new(
                 interface,
                 *network,
@@ -96,7 +97,7 @@ pub(super) async fn look(
             )
         }));
     }
-    Ok(lacks)
+    Ok(faults)
 }
 
 /// Returns a fault for each network whose link is down, since its routes can't be checked.

@@ -67,7 +67,7 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon must be a process id")?;
     let handle = pidfd_open(daemon, PidfdFlags::empty());
     let mut watchdog = None;
-    let charge = if getppid() == Some(daemon) {
+    let cleanup = if getppid() == Some(daemon) {
         let handle = handle.context("guard: opening a pidfd for the daemon")?;
         let armed = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
         watchdog = armed.context("guard: arming the watchdog")?;
@@ -76,11 +76,11 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
                 disarm(watchdog);
                 return Ok(());
             }
-            End::Silent(charge) => {
+            End::Silent(cleanup) => {
                 // The daemon may be dead already.
                 let _ = pidfd_send_signal(&handle, Signal::KILL);
                 wait_until_gone(handle.as_fd())?;
-                charge
+                cleanup
             }
         }
     } else {
@@ -88,7 +88,7 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
         // may have been reused.
         Charge::default()
     };
-    finish(gate.as_mut(), identity, &charge, &services, watchdog)
+    finish(gate.as_mut(), identity, &cleanup, &services, watchdog)
 }
 
 fn disarm(watchdog: Option<Watchdog>) {
@@ -114,27 +114,27 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
     let mut stdin = std::io::stdin().lock();
     let mut buffer: Vec<u8> = Vec::new();
     let mut chunk = vec![0_u8; 64 * 1024];
-    let mut charge = Charge::default();
-    let mut look = poll_timeout(hung_after)?;
-    let mut in_vain = 0;
+    let mut cleanup = Charge::default();
+    let mut timeout = poll_timeout(hung_after)?;
+    let mut timeouts = 0;
     loop {
         watchdog.iter_mut().for_each(Watchdog::feed);
         let mut fds = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut fds, look) {
+        match poll(&mut fds, timeout) {
             Ok(0) => {
-                in_vain += 1;
-                if in_vain == LOOKS {
-                    return Ok(End::Silent(charge));
+                timeouts += 1;
+                if timeouts == LOOKS {
+                    return Ok(End::Silent(cleanup));
                 }
                 continue;
             }
-            Ok(_) => in_vain = 0,
+            Ok(_) => timeouts = 0,
             Err(nix::errno::Errno::EINTR) => continue,
             Err(error) => bail!("guard: poll: {error}"),
         }
         let read = stdin.read(&mut chunk).context("guard: reading the daemon's heartbeats")?;
         if read == 0 {
-            return Ok(End::Silent(charge));
+            return Ok(End::Silent(cleanup));
         }
         buffer.extend_from_slice(&chunk[..read]);
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
@@ -143,10 +143,10 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
                 .context("guard: parsing a message from the daemon")?
             {
                 Line::Beat => {}
-                Line::HungAfter(silence) => look = poll_timeout(silence)?,
-                Line::Vips(vips) => charge.vips = vips,
-                Line::Leases(leases) => charge.leases = leases,
-                Line::Farewells(farewells) => charge.farewells = farewells,
+                Line::HungAfter(limit) => timeout = poll_timeout(limit)?,
+                Line::Vips(vips) => cleanup.vips = vips,
+                Line::Leases(leases) => cleanup.leases = leases,
+                Line::Farewells(farewells) => cleanup.farewells = farewells,
                 Line::Goodbye => return Ok(End::Dismissed),
             }
         }
@@ -175,42 +175,42 @@ fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
 fn finish(
     gate: Option<&mut Gate>,
     identity: Identity,
-    charge: &Charge,
+    cleanup: &Charge,
     services: &Path,
     watchdog: Option<Watchdog>,
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let told = match gate {
+        let results = match gate {
             // A witness has no addresses and no leases.
-            None if charge.vips.is_empty() && charge.leases.held.is_empty() => {
+            None if cleanup.vips.is_empty() && cleanup.leases.held.is_empty() => {
                 disarm(watchdog);
-                report::tell_peers(identity, charge).await
+                report::tell_peers(identity, cleanup).await
             }
             None => {
-                unbind(None, charge).await?;
+                unbind(None, cleanup).await?;
                 disarm(watchdog);
                 clear(services)?;
-                say_farewell(&charge.farewells);
-                report::tell_peers(identity, charge).await
+                say_farewell(&cleanup.farewells);
+                report::tell_peers(identity, cleanup).await
             }
             Some(gate) => {
                 gate.close_all().context("guard: closing the fence")?;
                 disarm(watchdog);
-                say_farewell(&charge.farewells);
+                say_farewell(&cleanup.farewells);
                 // The fence is closed, so it is safe to release the leases before unbinding, which
                 // may be slow.
-                let told = report::tell_peers(identity, charge).await;
-                unbind(Some(gate), charge).await?;
+                let results = report::tell_peers(identity, cleanup).await;
+                unbind(Some(gate), cleanup).await?;
                 clear(services)?;
-                told
+                results
             }
         };
         tracing::warn!(
-            leases = charge.leases.held.len(),
+            leases = cleanup.leases.held.len(),
             "the daemon died or hung, and the guard has cleaned up after it"
         );
-        for (peer, outcome) in told {
+        for (peer, outcome) in results {
             match outcome {
                 Ok(()) => tracing::info!(
                     member = %peer,
@@ -234,14 +234,20 @@ fn say_farewell(farewells: &[Farewell]) {
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     // If the socket can't be opened, the VRRP routers fall back on their timeout.
     let Ok(mut transmitter) = Transmitter::open() else { return };
-    for one in farewells {
-        let advert = one.advert(unix);
-        let _ = transmitter.send(&one.interface, one.source, &one.to, &advert, one.manner());
+    for farewell in farewells {
+        let advert = farewell.advert(unix);
+        let _ = transmitter.send(
+            &farewell.interface,
+            farewell.source,
+            &farewell.to,
+            &advert,
+            farewell.manner(),
+        );
     }
 }
 
-async fn unbind(gate: Option<&mut Gate>, charge: &Charge) -> anyhow::Result<()> {
-    leasehold_dataplane::strip(gate, &charge.vips).await.context("guard: unbinding addresses")?;
+async fn unbind(gate: Option<&mut Gate>, cleanup: &Charge) -> anyhow::Result<()> {
+    leasehold_dataplane::strip(gate, &cleanup.vips).await.context("guard: unbinding addresses")?;
     Ok(())
 }
 

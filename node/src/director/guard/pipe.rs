@@ -66,9 +66,9 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
     command.envs(crate::support::log::environment());
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
     let child = command.spawn().context("starting the guard")?;
-    let told = Told { hung_after: settings.hung_after, ..Told::default() };
-    let beaten = BootNanos::default();
-    Ok((GuardPipe { node, pipe: write, told, beaten, pending: Vec::new() }, child))
+    let sent = Told { hung_after: settings.hung_after, ..Told::default() };
+    let last_beat = BootNanos::default();
+    Ok((GuardPipe { node, pipe: write, told: sent, beaten: last_beat, pending: Vec::new() }, child))
 }
 
 impl GuardPipe {

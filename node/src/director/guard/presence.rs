@@ -7,18 +7,18 @@ pub(crate) fn any_here() -> Option<i32> {
     let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let here = namespace("self")?;
     let processes = fs::read_dir("/proc").ok()?.flatten();
-    let mut pids = processes.filter_map(|one| one.file_name().into_string().ok());
+    let mut pids = processes.filter_map(|entry| entry.file_name().into_string().ok());
     let pid = pids.find(|pid| {
-        let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        is_guard(&words) && namespace(pid).as_ref() == Some(&here)
+        let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        is_guard(&arguments) && namespace(pid).as_ref() == Some(&here)
     });
     pid?.parse().ok()
 }
 
 /// Whether the contents of `/proc/PID/cmdline` belong to a guard. Each argument ends in a NUL.
-fn is_guard(words: &[u8]) -> bool {
-    let mut words = words.split(|byte| *byte == 0);
-    words.nth(1) == Some(b"guard") && words.any(|word| word == b"--hung-after-ms")
+fn is_guard(arguments: &[u8]) -> bool {
+    let mut arguments = arguments.split(|byte| *byte == 0);
+    arguments.nth(1) == Some(b"guard") && arguments.any(|argument| argument == b"--hung-after-ms")
 }
 
 #[cfg(test)]
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guard_is_known_by_its_words() {
+    fn a_guard_is_recognised_by_its_arguments() {
         assert!(is_guard(b"/usr/bin/leasehold\0guard\0--data-dir\0/d\0--hung-after-ms\x001000\0"));
         assert!(!is_guard(b"/usr/bin/leasehold\0run\0--hung-after-ms\0"));
         assert!(!is_guard(b"/usr/bin/less\0guard\0"));

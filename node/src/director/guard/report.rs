@@ -27,39 +27,39 @@ pub(super) type Told = Vec<(String, anyhow::Result<()>)>;
 
 /// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
 /// stand for election at once, which saves the election timeout.
-pub(super) async fn tell_peers(identity: Identity, charge: &Charge) -> Told {
+pub(super) async fn tell_peers(identity: Identity, cleanup: &Charge) -> Told {
     // Don't use a VIP as the source address: the VIPs are still bound, but the fence drops their
     // traffic.
-    let sources = read_sources(|one| charge.vips.contains(&one.address));
+    let sources = read_sources(|bound| cleanup.vips.contains(&bound.address));
     let sources = tokio::time::timeout(HANDSHAKE, sources).await.unwrap_or_default();
     let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
     let mut calls = JoinSet::new();
     // True once a peer was asked to stand for election, or if no election is needed.
-    let asked = Arc::new(AtomicBool::new(!charge.leases.leading));
-    for (node, Peer { name, address }) in charge.leases.peers.iter().cloned() {
+    let asked = Arc::new(AtomicBool::new(!cleanup.leases.leading));
+    for (node, Peer { name, address }) in cleanup.leases.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: dialer.identity.node().0,
-            released: charge.leases.held.iter().copied().map(lease_name).collect(),
-            was_leader: charge.leases.leading,
+            released: cleanup.leases.held.iter().copied().map(lease_name).collect(),
+            was_leader: cleanup.leases.leading,
             stand_for_election: false,
         };
         let call = tell(dialer.clone(), node, address, request, asked.clone());
         calls.spawn(async move { (name, call.await) });
     }
-    let mut told = Told::new();
+    let mut results = Told::new();
     let all = async {
         while let Some(done) = calls.join_next().await {
-            told.extend(done.ok());
+            results.extend(done.ok());
         }
     };
     let _ = tokio::time::timeout(LIMIT, all).await;
-    for (_, peer) in &charge.leases.peers {
-        let silent = || Err(anyhow!("no reply within {LIMIT:?}"));
-        if !told.iter().any(|(one, _)| *one == peer.name) {
-            told.push((peer.name.clone(), silent()));
+    for (_, peer) in &cleanup.leases.peers {
+        let timed_out = || Err(anyhow!("no reply within {LIMIT:?}"));
+        if !results.iter().any(|(name, _)| *name == peer.name) {
+            results.push((peer.name.clone(), timed_out()));
         }
     }
-    told
+    results
 }
 
 async fn tell(

@@ -35,8 +35,8 @@ fn limit(timing: &Timing) -> Duration {
 
 /// Whether the watchdog timeout that was set for `prepared`, in whole seconds, is also short enough
 /// for the second timing.
-pub(crate) fn suits(prepared: &Timing, other: &Timing) -> bool {
-    limit(other).as_secs() >= limit(prepared).as_secs()
+pub(crate) fn suits(prepared: &Timing, next: &Timing) -> bool {
+    limit(next).as_secs() >= limit(prepared).as_secs()
 }
 
 /// Sets the device's timeout, so that a hung holder is reset before its lease can be reassigned.
@@ -72,7 +72,8 @@ fn set_timeout(path: &Path, limit: Duration) -> anyhow::Result<Duration> {
     // Drivers take whole seconds, and reject a timeout below their minimum.
     let shortest = if limit.as_secs() > 0 { limit.as_secs() } else { LENIENT_SECONDS };
     let mut candidates = shortest..=60;
-    let seconds = candidates.find_map(|one| sys::set_watchdog_timeout(&watchdog.0, one).ok());
+    let seconds =
+        candidates.find_map(|seconds| sys::set_watchdog_timeout(&watchdog.0, seconds).ok());
     watchdog.disarm();
     seconds.map(Duration::from_secs).context("its driver accepts no timeout of 60 s or less")
 }

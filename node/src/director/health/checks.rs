@@ -78,7 +78,7 @@ struct Shared {
 
 impl Checks {
     pub(super) fn new(
-        tell: mpsc::Sender<Heard>,
+        reports: mpsc::Sender<Heard>,
         numbers: watch::Receiver<Numbers>,
         sources: Sources,
         sockets: usize,
@@ -87,7 +87,12 @@ impl Checks {
             running: BTreeMap::new(),
             started: 0,
             suspended: watch::Sender::default(),
-            shared: Shared { tell, numbers, sources, sockets: Arc::new(Semaphore::new(sockets)) },
+            shared: Shared {
+                tell: reports,
+                numbers,
+                sources,
+                sockets: Arc::new(Semaphore::new(sockets)),
+            },
         }
     }
 
@@ -100,12 +105,12 @@ impl Checks {
             let (first, last) = RealName::all_of(name).into_inner();
             let places =
                 (name.clone(), first.address, 0)..=(name.clone(), last.address, usize::MAX);
-            let outdated = self.running.extract_if(places, |place, one| {
+            let outdated = self.running.extract_if(places, |place, running| {
                 let said = before.entry((name.clone(), place.1)).or_default();
-                said.push((one.wanted.clone(), one.said));
-                wanted.get(place) != Some(&one.wanted)
+                said.push((running.wanted.clone(), running.said));
+                wanted.get(place) != Some(&running.wanted)
             });
-            outdated.for_each(|(_, one)| one.task.abort());
+            outdated.for_each(|(_, running)| running.task.abort());
         }
         let mut begin_at = boot_now();
         for (place, wanted) in wanted {
@@ -129,7 +134,7 @@ impl Checks {
         let said = Said::from(&checker);
         self.started += 1;
         let number = self.started;
-        let one = One {
+        let check_task = One {
             method: Method::new(&wanted, place.1, &self.shared.sources),
             log_all: check.log_all_failures,
             place: place.clone(),
@@ -139,7 +144,7 @@ impl Checks {
             suspended: wanted.ha_suspend.then(|| self.suspended.subscribe()),
             shared: self.shared.clone(),
         };
-        let task = tokio::spawn(one.run()).abort_handle();
+        let task = tokio::spawn(check_task.run()).abort_handle();
         self.running.insert(place, Running { wanted, number, said, task });
     }
 
@@ -160,17 +165,20 @@ impl Checks {
     }
 
     /// Records a report, and returns the real server concerned. `None` if the check was replaced.
-    pub(super) fn hear(&mut self, heard: Heard) -> Option<RealName> {
-        let one = self.running.get_mut(&heard.place).filter(|one| one.number == heard.number)?;
-        one.said = heard.said;
-        let ((service, protocol), address, _) = heard.place;
+    pub(super) fn hear(&mut self, report: Heard) -> Option<RealName> {
+        let running = self
+            .running
+            .get_mut(&report.place)
+            .filter(|running| running.number == report.number)?;
+        running.said = report.said;
+        let ((service, protocol), address, _) = report.place;
         Some(RealName { service, protocol, address })
     }
 
     pub(super) fn finding(&self, server: &VirtualServer, real: &RealServer) -> Finding {
         let place = |index| (server.key(), real.address, index);
         let mine = self.running.range(place(0)..=place(usize::MAX));
-        Finding::of(mine.map(|(_, one)| one.said))
+        Finding::of(mine.map(|(_, running)| running.said))
     }
 
     pub(super) fn findings(&self, config: &Config) -> Findings {
@@ -187,7 +195,7 @@ impl Checks {
 /// an identical check (say, the list was reordered), its verdict is used. Otherwise the verdicts of
 /// all previous checks are combined.
 fn inherited(wanted: &Wanted, known: &[(Wanted, Said)]) -> Option<Verdict> {
-    let same = known.iter().find(|(one, _)| one == wanted);
+    let same = known.iter().find(|(previous, _)| previous == wanted);
     let said = same.map_or(known, std::slice::from_ref);
     Finding::of(said.iter().map(|(_, said)| *said)).verdict
 }
@@ -206,7 +214,9 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
                         let Alerts { script_user, script_group, .. } = config.global.alerts.clone();
                         alerts = Some(Alerts { script_user, script_group, ..Alerts::default() });
                     }
-                    CheckKind::File(one) => file = config.files.get(&one.track_file).cloned(),
+                    CheckKind::File(file_check) => {
+                        file = config.files.get(&file_check.track_file).cloned()
+                    }
                     CheckKind::Tcp
                     | CheckKind::Http(_)
                     | CheckKind::Smtp(_)
@@ -214,7 +224,7 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
                     | CheckKind::Udp(_)
                     | CheckKind::Ping => {}
                 }
-                let one = Wanted {
+                let settings = Wanted {
                     check: check.clone(),
                     virtualhost: virtualhost.cloned(),
                     alpha: is_alpha(server, real, check),
@@ -222,7 +232,7 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
                     file,
                     ha_suspend: server.ha_suspend,
                 };
-                wanted.insert((server.key(), real.address, index), one);
+                wanted.insert((server.key(), real.address, index), settings);
             }
         }
     }
@@ -272,8 +282,8 @@ impl One {
                 Outcome::Failed(why) | Outcome::Unknown(why) => Some(why),
                 Outcome::Passed(_) => None,
             };
-            let heard = Heard { place: self.place.clone(), number: self.number, said, why };
-            if self.shared.tell.send(heard).await.is_err() {
+            let report = Heard { place: self.place.clone(), number: self.number, said, why };
+            if self.shared.tell.send(report).await.is_err() {
                 return;
             }
         }

@@ -77,17 +77,17 @@ mod tests {
     const NONE: (Option<i16>, bool) = (None, false);
 
     #[test]
-    fn without_a_weight_only_0_is_well_and_reversed_only_0_is_not() {
-        let well = Outcome::Passed(Effect::None);
+    fn with_weight_0_only_0_passes_and_reverse_inverts_that() {
+        let passed = Outcome::Passed(Effect::None);
         for weights in [((Some(0), false), NONE), (NONE, (Some(0), false))] {
-            assert_eq!(outcome(weights.0, weights.1, 0), well);
+            assert_eq!(outcome(weights.0, weights.1, 0), passed);
             assert_eq!(outcome(weights.0, weights.1, 1), failed("1, expected 0"));
             assert_eq!(outcome(weights.0, weights.1, -1), failed("-1, expected 0"));
         }
         for weights in [((Some(0), true), NONE), (NONE, (Some(0), true))] {
             assert_eq!(outcome(weights.0, weights.1, 0), failed("0, expected a non-zero number"));
-            assert_eq!(outcome(weights.0, weights.1, 1), well);
-            assert_eq!(outcome(weights.0, weights.1, -1), well);
+            assert_eq!(outcome(weights.0, weights.1, 1), passed);
+            assert_eq!(outcome(weights.0, weights.1, -1), passed);
         }
     }
 
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_number_of_32_bits_is_down_and_the_greatest_is_as_far_as_it_goes() {
+    fn the_product_fails_at_i32_min_and_saturates_at_i32_max() {
         let (most, least) = (i64::from(i32::MAX), i64::from(i32::MIN));
         assert_eq!(
             outcome(NONE, NONE, least),

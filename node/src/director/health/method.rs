@@ -43,11 +43,17 @@ impl Method {
         let Wanted { check, virtualhost, alerts, file, .. } = wanted;
         match Prober::new(check, real, virtualhost.as_deref()) {
             Ok(prober) => Self::Network(Box::new(prober.with_sources(sources))),
-            Err(Elsewhere::Program(one)) => {
+            Err(Elsewhere::Program(misc_check)) => {
                 let alerts = alerts.clone().unwrap_or_default();
-                Self::Program(Box::new(misc::Program::new(one, check.delay_loop_ms, &alerts)))
+                Self::Program(Box::new(misc::Program::new(
+                    misc_check,
+                    check.delay_loop_ms,
+                    &alerts,
+                )))
             }
-            Err(Elsewhere::File(one)) => Self::File(one.clone(), file.clone().map(Box::new)),
+            Err(Elsewhere::File(file_check)) => {
+                Self::File(file_check.clone(), file.clone().map(Box::new))
+            }
         }
     }
 

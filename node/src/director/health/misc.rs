@@ -68,7 +68,7 @@ impl Program {
         drop(permit);
         let outcome = match judge(ended, self.dynamic) {
             Outcome::Failed(why) => Outcome::Failed(why + &details),
-            other @ (Outcome::Passed(_) | Outcome::Unknown(_)) => other,
+            outcome @ (Outcome::Passed(_) | Outcome::Unknown(_)) => outcome,
         };
         self.left = left.map(|left| (left, outcome.clone()));
         outcome
@@ -79,7 +79,7 @@ fn judge(ended: Ended, dynamic: bool) -> Outcome {
     match &ended {
         Ended::Exited(0) => Outcome::Passed(Effect::None),
         Ended::Exited(status) => {
-            match u8::try_from(*status).ok().and_then(|one| one.checked_sub(2)) {
+            match u8::try_from(*status).ok().and_then(|status| status.checked_sub(2)) {
                 Some(weight) if dynamic => Outcome::Passed(Effect::Set(weight.into())),
                 Some(_) | None => Outcome::Failed(ended.to_string()),
             }

@@ -60,7 +60,7 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
-    let (tell, mut told) = mpsc::channel(ANSWERS);
+    let (sender, mut reports) = mpsc::channel(ANSWERS);
     let Inputs {
         mut state,
         mut open,
@@ -74,7 +74,7 @@ pub(crate) async fn run(inputs: Inputs) {
     } = inputs;
     let mut thread = Thread {
         node: inputs.node,
-        checks: Checks::new(tell, numbers, sources, sockets),
+        checks: Checks::new(sender, numbers, sources, sockets),
         config: Arc::default(),
         overrides: Arc::default(),
         groups: Arc::default(),
@@ -102,7 +102,7 @@ pub(crate) async fn run(inputs: Inputs) {
                 thread.handle_state(&state);
             }
             () = wake::at_boot(held_until) => thread.let_go(),
-            Some(heard) = told.recv() => thread.hear(heard),
+            Some(report) = reports.recv() => thread.hear(report),
         }
     }
 }
@@ -168,32 +168,32 @@ impl Thread {
     }
 
     fn handle_open(&mut self, open: &OpenLeases) {
-        if self.tell(|telling, look| telling.handle_open(look, open)) {
-            let pausing = self.config.virtual_servers.iter().filter(|one| one.ha_suspend);
+        if self.tell(|reporter, snapshot| reporter.handle_open(snapshot, open)) {
+            let pausing = self.config.virtual_servers.iter().filter(|server| server.ha_suspend);
             let paused = suspended(&self.config, &self.groups, &self.telling.open());
             self.checks.suspend(&pausing.map(VirtualServer::key).collect(), &paused);
         }
     }
 
     fn tell_of(&mut self, excerpt: &Config) {
-        self.tell(|telling, look| telling.look(Look { config: excerpt, ..look }));
+        self.tell(|reporter, snapshot| reporter.look(Look { config: excerpt, ..snapshot }));
     }
 
-    fn tell<T>(&mut self, tell: impl FnOnce(&mut Telling, Look<'_>) -> T) -> T {
+    fn tell<T>(&mut self, report: impl FnOnce(&mut Telling, Look<'_>) -> T) -> T {
         let (health, reasons) = (self.health.borrow(), self.reasons.borrow());
-        let look = Look {
+        let snapshot = Look {
             config: &self.config,
             groups: &self.groups,
             health: &health,
             overrides: &self.overrides,
             reasons: &reasons,
         };
-        tell(&mut self.telling, look)
+        report(&mut self.telling, snapshot)
     }
 
-    fn hear(&mut self, heard: Heard) {
-        let why = heard.why.clone();
-        let Some(name) = self.checks.hear(heard) else { return };
+    fn hear(&mut self, report: Heard) {
+        let why = report.why.clone();
+        let Some(name) = self.checks.hear(report) else { return };
         let config = self.config.clone();
         let Some((server, real)) = config.real_server(&name) else { return };
         // Publish the reason before the verdict, because a reader of the verdict looks up the
@@ -206,7 +206,7 @@ impl Thread {
             health.handle_finding(server, real, finding, &self.overrides, boot_now())
         });
         if changed {
-            self.tell(|telling, look| telling.look_at_one(look, server, real));
+            self.tell(|reporter, snapshot| reporter.look_at_one(snapshot, server, real));
         }
     }
 

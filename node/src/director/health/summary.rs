@@ -34,27 +34,29 @@ pub(crate) struct Inputs {
 pub(crate) async fn run(mut inputs: Inputs) {
     let (mut before, mut configured) = (Health::default(), Arc::default());
     // The virtual servers that have a real server down.
-    let mut ailing = BTreeSet::new();
+    let mut degraded = BTreeSet::new();
     // Report nothing before the health thread has first published its state.
     while inputs.health.changed().await.is_ok() {
         let health = inputs.health.borrow_and_update().clone();
         let config = inputs.state.borrow_and_update().config.clone();
-        ailing.extend(health.changed_since(&before).chain(config.affected_since(&configured)));
-        ailing.retain(|name| {
+        degraded.extend(health.changed_since(&before).chain(config.affected_since(&configured)));
+        degraded.retain(|name| {
             let server = config.virtual_servers.get(name);
-            server.is_some_and(|one| one.real_servers.iter().any(|real| !health.is_up(one, real)))
+            server.is_some_and(|server| {
+                server.real_servers.iter().any(|real| !health.is_up(server, real))
+            })
         });
         let why = |name: &RealName| inputs.reasons.borrow().get(name).cloned();
-        let now = summary(&config.excerpt(&ailing), &health, why);
+        let now = summary(&config.excerpt(&degraded), &health, why);
         (before, configured) = (health, config);
-        inputs.down.send_if_modified(|said| {
-            let differs = said.as_ref() != Some(&now);
-            *said = Some(now.clone());
+        inputs.down.send_if_modified(|published| {
+            let differs = published.as_ref() != Some(&now);
+            *published = Some(now.clone());
             differs
         });
-        inputs.eligibility.send_if_modified(|one| {
-            let differs = one.down.as_ref() != Some(&now);
-            one.down = Some(now);
+        inputs.eligibility.send_if_modified(|eligibility| {
+            let differs = eligibility.down.as_ref() != Some(&now);
+            eligibility.down = Some(now);
             differs
         });
         // Changes during the pause go into the next report.
@@ -72,7 +74,7 @@ pub(crate) fn summary(
     let mut named = BTreeMap::new();
     let mut unnamed = 0_u32;
     for server in &config.virtual_servers {
-        for real in server.real_servers.iter().filter(|one| !health.is_up(server, one)) {
+        for real in server.real_servers.iter().filter(|real| !health.is_up(server, real)) {
             if named.len() == Down::NAMED_MAX {
                 unnamed = unnamed.saturating_add(1);
                 continue;
@@ -107,14 +109,14 @@ mod tests {
     use crate::support::paced::paced;
 
     fn config(servers: u16, real: u16) -> Config {
-        let one = |port| {
+        let server_at = |port| {
             let service = Service::Address(([192, 168, 1, 100], port).into());
             let mut server = VirtualServer::new(service, Protocol::Tcp);
             server.real_servers =
                 (1..=real).map(|port| RealServer::new(([10, 0, 0, 1], port).into())).collect();
             server
         };
-        Config { virtual_servers: (1..=servers).map(one).collect(), ..Config::default() }
+        Config { virtual_servers: (1..=servers).map(server_at).collect(), ..Config::default() }
     }
 
     fn all_down(config: &Config) -> Health {
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_thousand_that_are_down_make_a_report_of_the_same_size() {
+    fn the_report_size_is_bounded_with_ten_thousand_servers_down() {
         let long = |_: &RealName| Some("no route to host; ".repeat(50));
         let size = |real| {
             let config = config(100, real);
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_comes_back_as_it_was_sent() {
+    fn a_report_survives_a_json_round_trip() {
         let config = config(1, 3);
         let down = summary(&config, &all_down(&config), |_| None);
         let report = Eligibility { down: Some(down), ..Eligibility::default() };
@@ -192,17 +194,17 @@ mod tests {
             begun.elapsed()
         };
         let listen = async {
-            let mut heard = 0;
+            let mut count = 0;
             while reported.changed().await.is_ok() {
                 reported.borrow_and_update();
-                heard += 1;
+                count += 1;
             }
-            (heard, reported.borrow().down.clone())
+            (count, reported.borrow().down.clone())
         };
-        let ((), lasted, (heard, last)) = tokio::join!(thread, flap, listen);
+        let ((), lasted, (count, last)) = tokio::join!(thread, flap, listen);
         assert_eq!(last.as_ref().map(|down| down.named.len()), Some(1));
         assert_eq!(*shown.borrow(), last);
         let most = lasted.as_millis() / REPORT_APART.as_millis() + 2;
-        assert!((1..=most).contains(&heard), "{heard} reports in {lasted:?}");
+        assert!((1..=most).contains(&count), "{count} reports in {lasted:?}");
     }
 }

@@ -73,7 +73,7 @@ impl Telling {
 
     /// If the open leases or their epochs have changed, sends the resulting events and returns
     /// true.
-    pub(super) fn handle_open(&mut self, look: Look<'_>, open: &OpenLeases) -> bool {
+    pub(super) fn handle_open(&mut self, snapshot: Look<'_>, open: &OpenLeases) -> bool {
         let open: BTreeMap<_, _> =
             open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
         // Most updates only extend the deadlines.
@@ -81,24 +81,25 @@ impl Telling {
             return false;
         }
         // A new epoch means that the old lease ended unnoticed. Send the events for its end first.
-        let same =
-            |group: &GroupId, epoch: &Epoch| self.open.get(group).is_none_or(|one| one == epoch);
+        let same = |group: &GroupId, epoch: &Epoch| {
+            self.open.get(group).is_none_or(|known| known == epoch)
+        };
         let lasting: BTreeMap<_, _> = open
             .iter()
             .filter(|(group, epoch)| same(group, epoch))
             .map(|(group, epoch)| (*group, *epoch))
             .collect();
         if lasting.len() < open.len() {
-            self.follow_open(look, lasting);
+            self.follow_open(snapshot, lasting);
         }
-        self.follow_open(look, open);
+        self.follow_open(snapshot, open);
         true
     }
 
-    fn follow_open(&mut self, look: Look<'_>, open: BTreeMap<GroupId, Epoch>) {
+    fn follow_open(&mut self, snapshot: Look<'_>, open: BTreeMap<GroupId, Epoch>) {
         self.open = open;
-        self.served = served(look.config, look.groups, &self.open());
-        self.look(look);
+        self.served = served(snapshot.config, snapshot.groups, &self.open());
+        self.look(snapshot);
     }
 
     /// The groups whose leases are open here.
@@ -107,10 +108,10 @@ impl Telling {
     }
 
     /// Sends an event for every change of the virtual servers in `snapshot.config`.
-    pub(super) fn look(&mut self, look: Look<'_>) {
-        self.reporter.handle_facts(&facts(look, &self.served));
-        self.tell(look.reasons);
-        for name in look.config.virtual_servers.iter().map(VirtualServer::key) {
+    pub(super) fn look(&mut self, snapshot: Look<'_>) {
+        self.reporter.handle_facts(&facts(snapshot, &self.served));
+        self.tell(snapshot.reasons);
+        for name in snapshot.config.virtual_servers.iter().map(VirtualServer::key) {
             match self.open_epoch(&name) {
                 Some(epoch) => self.served_by.insert(name, epoch),
                 None => self.served_by.remove(&name),
@@ -121,12 +122,12 @@ impl Telling {
     /// Like `report_all`, but only for one real server and its virtual server's quorum.
     pub(super) fn look_at_one(
         &mut self,
-        look: Look<'_>,
+        snapshot: Look<'_>,
         server: &VirtualServer,
         real: &RealServer,
     ) {
-        self.reporter.handle_real_server(&facts(look, &self.served), server, real);
-        self.tell(look.reasons);
+        self.reporter.handle_real_server(&facts(snapshot, &self.served), server, real);
+        self.tell(snapshot.reasons);
     }
 
     fn tell(&mut self, reasons: &Reasons) {
@@ -153,14 +154,14 @@ impl Telling {
     }
 }
 
-fn facts<'a>(look: Look<'a>, served: &'a BTreeSet<Name>) -> Facts<'a> {
-    let Look { config, health, overrides, .. } = look;
+fn facts<'a>(snapshot: Look<'a>, served: &'a BTreeSet<Name>) -> Facts<'a> {
+    let Look { config, health, overrides, .. } = snapshot;
     Facts { config, health, overrides, served }
 }
 
 /// The event's cause as text, with the reason if a health check failed.
 fn cause(event: &Event, reasons: &Reasons) -> String {
-    let said = match (event.cause, event.subject) {
+    let reason = match (event.cause, event.subject) {
         (Cause::Standing(Standing::Failed), Subject::RealServer(address)) => {
             let (service, protocol) = event.server.clone();
             reasons.get(&RealName { service, protocol, address })
@@ -172,7 +173,7 @@ fn cause(event: &Event, reasons: &Reasons) -> String {
         )
         | (_, Subject::VirtualServer) => None,
     };
-    match said {
+    match reason {
         Some(why) => format!("{}: {why}", event.cause),
         None => event.cause.to_string(),
     }

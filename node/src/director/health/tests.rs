@@ -32,7 +32,7 @@ fn config() -> Config {
 }
 
 #[tokio::test]
-async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
+async fn a_change_during_a_takeover_has_the_epoch_of_the_lease() {
     // Repeat, so that the test can't pass by a lucky order of events.
     for _ in 0..20 {
         let (state, states) = watch::channel(Arc::new(State::default()));
@@ -59,7 +59,8 @@ async fn a_change_heard_next_to_a_takeover_has_the_epoch_of_the_lease() {
         let local = tokio::task::LocalSet::new();
         local.spawn_local(run(inputs));
         let limit = Duration::from_secs(20);
-        let told = local.run_until(timeout(limit, changes.pop())).await.expect("a change is sent");
-        assert_eq!(told.expect("a change").epoch, Epoch(11));
+        let change =
+            local.run_until(timeout(limit, changes.pop())).await.expect("a change is sent");
+        assert_eq!(change.expect("a change").epoch, Epoch(11));
     }
 }

@@ -73,16 +73,17 @@ impl KernelThread {
 
     /// Records which VIPs other nodes' fences drop on this machine, and surrenders their leases.
     pub(super) fn handle_fenced(&mut self, fenced: BTreeMap<Zoned, String>) {
-        let news = fenced.iter().filter(|(vip, _)| !self.fenced.contains_key(vip));
-        for why in news.map(|(_, why)| why).collect::<BTreeSet<_>>() {
+        let added = fenced.iter().filter(|(vip, _)| !self.fenced.contains_key(vip));
+        for why in added.map(|(_, why)| why).collect::<BTreeSet<_>>() {
             tracing::error!("{why}");
         }
         self.fenced = fenced;
         self.tell_ability();
         let lost = {
             let desired = self.desired.borrow();
-            let lost = desired.bindings.iter().filter(|one| self.fenced.contains_key(&one.vip()));
-            lost.map(|one| one.group).collect()
+            let lost =
+                desired.bindings.iter().filter(|binding| self.fenced.contains_key(&binding.vip()));
+            lost.map(|binding| binding.group).collect()
         };
         self.surrender(lost);
     }
@@ -94,17 +95,18 @@ impl KernelThread {
             links.iter().filter(|(_, link)| link.up).map(|(name, _)| name.clone()).collect();
         let alone = links.iter().filter(|(_, link)| !link.has_neighbours);
         let alone: BTreeSet<String> = alone.map(|(name, _)| name.clone()).collect();
-        self.eligibility.send_if_modified(|one| {
-            let differs = one.interfaces_up != up || one.without_neighbours != alone;
-            (one.interfaces_up, one.without_neighbours) = (up, alone);
+        self.eligibility.send_if_modified(|eligibility| {
+            let differs =
+                eligibility.interfaces_up != up || eligibility.without_neighbours != alone;
+            (eligibility.interfaces_up, eligibility.without_neighbours) = (up, alone);
             differs
         });
-        let others = changed(&self.links, &links);
-        if !others.is_empty() {
-            let concerns = |one: &Instance| {
-                let macvlan = Macvlan::of(one, &self.name);
-                macvlan.is_some_and(|one| others.contains(&one.name))
-                    || !interfaces(one, &self.name).is_disjoint(&others)
+        let changed_links = changed(&self.links, &links);
+        if !changed_links.is_empty() {
+            let concerns = |instance: &Instance| {
+                let macvlan = Macvlan::of(instance, &self.name);
+                macvlan.is_some_and(|macvlan| changed_links.contains(&macvlan.name))
+                    || !interfaces(instance, &self.name).is_disjoint(&changed_links)
             };
             self.unable.handle_change(concerns, Instant::now());
         }
@@ -143,10 +145,11 @@ impl KernelThread {
         let is_unheld = |name: &str| {
             let lease = newest.groups.get(name).and_then(|group| newest.leases.get(group));
             let both = newest.config.instances.get(name).zip(lease);
-            let is_free = |group| newest.leases.get(group).is_some_and(|one| one.holder.is_none());
+            let is_free =
+                |group| newest.leases.get(group).is_some_and(|lease| lease.holder.is_none());
             newest.shares.get(name).is_some_and(|all| all.values().all(is_free))
-                || both.is_some_and(|(one, lease)| {
-                    lease.holder.is_none() && !is_left_to_others(one, lease)
+                || both.is_some_and(|(instance, lease)| {
+                    lease.holder.is_none() && !is_left_to_others(instance, lease)
                 })
         };
         self.unable.handle_unheld(is_unheld, now);
@@ -160,11 +163,11 @@ impl KernelThread {
             unable.entry(name.clone()).or_insert_with(|| why.clone());
         }
         let own = self.kernel.own().iter().copied();
-        let (vips, others): (Vec<IpAddr>, Vec<IpAddr>) = {
+        let (vips, non_vips): (Vec<IpAddr>, Vec<IpAddr>) = {
             let desired = self.desired.borrow();
-            own.partition(|one| is_among(&desired.owned, one))
+            own.partition(|address| is_among(&desired.owned, address))
         };
-        for address in vips.iter().filter(|one| !self.own_vips.contains(one)) {
+        for address in vips.iter().filter(|vip| !self.own_vips.contains(vip)) {
             tracing::error!(
                 "{address} is both a VIP and this machine's own address, so its traffic is \
                  blocked here while another director holds the VIP; remove it from the \
@@ -172,11 +175,13 @@ impl KernelThread {
             );
         }
         self.own_vips = vips.iter().copied().collect();
-        let own: BTreeSet<IpAddr> = vips.into_iter().chain(others).take(OWN_NAMED).collect();
-        self.eligibility.send_if_modified(|one| {
-            let differs =
-                one.unable != unable || one.untried != untried || one.own_addresses != own;
-            (one.unable, one.untried, one.own_addresses) = (unable, untried, own);
+        let own: BTreeSet<IpAddr> = vips.into_iter().chain(non_vips).take(OWN_NAMED).collect();
+        self.eligibility.send_if_modified(|eligibility| {
+            let differs = eligibility.unable != unable
+                || eligibility.untried != untried
+                || eligibility.own_addresses != own;
+            (eligibility.unable, eligibility.untried, eligibility.own_addresses) =
+                (unable, untried, own);
             differs
         });
     }
@@ -187,9 +192,11 @@ impl KernelThread {
         let (config, now) = (self.desired.borrow().state.config.clone(), Instant::now());
         let can_try = |name: &String| {
             let instance = config.instances.get(name);
-            instance.is_some_and(|one| {
-                interfaces(one, &self.name).iter().all(|one| self.links.contains_key(one))
-                    && !self.is_kept_off_wire(one)
+            instance.is_some_and(|instance| {
+                interfaces(instance, &self.name)
+                    .iter()
+                    .all(|interface| self.links.contains_key(interface))
+                    && !self.is_kept_off_wire(instance)
             })
         };
         let (due, later): (Vec<String>, Vec<String>) =
@@ -234,7 +241,8 @@ impl KernelThread {
             let outcome = self.carried_out.as_ref().map(drop).ok_or_else(|| why.to_owned());
             return Ok(names.iter().map(|name| (name.clone(), outcome.clone())).collect());
         }
-        let retiring: BTreeSet<IpAddr> = state.retiring.iter().map(|one| one.vip.address).collect();
+        let retiring: BTreeSet<IpAddr> =
+            state.retiring.iter().map(|entry| entry.vip.address).collect();
         let (mut tried, untried) = (Vec::new(), self.unable.untried());
         for name in names {
             let instance = state.config.instances.get(name);
@@ -251,22 +259,22 @@ impl KernelThread {
             let vips = instance.vips().filter(|vip| !retiring.contains(&vip.address));
             // A routing daemon would announce the probed address, and draw clients to the closed
             // fence. So routed VIPs are probed only after a failure.
-            let is_due = |one: &Binding| !(untried.contains(name) && self.is_routed(one));
+            let is_due = |binding: &Binding| !(untried.contains(name) && self.is_routed(binding));
             let all = bindings(instance, macvlan, &self.name, *group, vips);
             tried.extend(all.into_iter().filter(is_due));
         }
         // Skip new addresses of open leases: `pass` binds them once their services are programmed.
-        let left_out = |one: &Binding| {
-            desired.open.contains_key(&one.group) && !self.bound.contains(&one.vip())
+        let left_out = |binding: &Binding| {
+            desired.open.contains_key(&binding.group) && !self.bound.contains(&binding.vip())
         };
-        let closed = tried.iter().filter(|one| !desired.open.contains_key(&one.group));
-        let all = desired.bindings.iter().chain(closed).filter(|one| !left_out(one));
+        let closed = tried.iter().filter(|binding| !desired.open.contains_key(&binding.group));
+        let all = desired.bindings.iter().chain(closed).filter(|binding| !left_out(binding));
         let all: Vec<Binding> =
-            all.filter(|one| !self.is_shared_on_wire(state, one)).cloned().collect();
+            all.filter(|binding| !self.is_shared_on_wire(state, binding)).cloned().collect();
         let homes = instances_of(&state.config, &self.name);
-        let home = |one: &Binding| homes.get(&one.vip()).copied();
+        let home = |binding: &Binding| homes.get(&binding.vip()).copied();
         let waiting: BTreeSet<&str> =
-            tried.iter().filter(|one| left_out(one)).filter_map(home).collect();
+            tried.iter().filter(|binding| left_out(binding)).filter_map(home).collect();
         let mut outcomes: Outcomes = names.iter().map(|name| (name.clone(), Ok(()))).collect();
         match self.kernel.reconcile(&all, &desired.owned, self.valid_lifetime()).await {
             Ok(_) => {}

@@ -39,9 +39,10 @@ impl Aftercare {
     }
 
     pub(crate) fn begin(&mut self, taken: &[Binding], links: &BTreeMap<String, Link>) {
-        let is_heard =
-            |one: &&Binding| links.get(&one.interface).is_none_or(|link| link.has_neighbours);
-        let heard: Vec<Binding> = taken.iter().filter(is_heard).cloned().collect();
+        let has_neighbours = |binding: &&Binding| {
+            links.get(&binding.interface).is_none_or(|link| link.has_neighbours)
+        };
+        let heard: Vec<Binding> = taken.iter().filter(has_neighbours).cloned().collect();
         self.judge_settings(&heard);
         self.look_for_rivals(&heard);
         self.look_for_other_fences();
@@ -54,9 +55,11 @@ impl Aftercare {
 
     /// Warns, once per interface, about sysctls that are unsuitable for VIPs.
     fn judge_settings(&mut self, taken: &[Binding]) {
-        for one in taken {
-            if self.judged.insert(one.interface.clone()) {
-                for sysctl::Finding { name, is, should_be, why } in sysctl::check(&one.interface) {
+        for binding in taken {
+            if self.judged.insert(binding.interface.clone()) {
+                for sysctl::Finding { name, is, should_be, why } in
+                    sysctl::check(&binding.interface)
+                {
                     tracing::warn!("{name} is {is}, but should be {should_be}: {why}");
                 }
             }
@@ -76,9 +79,9 @@ impl Aftercare {
             Fence::replace_stopped(&pin_dir).and_then(|()| Fence::obstructing(&pin_dir, ours))
         };
         tokio::task::spawn_blocking(move || match scan() {
-            Ok(others) => {
+            Ok(fences) => {
                 let mut fenced = Fenced::new();
-                for (path, addresses) in others {
+                for (path, addresses) in fences {
                     let path = path.display();
                     let why = format!(
                         "another node's fence ({path}) is attached on this machine and drops the \
@@ -86,7 +89,7 @@ impl Aftercare {
                          --remove-fence {path}`",
                         addresses.first().map(ToString::to_string).unwrap_or_default()
                     );
-                    fenced.extend(addresses.into_iter().map(|one| (one, why.clone())));
+                    fenced.extend(addresses.into_iter().map(|vip| (vip, why.clone())));
                 }
                 drop(found.send(fenced));
             }
@@ -98,8 +101,8 @@ impl Aftercare {
     /// VIPs. The other directors are fenced by now, but the fence can't stop other machines.
     fn look_for_rivals(&self, taken: &[Binding]) {
         let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
-        for one in taken {
-            by_interface.entry(one.interface.clone()).or_default().push(one.address);
+        for binding in taken {
+            by_interface.entry(binding.interface.clone()).or_default().push(binding.address);
         }
         for (interface, addresses) in by_interface {
             let desired = self.desired.clone();
@@ -107,14 +110,14 @@ impl Aftercare {
                 let heard = probe::who_answers(&interface, &addresses, RIVALS_ANSWER_WITHIN);
                 // Clone: logging may be slow, and a held borrow would block the lease thread.
                 let desired = desired.borrow().clone();
-                for (address, rivals) in heard.unwrap_or_default() {
+                for (address, macs) in heard.unwrap_or_default() {
                     // The VIP may have moved to another director during the probe.
-                    if desired.bindings.iter().any(|one| one.address == address) {
-                        let rivals: Vec<_> = rivals.iter().map(ToString::to_string).collect();
+                    if desired.bindings.iter().any(|binding| binding.address == address) {
+                        let macs: Vec<_> = macs.iter().map(ToString::to_string).collect();
                         tracing::error!(
                             "VIP {address} on {interface} is also in use by {}, outside the \
                              cluster; remove the address there",
-                            rivals.join(" and ")
+                            macs.join(" and ")
                         );
                     }
                 }

@@ -23,13 +23,13 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    pub(super) fn new(told: watch::Sender<BTreeSet<IpAddr>>) -> Self {
-        Self { told, free: BTreeSet::new() }
+    pub(super) fn new(published: watch::Sender<BTreeSet<IpAddr>>) -> Self {
+        Self { told: published, free: BTreeSet::new() }
     }
 
     /// Removes the VIPs that another program has bound from the desired state, and publishes them.
-    pub(super) async fn leave(&mut self, wishes: &mut Desired, kernel: &Kernel) {
-        let instances = wishes.state.config.instances.values().filter(|one| yields(one));
+    pub(super) async fn leave(&mut self, desired: &mut Desired, kernel: &Kernel) {
+        let instances = desired.state.config.instances.values().filter(|instance| yields(instance));
         let vips: BTreeSet<IpAddr> =
             instances.flat_map(Instance::vips).map(|vip| vip.address).collect();
         let mut bound = Vec::new();
@@ -44,24 +44,24 @@ impl Claims {
                 }
             }
         }
-        bound.retain(|one| one.own && vips.contains(&one.address));
+        bound.retain(|entry| entry.own && vips.contains(&entry.address));
         // Announce newly unfenced VIPs: the fence dropped the program's own announcements.
-        let free = bound.iter().filter(|one| !wishes.owned.contains(&one.vip()));
-        let news = free.clone().filter(|one| !self.free.contains(&one.address));
-        let news = news.map(|one| (one.interface.as_str(), one.address));
-        if let Err(error) = kernel.announcer.announce(news).await {
+        let free = bound.iter().filter(|entry| !desired.owned.contains(&entry.vip()));
+        let unfenced = free.clone().filter(|entry| !self.free.contains(&entry.address));
+        let unfenced = unfenced.map(|entry| (entry.interface.as_str(), entry.address));
+        if let Err(error) = kernel.announcer.announce(unfenced).await {
             tracing::debug!(%error, "could not announce the VIPs that another program has bound");
         }
-        self.free = free.map(|one| one.address).collect();
+        self.free = free.map(|entry| entry.address).collect();
         let theirs: BTreeSet<Zoned> = bound.iter().map(Bound::vip).collect();
-        wishes.bindings.retain(|one| !theirs.contains(&one.vip()));
+        desired.bindings.retain(|binding| !theirs.contains(&binding.vip()));
         for vip in &theirs {
-            Arc::make_mut(&mut wishes.owned).remove(vip);
+            Arc::make_mut(&mut desired.owned).remove(vip);
         }
-        let claimed = bound.iter().map(|one| one.address).collect();
-        self.told.send_if_modified(|told| {
-            let differs = *told != claimed;
-            *told = claimed;
+        let claimed = bound.iter().map(|entry| entry.address).collect();
+        self.told.send_if_modified(|published| {
+            let differs = *published != claimed;
+            *published = claimed;
             differs
         });
     }

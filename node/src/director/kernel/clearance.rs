@@ -15,7 +15,8 @@ impl KernelThread {
     pub(super) fn withhold_uncleared(&mut self, desired: &mut Desired) {
         let clearance = self.clearance.borrow_and_update().clone();
         let Desired { bindings, macvlans, .. } = desired;
-        let parents: BTreeMap<_, _> = macvlans.iter().map(|it| (&it.name, &it.parent)).collect();
+        let parents: BTreeMap<_, _> =
+            macvlans.iter().map(|macvlan| (&macvlan.name, &macvlan.parent)).collect();
         bindings.retain(|binding: &Binding| {
             let interface = parents.get(&binding.interface).copied().unwrap_or(&binding.interface);
             if self.bound.contains(&binding.vip()) {

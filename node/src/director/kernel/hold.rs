@@ -38,26 +38,26 @@ impl KernelThread {
             self.hold = None;
             return;
         }
-        let new = |one: &Binding| !self.bound.contains(&one.vip());
-        let news: BTreeSet<Zoned> =
-            desired.bindings.iter().filter(|one| new(one)).map(Binding::vip).collect();
+        let new = |binding: &Binding| !self.bound.contains(&binding.vip());
+        let added: BTreeSet<Zoned> =
+            desired.bindings.iter().filter(|binding| new(binding)).map(Binding::vip).collect();
         let hold = match self.hold.take() {
-            Some(hold) if news.is_subset(&hold.vips) => hold,
+            Some(hold) if added.is_subset(&hold.vips) => hold,
             earlier => Hold {
                 until: earlier.map_or_else(
                     || Instant::now() + services_within(self.timing.ttl),
-                    |one| one.until,
+                    |hold| hold.until,
                 ),
                 serial: desired.serial,
-                vips: news.clone(),
+                vips: added.clone(),
             },
         };
         // Wait for the hold's serial, not the newest: services may keep changing for ever.
-        if news.is_empty() || *self.services_ready.borrow_and_update() >= hold.serial {
+        if added.is_empty() || *self.services_ready.borrow_and_update() >= hold.serial {
             return;
         }
         if Instant::now() < hold.until {
-            desired.bindings.retain(|one| !new(one));
+            desired.bindings.retain(|binding| !new(binding));
             self.hold = Some(hold);
             return;
         }
@@ -66,7 +66,8 @@ impl KernelThread {
              without them"
         );
         self.reported_late.retain(|_, at| at.elapsed() < REPORTS_APART);
-        let groups = desired.bindings.iter().filter(|one| new(one)).map(|one| one.group);
+        let groups =
+            desired.bindings.iter().filter(|binding| new(binding)).map(|binding| binding.group);
         let groups: BTreeSet<GroupId> =
             groups.filter(|group| !self.reported_late.contains_key(group)).collect();
         self.reported_late.extend(groups.iter().map(|group| (*group, Instant::now())));
@@ -74,10 +75,10 @@ impl KernelThread {
         let why = "its virtual servers are not in the kernel yet";
         let late: Vec<_> = late.map(|(name, _)| (name.clone(), why.to_owned())).collect();
         // The services thread withdraws this report when it catches up.
-        self.eligibility.send_if_modified(|one| {
-            let before = one.impaired.len();
-            one.impaired.extend(late);
-            one.impaired.len() != before
+        self.eligibility.send_if_modified(|eligibility| {
+            let before = eligibility.impaired.len();
+            eligibility.impaired.extend(late);
+            eligibility.impaired.len() != before
         });
     }
 }

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instant_below_the_least_ttl_is_refused() {
+    fn a_ttl_just_below_the_minimum_is_refused() {
         use leasehold_raft::lease::Profile;
         let mut timing = Timing::profile(Profile::Lifetime);
         timing.ttl = timing.leader_loss() + timing.margin + LATE + ROUNDING;

@@ -60,12 +60,12 @@ pub(super) fn unheard(
     before: &BTreeMap<String, Link>,
     now: &BTreeMap<String, Link>,
 ) -> BTreeSet<String> {
-    let heard = |name: &String, link: &Link| {
-        let before = before.get(name).filter(|one| one.up);
-        before.is_some_and(|one| (one.index, one.mac) == (link.index, link.mac))
+    let is_unchanged = |name: &String, link: &Link| {
+        let before = before.get(name).filter(|old| old.up);
+        before.is_some_and(|old| (old.index, old.mac) == (link.index, link.mac))
     };
     let up = now.iter().filter(|(_, link)| link.up);
-    up.filter(|(name, link)| !heard(name, link)).map(|(name, _)| name.clone()).collect()
+    up.filter(|(name, link)| !is_unchanged(name, link)).map(|(name, _)| name.clone()).collect()
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
 
     /// Otherwise each new lease would create the macvlan and thereby reset the probe backoff.
     #[test]
-    fn an_interface_that_a_lease_brought_is_no_change_of_the_machine() {
+    fn our_own_macvlan_is_not_an_interface_change() {
         let before = links(2, 1, true);
         let with = |ours: bool| {
             let mut now = before.clone();
@@ -102,31 +102,31 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_told_again_by_a_link_that_rose_or_has_another_address() {
+    fn vips_are_announced_again_after_link_up_or_a_new_mac_address() {
         let before = links(2, 1, true);
-        let told = |now: &BTreeMap<String, Link>| !unheard(&before, now).is_empty();
-        assert!(!told(&before));
-        assert!(told(&links(2, 9, true)), "another MAC address");
-        assert!(told(&links(3, 1, true)), "recreated");
-        assert!(!told(&links(2, 9, false)), "the link is down");
+        let is_announced = |now: &BTreeMap<String, Link>| !unheard(&before, now).is_empty();
+        assert!(!is_announced(&before));
+        assert!(is_announced(&links(2, 9, true)), "another MAC address");
+        assert!(is_announced(&links(3, 1, true)), "recreated");
+        assert!(!is_announced(&links(2, 9, false)), "the link is down");
         assert!(!unheard(&links(2, 1, false), &before).is_empty());
     }
 
     #[test]
-    fn an_address_of_the_machine_is_news_and_a_vip_that_is_renewed_is_not() {
+    fn a_new_address_triggers_a_reconcile_but_a_renewed_vip_does_not() {
         let vip = IpAddr::from([192, 0, 2, 1]);
-        let looks = |event: Event, bound: &[IpAddr]| {
-            let mut one = Lookout::default();
-            one.hear(
+        let reconciles = |event: Event, bound: &[IpAddr]| {
+            let mut pending = Lookout::default();
+            pending.hear(
                 event,
-                &bound.iter().map(|one| Zoned::new(*one, "eth0")).collect(),
+                &bound.iter().map(|address| Zoned::new(*address, "eth0")).collect(),
                 |address| *address == vip,
             );
-            one.look
+            pending.look
         };
-        assert!(!looks(Event::AddressAdded { address: vip }, &[vip]));
-        assert!(looks(Event::AddressAdded { address: [192, 0, 2, 11].into() }, &[vip]));
-        assert!(looks(Event::AddressRemoved { address: vip }, &[vip]));
-        assert!(!looks(Event::AddressRemoved { address: vip }, &[]));
+        assert!(!reconciles(Event::AddressAdded { address: vip }, &[vip]));
+        assert!(reconciles(Event::AddressAdded { address: [192, 0, 2, 11].into() }, &[vip]));
+        assert!(reconciles(Event::AddressRemoved { address: vip }, &[vip]));
+        assert!(!reconciles(Event::AddressRemoved { address: vip }, &[]));
     }
 }

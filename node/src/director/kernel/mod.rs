@@ -206,9 +206,9 @@ impl KernelThread {
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut brief = tokio::time::Instant::now();
-        let mut others = tokio::time::interval(OTHERS_EVERY);
-        others.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut lookout = Lookout::default();
+        let mut fence_scan = tokio::time::interval(OTHERS_EVERY);
+        fence_scan.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut pending = Lookout::default();
         // Report unprobed instances before the interfaces, or this node could preempt their
         // holders.
         self.tell_ability();
@@ -217,7 +217,7 @@ impl KernelThread {
         // May block: the test for IPVS runs `modprobe`.
         tokio::task::spawn_blocking(move || {
             let ipvs = Some(leasehold_dataplane::ipvs::is_available());
-            eligibility.send_modify(|one| one.ipvs = ipvs);
+            eligibility.send_modify(|eligibility| eligibility.ipvs = ipvs);
         });
         loop {
             let (announce, held) =
@@ -254,16 +254,16 @@ impl KernelThread {
                     self.refresh(&self.bound).await;
                 }
                 event = changes.next() => {
-                    lookout.look |= self.claims.ends_with(&event);
+                    pending.look |= self.claims.ends_with(&event);
                     let owned = |address: &IpAddr| is_among(&self.desired.borrow().owned, address);
-                    lookout.hear(event, &self.bound, owned);
+                    pending.hear(event, &self.bound, owned);
                 }
-                () = tokio::task::yield_now(), if lookout.look || self.is_attaching => {
-                    let links = std::mem::take(&mut lookout).links;
+                () = tokio::task::yield_now(), if pending.look || self.is_attaching => {
+                    let links = std::mem::take(&mut pending).links;
                     self.look(links).await?;
                 }
                 () = wake::at(self.unable.poll_timeout()) => self.try_out().await?,
-                _ = others.tick() => self.aftercare.look_for_other_fences(),
+                _ = fence_scan.tick() => self.aftercare.look_for_other_fences(),
                 Some(fenced) = self.aftercare.fenced() => self.handle_fenced(fenced),
                 Some(name) = self.reannounce.recv() => self.doubt(&name),
                 () = wake::at_boot(announce) => self.announce_due().await,
@@ -278,10 +278,12 @@ impl KernelThread {
         self.tell_ability();
         // Neighbours on a link that came back may have missed our announcements.
         let desired = self.desired.borrow().clone();
-        let doubted: Vec<_> =
-            desired.bindings.iter().filter(|one| unheard.contains(&one.interface)).collect();
-        self.announcements
-            .handle_doubt(&announced(&desired.state, &self.name, &doubted), boot_now());
+        let stale: Vec<_> = desired
+            .bindings
+            .iter()
+            .filter(|binding| unheard.contains(&binding.interface))
+            .collect();
+        self.announcements.handle_doubt(&announced(&desired.state, &self.name, &stale), boot_now());
         Ok(())
     }
 
@@ -290,10 +292,9 @@ impl KernelThread {
         let desired = self.desired.borrow().clone();
         let Some(instance) = desired.state.config.instances.get(name) else { return };
         let theirs: BTreeSet<Zoned> = places(instance, &self.name).map(|(_, vip)| vip).collect();
-        let doubted: Vec<_> =
-            desired.bindings.iter().filter(|one| theirs.contains(&one.vip())).collect();
-        self.announcements
-            .handle_doubt(&announced(&desired.state, &self.name, &doubted), boot_now());
+        let stale: Vec<_> =
+            desired.bindings.iter().filter(|binding| theirs.contains(&binding.vip())).collect();
+        self.announcements.handle_doubt(&announced(&desired.state, &self.name, &stale), boot_now());
     }
 
     async fn announce_due(&mut self) {
@@ -302,8 +303,10 @@ impl KernelThread {
         let lasting = self.lifetimes(&bindings, &open);
         let held: BTreeMap<Zoned, &Binding> = bindings
             .iter()
-            .filter(|one| lasting.contains_key(&one.group) && self.bound.contains(&one.vip()))
-            .map(|one| (one.vip(), one))
+            .filter(|binding| {
+                lasting.contains_key(&binding.group) && self.bound.contains(&binding.vip())
+            })
+            .map(|binding| (binding.vip(), binding))
             .collect();
         let due = self.announcements.take_due(&held.keys().copied().collect(), boot_now());
         let due: Vec<Binding> = due.iter().map(|vip| held[vip].clone()).collect();
@@ -314,9 +317,9 @@ impl KernelThread {
     /// waiting to be removed from the fence: only a pass confirms that the VIP is unbound.
     async fn follow(&mut self) -> anyhow::Result<()> {
         let serial = {
-            let wishes = self.desired.borrow_and_update();
-            let seen = |done: &Desired| done.serial >= wishes.awaited && done.binds_as(&wishes);
-            self.carried_out.as_ref().is_some_and(seen).then_some(wishes.serial)
+            let desired = self.desired.borrow_and_update();
+            let seen = |done: &Desired| done.serial >= desired.awaited && done.binds_as(&desired);
+            self.carried_out.as_ref().is_some_and(seen).then_some(desired.serial)
         };
         match serial {
             Some(serial) => drop(self.programmed.send_replace(serial)),
@@ -334,11 +337,12 @@ impl KernelThread {
         self.carried_out = None;
         let mut desired = whole.clone();
         // Publish the groups before binding: a lease may end before this pass does.
-        let wanted: BTreeSet<GroupId> = desired.bindings.iter().map(|one| one.group).collect();
-        self.bound_groups.send_if_modified(|told| {
-            let before = told.len();
-            told.extend(wanted);
-            told.len() != before
+        let wanted: BTreeSet<GroupId> =
+            desired.bindings.iter().map(|binding| binding.group).collect();
+        self.bound_groups.send_if_modified(|groups| {
+            let before = groups.len();
+            groups.extend(wanted);
+            groups.len() != before
         });
         self.refuse_shared_on_wire(&mut desired);
         self.withhold_uncleared(&mut desired);
@@ -347,12 +351,14 @@ impl KernelThread {
         self.router.withdraw(&whole.routing).await;
         // Macvlans come first, so that the fence is attached before anything is bound to them.
         let failed = self.router.raise(&whole.macvlans).await;
-        let (stranded, others): (Vec<Binding>, Vec<Binding>) =
-            desired.bindings.into_iter().partition(|one| failed.contains_key(&one.interface));
-        desired.bindings = others;
-        self.give_up(stranded.iter().map(|one| (one, failed[&one.interface].as_str())));
+        let (stranded, usable): (Vec<Binding>, Vec<Binding>) = desired
+            .bindings
+            .into_iter()
+            .partition(|binding| failed.contains_key(&binding.interface));
+        desired.bindings = usable;
+        self.give_up(stranded.iter().map(|binding| (binding, failed[&binding.interface].as_str())));
         let lifetimes = self.lifetimes(&desired.bindings, &desired.open);
-        desired.bindings.retain(|one| lifetimes.contains_key(&one.group));
+        desired.bindings.retain(|binding| lifetimes.contains_key(&binding.group));
         let shortest = lifetimes.values().min().copied().unwrap_or(self.valid_lifetime());
         let bound = desired.bindings.iter().map(Binding::vip).collect();
         let before = std::mem::replace(&mut self.bound, bound);
@@ -369,10 +375,12 @@ impl KernelThread {
                 }
                 self.programmed.send_replace(desired.serial);
                 // Remove groups only on success: after a failure, old addresses may still be bound.
-                self.bound_groups.send_if_modified(|told| {
-                    let before = told.len();
-                    told.retain(|group| whole.bindings.iter().any(|one| one.group == *group));
-                    told.len() != before
+                self.bound_groups.send_if_modified(|groups| {
+                    let before = groups.len();
+                    groups.retain(|group| {
+                        whole.bindings.iter().any(|binding| binding.group == *group)
+                    });
+                    groups.len() != before
                 });
                 told(&report, &before, &self.reporter);
                 self.report_fence_repairs(&report.fence, was_attaching);
@@ -392,7 +400,7 @@ impl KernelThread {
             }
         };
         self.taken.clone_from(&whole.open);
-        self.brief = routed::brief(&whole.bindings, |one| self.is_routed(one));
+        self.brief = routed::brief(&whole.bindings, |binding| self.is_routed(binding));
         self.announce_taken(added, &desired).await;
         self.router.lay(&whole.routing, &whole.bindings, &self.bound).await;
         self.carried_out = whole_done.then_some(whole);
@@ -422,13 +430,13 @@ impl KernelThread {
         let missing = self.missing(bindings).await?;
         tracing::error!(%error, missing = missing.len(), "could not update the bound VIPs");
         let why = error.to_string();
-        self.give_up(missing.iter().map(|one| (one, why.as_str())));
+        self.give_up(missing.iter().map(|binding| (binding, why.as_str())));
         if self.open.is_some() && missing.is_empty() {
             self.decline(whole, &why);
         }
         let missing: BTreeSet<Zoned> = missing.iter().map(Binding::vip).collect();
         self.bound.retain(|vip| !missing.contains(vip));
-        bindings.retain(|one| !missing.contains(&one.vip()));
+        bindings.retain(|binding| !missing.contains(&binding.vip()));
         Ok(())
     }
 
@@ -448,7 +456,7 @@ impl KernelThread {
 /// Reports repairs: VIPs in `before` that had to be bound again, and VIPs that were reordered.
 fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
     let changed = |vip: &Zoned| report.unbound.contains(vip);
-    let gone = report.bound.iter().filter(|one| before.contains(*one) && !changed(one));
+    let gone = report.bound.iter().filter(|vip| before.contains(*vip) && !changed(vip));
     for Zoned { address, .. } in gone {
         let repair = format!(
             "{address} was removed, by another program or with its interface, and has been bound \

@@ -17,7 +17,7 @@ pub(super) fn taken(
     before: &BTreeMap<GroupId, Epoch>,
 ) -> Vec<Binding> {
     let same = |group: &GroupId| before.get(group) == desired.open.get(group);
-    let new = |one: &&Binding| bound.contains(&one.vip()) || !same(&one.group);
+    let new = |binding: &&Binding| bound.contains(&binding.vip()) || !same(&binding.group);
     desired.bindings.iter().filter(new).cloned().collect()
 }
 
@@ -28,10 +28,12 @@ pub(super) fn announced<'a>(
     bindings: &[&'a Binding],
 ) -> Vec<Announced<'a>> {
     let config = &state.config;
-    let groups: BTreeSet<GroupId> = bindings.iter().map(|one| one.group).collect();
+    let groups: BTreeSet<GroupId> = bindings.iter().map(|binding| binding.group).collect();
     let concerned = state.instances().filter(|(_, group, ..)| groups.contains(group));
     let garps: BTreeMap<Zoned, _> = concerned
-        .flat_map(|(.., one, _)| places(one, director).map(|(_, vip)| (vip, one.garp)))
+        .flat_map(|(.., instance, _)| {
+            places(instance, director).map(|(_, vip)| (vip, instance.garp))
+        })
         .collect();
     let apart = |address: IpAddr| {
         let us = match address {
@@ -40,13 +42,13 @@ pub(super) fn announced<'a>(
         };
         Duration::from_micros(us.unwrap_or(0).into())
     };
-    let all = bindings.iter().map(|one| {
-        let own = garps.get(&one.vip()).copied().unwrap_or_default();
+    let all = bindings.iter().map(|binding| {
+        let own = garps.get(&binding.vip()).copied().unwrap_or_default();
         Announced {
-            vip: one.vip(),
-            interface: &one.interface,
+            vip: binding.vip(),
+            interface: &binding.interface,
             garp: own.or(config.global.garp),
-            apart: apart(one.address),
+            apart: apart(binding.address),
         }
     });
     all.collect()
@@ -60,7 +62,7 @@ mod tests {
 
     /// If a lease is lost and regained during one pass, its addresses stay bound throughout.
     #[test]
-    fn what_is_bound_still_is_taken_again_with_another_lease() {
+    fn a_bound_vip_is_announced_again_under_a_new_epoch() {
         let (group, address) = (GroupId(1), IpAddr::from([192, 0, 2, 1]));
         let binding = Binding {
             address,
@@ -74,12 +76,12 @@ mod tests {
         let open = [(group, Epoch(9))].into();
         let desired = Desired { bindings: vec![binding], open, ..Desired::default() };
         let vip = desired.bindings[0].vip();
-        let news = |bound: &[Zoned], before: u64| {
+        let to_announce = |bound: &[Zoned], before: u64| {
             let bound = bound.iter().copied().collect();
             taken(&desired, &bound, &[(group, Epoch(before))].into())
         };
-        assert_eq!(news(&[], 9), []);
-        assert_eq!(news(&[], 5), desired.bindings);
-        assert_eq!(news(&[vip], 9), desired.bindings);
+        assert_eq!(to_announce(&[], 9), []);
+        assert_eq!(to_announce(&[], 5), desired.bindings);
+        assert_eq!(to_announce(&[vip], 9), desired.bindings);
     }
 }

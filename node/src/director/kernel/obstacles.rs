@@ -26,12 +26,13 @@ pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<Stri
     let mut found = BTreeMap::new();
     for (name, instance) in &config.instances {
         let macvlan = Macvlan::of(instance, machine.name);
-        let taken = macvlan.as_ref().filter(|one| machine.interfaces.contains(one.name.as_str()));
-        let mut why = taken.map(|one| {
+        let taken =
+            macvlan.as_ref().filter(|macvlan| machine.interfaces.contains(macvlan.name.as_str()));
+        let mut why = taken.map(|macvlan| {
             format!(
                 "interface {} already exists and was not created by Leasehold; set use_vmac to \
                  another name",
-                one.name
+                macvlan.name
             )
         });
         for vip in instance.vips() {
@@ -91,7 +92,7 @@ mod tests {
         let interfaces = interfaces.iter().copied().collect();
         let fenced = fenced
             .iter()
-            .map(|one| (Zoned::new(one.parse().unwrap(), "eth0"), "dropped".to_owned()));
+            .map(|vip| (Zoned::new(vip.parse().unwrap(), "eth0"), "dropped".to_owned()));
         let fenced = fenced.collect();
         let machine = Machine {
             name: "ds1",
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn each_keeps_away_what_it_concerns_and_nothing_else() {
+    fn each_obstacle_blocks_only_the_affected_instance() {
         let usual = ["eth0", "eth1"];
         assert_eq!(found(&usual, &|_| false, &[]), Vec::<String>::new());
         assert_eq!(found(&usual, &|name| name == "eth0", &[]), ["six"]);

@@ -61,18 +61,20 @@ impl KernelThread {
         let (bindings, lifetimes) = {
             let desired = self.desired.borrow();
             let is_due = |vip: Zoned| vips.contains(&vip) && self.bound.contains(&vip);
-            let due = desired.bindings.iter().filter(|one| is_due(one.vip()));
-            let bindings: Vec<_> =
-                due.filter(|one| !self.is_shared_on_wire(&desired.state, one)).cloned().collect();
+            let due = desired.bindings.iter().filter(|binding| is_due(binding.vip()));
+            let bindings: Vec<_> = due
+                .filter(|binding| !self.is_shared_on_wire(&desired.state, binding))
+                .cloned()
+                .collect();
             let lifetimes = self.lifetimes(&bindings, &desired.open);
             (bindings, lifetimes)
         };
         let mut by_lifetime: BTreeMap<Duration, Vec<Binding>> = BTreeMap::new();
-        for one in bindings {
-            if let Some(left) = lifetimes.get(&one.group) {
+        for binding in bindings {
+            if let Some(left) = lifetimes.get(&binding.group) {
                 let most =
-                    if self.brief.contains(&one.vip()) { self.brief_lifetime() } else { *left };
-                by_lifetime.entry(most.min(*left)).or_default().push(one);
+                    if self.brief.contains(&binding.vip()) { self.brief_lifetime() } else { *left };
+                by_lifetime.entry(most.min(*left)).or_default().push(binding);
             }
         }
         for (left, some) in by_lifetime {
@@ -89,13 +91,14 @@ impl KernelThread {
         bindings: &[Binding],
         open: &BTreeMap<GroupId, Epoch>,
     ) -> BTreeMap<GroupId, Duration> {
-        let groups = bindings.iter().map(|one| one.group);
+        let groups = bindings.iter().map(|binding| binding.group);
         let Some(leases) = &self.open else {
             return groups.map(|group| (group, self.valid_lifetime())).collect();
         };
         let (leases, now) = (leases.borrow(), boot_now());
         let left = groups.filter_map(|group| {
-            let lease = leases.get(&group).filter(|one| open.get(&group) == Some(&one.epoch))?;
+            let lease =
+                leases.get(&group).filter(|lease| open.get(&group) == Some(&lease.epoch))?;
             Some((group, lifetime(lease.until, now)?))
         });
         left.collect()

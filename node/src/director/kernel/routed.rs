@@ -26,7 +26,7 @@ pub(super) fn lifetime(ttl: Duration) -> Duration {
 /// The VIPs that get the short [`lifetime`].
 pub(super) fn brief(bindings: &[Binding], is_routed: impl Fn(&Binding) -> bool) -> BTreeSet<Zoned> {
     let few = if bindings.len() <= MOST_BOUND { bindings } else { &[] };
-    few.iter().filter(|one| is_routed(one)).map(Binding::vip).collect()
+    few.iter().filter(|binding| is_routed(binding)).map(Binding::vip).collect()
 }
 
 impl KernelThread {
@@ -49,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_brief_lifetime_is_never_shorter_than_the_lease() {
+    fn a_short_lifetime_is_never_shorter_than_the_lease() {
         let seconds = |ms| lifetime(Duration::from_millis(ms)).as_secs();
         assert_eq!([250, 1000, 1001, 3000].map(seconds), [1, 1, 2, 3]);
     }
 
     #[test]
-    fn only_routed_vips_are_brief_and_only_while_few_are_bound() {
+    fn only_routed_vips_get_short_lifetimes_and_only_while_few_are_bound() {
         let vip = |nth: u16| Binding {
             address: [0x2001, 0xdb8, 0, 0, 0, 0, 0, nth].into(),
             prefix: 128,
@@ -66,7 +66,7 @@ mod tests {
             group: GroupId(1),
         };
         let all: Vec<Binding> = (0..).map(vip).take(MOST_BOUND + 1).collect();
-        let on_lo = |one: &Binding| one.interface == "lo";
+        let on_lo = |binding: &Binding| binding.interface == "lo";
         assert_eq!(brief(&all[..MOST_BOUND], on_lo), [all[0].vip()].into());
         assert_eq!(brief(&all, on_lo), [].into());
     }

@@ -30,8 +30,15 @@ impl Router {
     pub(super) fn open(addresses: &Addresses) -> Result<Self, DataplaneError> {
         let macvlans = Macvlans::new(addresses.handle().clone());
         let routes = Routes::open()?;
-        let way_home = WayHome::new(addresses);
-        Ok(Self { routes, macvlans, way_home, flat: false, bare: false, said: BTreeSet::new() })
+        let subnet_routes = WayHome::new(addresses);
+        Ok(Self {
+            routes,
+            macvlans,
+            way_home: subnet_routes,
+            flat: false,
+            bare: false,
+            said: BTreeSet::new(),
+        })
     }
 
     /// Reconciles the macvlans. Returns the name and the reason for each macvlan that failed. No
@@ -80,8 +87,8 @@ impl Router {
         bindings: &[Binding],
         bound: &BTreeSet<Zoned>,
     ) {
-        let late = bindings.iter().filter(|one| !bound.contains(&one.vip()));
-        let late: BTreeSet<GroupId> = late.map(|one| one.group).collect();
+        let late = bindings.iter().filter(|binding| !bound.contains(&binding.vip()));
+        let late: BTreeSet<GroupId> = late.map(|binding| binding.group).collect();
         let ready = wanted.iter().filter(|(group, _)| !late.contains(group));
         let mut ready = merged(ready.map(|(_, routing)| routing));
         self.way_home.look(bindings, bound).await;
@@ -99,7 +106,7 @@ impl Router {
             self.say(error);
         }
         let still: BTreeSet<String> = refused.iter().map(ToString::to_string).collect();
-        self.said.retain(|one| still.contains(one));
+        self.said.retain(|error| still.contains(error));
     }
 
     fn say(&mut self, error: &DataplaneError) {
@@ -111,6 +118,6 @@ impl Router {
 
 fn merged<'a>(some: impl Iterator<Item = &'a Routing>) -> Routing {
     let mut all = Routing::default();
-    some.for_each(|one| all.extend(one.clone()));
+    some.for_each(|routing| all.extend(routing.clone()));
     all
 }

@@ -17,11 +17,11 @@ impl KernelThread {
     /// just changed.
     pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
         self.look_at_arp(&desired.state);
-        let is_refused = |one: &mut Binding| self.is_shared_on_wire(&desired.state, one);
+        let is_refused = |binding: &mut Binding| self.is_shared_on_wire(&desired.state, binding);
         let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
         let why = "a shared VIP must not be visible to ARP or neighbour discovery; bind it to lo \
                    or a dummy interface";
-        self.give_up(refused.iter().map(|one| (one, why)));
+        self.give_up(refused.iter().map(|binding| (binding, why)));
     }
 
     pub(super) fn is_shared_on_wire(&self, state: &State, vip: &Binding) -> bool {

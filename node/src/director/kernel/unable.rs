@@ -45,13 +45,13 @@ impl Unable {
     /// Records that the lease of instance `name` could not be served.
     pub(super) fn handle_lease(&mut self, name: &str, config: &Config, why: &str, now: Instant) {
         self.untried.remove(name);
-        let one = self.complaints.entry(name.to_owned());
-        let one =
-            one.or_insert_with(|| Complaint::new(config.instances.get(name), now + TRIAL.first));
-        why.clone_into(&mut one.why);
-        if std::mem::take(&mut one.proved) {
-            one.deceived += 1;
-            one.due = now + one.wait();
+        let entry = self.complaints.entry(name.to_owned());
+        let failure =
+            entry.or_insert_with(|| Complaint::new(config.instances.get(name), now + TRIAL.first));
+        why.clone_into(&mut failure.why);
+        if std::mem::take(&mut failure.proved) {
+            failure.deceived += 1;
+            failure.due = now + failure.wait();
         }
     }
 
@@ -76,16 +76,17 @@ impl Unable {
         self.untried.remove(name);
         match outcome {
             Ok(()) => {
-                if let Some(one) = self.complaints.get_mut(name) {
-                    one.proved = true;
+                if let Some(failure) = self.complaints.get_mut(name) {
+                    failure.proved = true;
                 }
             }
             Err(why) => {
-                let one = self.complaints.entry(name.to_owned());
-                let one = one.or_insert_with(|| Complaint::new(config.instances.get(name), now));
-                one.why = why;
-                one.failed += 1;
-                one.due = now + one.wait();
+                let entry = self.complaints.entry(name.to_owned());
+                let failure =
+                    entry.or_insert_with(|| Complaint::new(config.instances.get(name), now));
+                failure.why = why;
+                failure.failed += 1;
+                failure.due = now + failure.wait();
             }
         }
     }
@@ -94,18 +95,18 @@ impl Unable {
     /// unsuitable, a newer desired state is pending, or the instance has an open lease and is about
     /// to be bound or surrendered.
     pub(super) fn postpone(&mut self, name: &str, now: Instant) {
-        let complaint = self.complaints.get_mut(name).map(|one| &mut one.due);
-        for due in complaint.into_iter().chain(self.untried.get_mut(name)) {
+        let due_at = self.complaints.get_mut(name).map(|failure| &mut failure.due);
+        for due in due_at.into_iter().chain(self.untried.get_mut(name)) {
             *due = now + TRIAL.first;
         }
     }
 
     /// Handles a change of interfaces: resets the backoff of the instances that match `concerns`.
     pub(super) fn handle_change(&mut self, concerns: impl Fn(&Instance) -> bool, now: Instant) {
-        let concerned = |one: &Complaint| one.instance.as_ref().is_some_and(&concerns);
-        self.complaints.retain(|_, one| !(one.proved && concerned(one)));
-        for one in self.complaints.values_mut().filter(|one| concerned(one)) {
-            (one.failed, one.deceived, one.due) = (0, 0, now);
+        let concerned = |failure: &Complaint| failure.instance.as_ref().is_some_and(&concerns);
+        self.complaints.retain(|_, failure| !(failure.proved && concerned(failure)));
+        for failure in self.complaints.values_mut().filter(|failure| concerned(failure)) {
+            (failure.failed, failure.deceived, failure.due) = (0, 0, now);
         }
         self.untried.values_mut().for_each(|due| *due = now);
     }
@@ -115,11 +116,11 @@ impl Unable {
     pub(super) fn handle_config(&mut self, config: &Config, now: Instant) {
         self.complaints.retain(|name, _| config.instances.contains_key(name));
         self.untried.retain(|name, _| config.instances.contains_key(name));
-        for (name, one) in &mut self.complaints {
+        for (name, failure) in &mut self.complaints {
             let asked = config.instances.get(name);
-            if one.instance.as_ref() != asked {
-                let (why, proved) = (std::mem::take(&mut one.why), one.proved);
-                *one = Complaint { why, proved, ..Complaint::new(asked, now) };
+            if failure.instance.as_ref() != asked {
+                let (why, proved) = (std::mem::take(&mut failure.why), failure.proved);
+                *failure = Complaint { why, proved, ..Complaint::new(asked, now) };
             }
         }
     }
@@ -127,16 +128,19 @@ impl Unable {
     /// Probes instances without a holder every second. The backoff only serves to protect a healthy
     /// holder.
     pub(super) fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: Instant) {
-        for (_, one) in self.complaints.iter_mut().filter(|(name, _)| is_unheld(name)) {
-            one.due = one.due.min(now + TRIAL.first);
+        for (_, failure) in self.complaints.iter_mut().filter(|(name, _)| is_unheld(name)) {
+            failure.due = failure.due.min(now + TRIAL.first);
             // Failures of these frequent retries must not add up to a long backoff later.
-            one.deceived = 0;
+            failure.deceived = 0;
         }
     }
 
     /// Why the instance can't be served, if a bind probe has confirmed the failure.
     pub(super) fn why(&self, name: &str) -> Option<&String> {
-        self.complaints.get(name).filter(|one| !one.proved && one.failed > 0).map(|one| &one.why)
+        self.complaints
+            .get(name)
+            .filter(|failure| !failure.proved && failure.failed > 0)
+            .map(|failure| &failure.why)
     }
 
     /// The instances whose bind probe is due.
@@ -150,15 +154,15 @@ impl Unable {
     }
 
     fn timeouts(&self) -> impl Iterator<Item = (&String, Instant)> {
-        let complaints = self.complaints.iter().filter(|(_, one)| !one.proved);
-        let complaints = complaints.map(|(name, one)| (name, one.due));
-        complaints.chain(self.untried.iter().map(|(name, due)| (name, *due)))
+        let failures = self.complaints.iter().filter(|(_, failure)| !failure.proved);
+        let failures = failures.map(|(name, failure)| (name, failure.due));
+        failures.chain(self.untried.iter().map(|(name, due)| (name, *due)))
     }
 
     /// The instances that can't be served, and why.
     pub(super) fn list(&self) -> impl Iterator<Item = (&String, &String)> {
-        let complaints = self.complaints.iter().filter(|(_, one)| !one.proved);
-        complaints.map(|(name, one)| (name, &one.why))
+        let failures = self.complaints.iter().filter(|(_, failure)| !failure.proved);
+        failures.map(|(name, failure)| (name, &failure.why))
     }
 
     /// The instances that this director must not yet take from a healthy holder.
@@ -174,8 +178,8 @@ impl Complaint {
     }
 
     fn wait(&self) -> Duration {
-        let distrust = self.deceived.checked_sub(1).map(|times| DECEIVED.delay(times));
-        TRIAL.delay(self.failed).max(distrust.unwrap_or_default())
+        let penalty = self.deceived.checked_sub(1).map(|times| DECEIVED.delay(times));
+        TRIAL.delay(self.failed).max(penalty.unwrap_or_default())
     }
 }
 
@@ -192,107 +196,107 @@ mod tests {
         Err("EACCES".to_owned())
     }
 
-    fn complains(one: &Unable) -> bool {
-        one.list().next().is_some()
+    fn complains(probes: &Unable) -> bool {
+        probes.list().next().is_some()
     }
 
     #[test]
-    fn time_alone_ends_no_complaint_and_tries_come_ever_more_seldom() {
-        let (begun, mut one) = (Instant::now(), Unable::default());
-        one.handle_lease("web", &config(1), "EACCES", begun);
+    fn probes_back_off_and_only_a_success_clears_the_failure() {
+        let (begun, mut probes) = (Instant::now(), Unable::default());
+        probes.handle_lease("web", &config(1), "EACCES", begun);
         let mut waits = Vec::new();
         let mut now = begun;
         for _ in 0..9 {
-            let due = one.poll_timeout().expect("a probe is scheduled");
+            let due = probes.poll_timeout().expect("a probe is scheduled");
             waits.push((due - now).as_secs());
             now = due;
-            assert_eq!(one.due(now), ["web"]);
-            one.handle_try("web", &config(1), refused(), now);
-            assert!(complains(&one) && one.due(now).is_empty());
+            assert_eq!(probes.due(now), ["web"]);
+            probes.handle_try("web", &config(1), refused(), now);
+            assert!(complains(&probes) && probes.due(now).is_empty());
         }
         assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60, 60]);
-        one.handle_try("web", &config(1), Ok(()), now);
-        assert!(!complains(&one));
-        assert_eq!(one.poll_timeout(), None);
+        probes.handle_try("web", &config(1), Ok(()), now);
+        assert!(!complains(&probes));
+        assert_eq!(probes.poll_timeout(), None);
     }
 
     #[test]
-    fn tries_do_not_back_off_while_nobody_holds_the_instance() {
-        let (now, mut one) = (Instant::now(), Unable::default());
+    fn probes_do_not_back_off_while_nobody_holds_the_instance() {
+        let (now, mut probes) = (Instant::now(), Unable::default());
         for _ in 0..9 {
-            one.handle_try("web", &config(1), refused(), now);
+            probes.handle_try("web", &config(1), refused(), now);
         }
-        one.handle_unheld(|name| name == "mail", now);
-        assert_eq!(one.poll_timeout(), Some(now + TRIAL.longest));
-        one.handle_unheld(|name| name == "web", now);
-        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first));
+        probes.handle_unheld(|name| name == "mail", now);
+        assert_eq!(probes.poll_timeout(), Some(now + TRIAL.longest));
+        probes.handle_unheld(|name| name == "web", now);
+        assert_eq!(probes.poll_timeout(), Some(now + TRIAL.first));
     }
 
     #[test]
-    fn after_a_start_each_instance_is_tried_once_before_it_is_taken() {
-        let (now, mut one) = (Instant::now(), Unable::default());
-        one.handle_start(&config(1), now);
-        assert_eq!(one.untried(), ["web".to_owned()].into());
-        assert_eq!(one.due(now), ["web"]);
-        one.postpone("web", now);
-        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first));
-        let mut other = Unable::default();
-        other.handle_start(&config(1), now);
+    fn after_a_start_each_instance_is_probed_before_it_is_taken() {
+        let (now, mut probes) = (Instant::now(), Unable::default());
+        probes.handle_start(&config(1), now);
+        assert_eq!(probes.untried(), ["web".to_owned()].into());
+        assert_eq!(probes.due(now), ["web"]);
+        probes.postpone("web", now);
+        assert_eq!(probes.poll_timeout(), Some(now + TRIAL.first));
+        let mut failing = Unable::default();
+        failing.handle_start(&config(1), now);
 
-        one.handle_try("web", &config(1), Ok(()), now);
-        assert!(one.untried().is_empty() && !complains(&one));
-        assert_eq!(one.poll_timeout(), None);
-        other.handle_try("web", &config(1), refused(), now);
-        assert!(other.untried().is_empty() && complains(&other));
-        assert_eq!(other.poll_timeout(), Some(now + TRIAL.first * 2));
+        probes.handle_try("web", &config(1), Ok(()), now);
+        assert!(probes.untried().is_empty() && !complains(&probes));
+        assert_eq!(probes.poll_timeout(), None);
+        failing.handle_try("web", &config(1), refused(), now);
+        assert!(failing.untried().is_empty() && complains(&failing));
+        assert_eq!(failing.poll_timeout(), Some(now + TRIAL.first * 2));
     }
 
     #[test]
-    fn what_is_given_up_pass_after_pass_is_tried_in_time_all_the_same() {
-        let (begun, mut one) = (Instant::now(), Unable::default());
+    fn repeated_lease_failures_do_not_postpone_the_probe() {
+        let (begun, mut probes) = (Instant::now(), Unable::default());
         for ms in [0, 500, 900] {
             let now = begun + Duration::from_millis(ms);
-            one.handle_lease("web", &config(1), "EACCES", now);
+            probes.handle_lease("web", &config(1), "EACCES", now);
         }
-        assert_eq!(one.poll_timeout(), Some(begun + TRIAL.first));
+        assert_eq!(probes.poll_timeout(), Some(begun + TRIAL.first));
     }
 
     #[test]
-    fn a_change_of_the_machine_or_of_the_instance_is_a_reason_to_try_at_once() {
-        let (begun, mut one) = (Instant::now(), Unable::default());
-        one.handle_lease("web", &config(1), "EACCES", begun);
-        one.handle_try("web", &config(1), refused(), begun);
-        assert!(one.due(begun).is_empty());
-        one.handle_change(|_| false, begun);
-        assert!(one.due(begun).is_empty(), "the change does not affect the instance");
-        one.handle_change(|_| true, begun);
-        assert_eq!(one.due(begun), ["web"]);
-        one.handle_try("web", &config(1), refused(), begun);
-        one.handle_config(&config(1), begun);
-        assert!(one.due(begun).is_empty(), "nothing changed");
-        one.handle_config(&config(2), begun);
-        assert_eq!(one.due(begun), ["web"]);
-        one.handle_config(&Config::default(), begun);
-        assert!(!complains(&one), "the instance was removed");
+    fn a_changed_interface_or_instance_is_probed_at_once() {
+        let (begun, mut probes) = (Instant::now(), Unable::default());
+        probes.handle_lease("web", &config(1), "EACCES", begun);
+        probes.handle_try("web", &config(1), refused(), begun);
+        assert!(probes.due(begun).is_empty());
+        probes.handle_change(|_| false, begun);
+        assert!(probes.due(begun).is_empty(), "the change does not affect the instance");
+        probes.handle_change(|_| true, begun);
+        assert_eq!(probes.due(begun), ["web"]);
+        probes.handle_try("web", &config(1), refused(), begun);
+        probes.handle_config(&config(1), begun);
+        assert!(probes.due(begun).is_empty(), "nothing changed");
+        probes.handle_config(&config(2), begun);
+        assert_eq!(probes.due(begun), ["web"]);
+        probes.handle_config(&Config::default(), begun);
+        assert!(!complains(&probes), "the instance was removed");
     }
 
     #[test]
-    fn a_proof_that_did_not_hold_makes_for_patience() {
-        let (mut now, mut one) = (Instant::now(), Unable::default());
-        one.handle_lease("web", &config(1), "EACCES", now);
+    fn a_lease_failure_after_a_passed_probe_lengthens_the_backoff() {
+        let (mut now, mut probes) = (Instant::now(), Unable::default());
+        probes.handle_lease("web", &config(1), "EACCES", now);
         let mut waits = Vec::new();
         for _ in 0..8 {
-            one.handle_try("web", &config(1), Ok(()), now);
-            one.handle_lease("web", &config(1), "EACCES", now);
-            assert!(complains(&one));
-            let due = one.poll_timeout().expect("a probe is scheduled");
+            probes.handle_try("web", &config(1), Ok(()), now);
+            probes.handle_lease("web", &config(1), "EACCES", now);
+            assert!(complains(&probes));
+            let due = probes.poll_timeout().expect("a probe is scheduled");
             waits.push((due - now).as_secs());
             now = due;
         }
         assert_eq!(waits, [60, 120, 240, 480, 960, 1920, 3600, 3600]);
-        one.handle_try("web", &config(1), Ok(()), now);
-        one.handle_change(|_| true, now);
-        one.handle_lease("web", &config(1), "EACCES", now);
-        assert_eq!(one.poll_timeout(), Some(now + TRIAL.first), "the change resets the backoff");
+        probes.handle_try("web", &config(1), Ok(()), now);
+        probes.handle_change(|_| true, now);
+        probes.handle_lease("web", &config(1), "EACCES", now);
+        assert_eq!(probes.poll_timeout(), Some(now + TRIAL.first), "the change resets the backoff");
     }
 }

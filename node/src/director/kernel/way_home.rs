@@ -54,7 +54,7 @@ impl WayHome {
         if bound.is_empty() {
             return Ok(Vec::new());
         }
-        let here = bindings.iter().filter(|one| bound.contains(&one.vip()));
+        let here = bindings.iter().filter(|binding| bound.contains(&binding.vip()));
         let here: Vec<Binding> = here.cloned().collect();
         let mut missing = Vec::new();
         for home in homes(&here, &self.addresses.read().await?) {

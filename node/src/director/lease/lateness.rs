@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wake_up_is_counted_in_its_class_and_those_above() {
+    fn the_buckets_are_cumulative() {
         let mut lateness = Lateness::default();
         for us in [0, 10, 11, 99_999, 100_001] {
             lateness.count(Duration::from_micros(us), BootNanos(0));
@@ -79,7 +79,7 @@ mod tests {
             .as_array()
             .into_iter()
             .flatten()
-            .filter_map(|one| one["count"].as_u64())
+            .filter_map(|bucket| bucket["count"].as_u64())
             .collect();
         assert_eq!(counts, [2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4]);
     }

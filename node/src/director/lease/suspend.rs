@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suspend_is_noticed_once_and_a_preempted_thread_is_none() {
+    fn a_suspend_is_detected_once_and_preemption_is_ignored() {
         let mut suspends = Suspends { at_most: Duration::MAX };
         let mut slept = |ms: [u64; 3]| suspends.judge(ms.map(Duration::from_millis));
         assert_eq!(slept([1000, 1500, 1000]), None, "suspended before the daemon started");

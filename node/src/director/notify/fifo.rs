@@ -94,13 +94,13 @@ impl Settings {
     /// Returns `None` if this pipe is not configured.
     pub(super) fn new(which: Which, alerts: &Alerts) -> Option<Self> {
         let (vrrp, lvs) = (&alerts.vrrp_notify_fifo, &alerts.lvs_notify_fifo);
-        let one = vrrp.is_some() && vrrp == lvs;
+        let is_same_path = vrrp.is_some() && vrrp == lvs;
         let (path, script) = match which {
             Which::All => (&alerts.notify_fifo, &alerts.notify_fifo_script),
-            Which::Of(_) if one => return None,
+            Which::Of(_) if is_same_path => return None,
             Which::Of(Field::Vrrp) => (vrrp, &alerts.vrrp_notify_fifo_script),
             Which::Of(Field::Lvs) => (lvs, &alerts.lvs_notify_fifo_script),
-            Which::Both if !one => return None,
+            Which::Both if !is_same_path => return None,
             Which::Both if alerts.vrrp_notify_fifo_script.is_some() => {
                 (vrrp, &alerts.vrrp_notify_fifo_script)
             }
@@ -121,9 +121,9 @@ impl Settings {
 
     /// Whether the open pipe can be kept under the new settings, without sending all states again.
     /// True if there is no reader script, and only the scripts' user or group differs.
-    pub(super) fn goes_on_as(&self, other: &Self) -> bool {
-        let owned = Self { user: other.user.clone(), group: other.group.clone(), ..self.clone() };
-        owned == *other && self.script.is_none()
+    pub(super) fn goes_on_as(&self, new: &Self) -> bool {
+        let owned = Self { user: new.user.clone(), group: new.group.clone(), ..self.clone() };
+        owned == *new && self.script.is_none()
     }
 
     fn reader(&self) -> Option<Job> {
@@ -155,13 +155,13 @@ pub(super) struct States {
 }
 
 impl States {
-    pub(super) fn handle_news(&mut self, news: &News) {
-        match news.lasting {
-            Lasting::State if is_known(self.keys.as_deref(), &news.key) => {
-                self.lines.insert(news.key.clone(), news.line.clone());
+    pub(super) fn handle_news(&mut self, notification: &News) {
+        match notification.lasting {
+            Lasting::State if is_known(self.keys.as_deref(), &notification.key) => {
+                self.lines.insert(notification.key.clone(), notification.line.clone());
             }
             Lasting::Moment => {}
-            Lasting::State | Lasting::Last => drop(self.lines.remove(&news.key)),
+            Lasting::State | Lasting::Last => drop(self.lines.remove(&notification.key)),
         }
     }
 
@@ -249,7 +249,7 @@ impl Fifo {
     }
 
     /// Runs until the channel is closed, the backlog is written, and the reader script has exited.
-    pub(super) async fn run(mut self, mut told: mpsc::Receiver<ToPipe>) {
+    pub(super) async fn run(mut self, mut messages: mpsc::Receiver<ToPipe>) {
         let mut ended = false;
         loop {
             self.write();
@@ -259,10 +259,10 @@ impl Fifo {
                 break;
             }
             tokio::select! {
-                word = told.recv(), if !ended => match word {
-                    Some(ToPipe::News(news)) => {
-                        self.states.handle_news(&news);
-                        self.keep(format!("{}\n", news.line));
+                message = messages.recv(), if !ended => match message {
+                    Some(ToPipe::News(notification)) => {
+                        self.states.handle_news(&notification);
+                        self.keep(format!("{}\n", notification.line));
                     }
                     Some(ToPipe::Keys(keys)) => self.states.retain(&keys),
                     Some(ToPipe::Settings(settings)) => self.settings = settings,
@@ -383,13 +383,13 @@ impl Fifo {
             self.reader.spawn(async move {
                 // Nothing is ever sent on this channel: it resolves when the sender is dropped.
                 let over = async { drop(left.await) };
-                let turn = script::run_until(job, &STARTING, over).await;
+                let result = script::run_until(job, &STARTING, over).await;
                 // Wait for a reader that was still starting, or it could consume the next reader's
                 // lines.
-                if let Some(left) = turn.left {
+                if let Some(left) = result.left {
                     let _ = tokio::time::timeout(GONE_WITHIN, left).await;
                 }
-                turn.ended
+                result.ended
             });
         }
     }
@@ -456,8 +456,8 @@ fn open(path: &Path, owner: &RunAs) -> io::Result<OwnedFd> {
         ));
     }
     let user = script::ids(owner).map_or(Uid::from_raw(0), |(user, _)| user);
-    let strange = found.uid() != 0 && found.uid() != user.as_raw();
-    if strange || found.mode() & 0o022 != 0 {
+    let is_foreign = found.uid() != 0 && found.uid() != user.as_raw();
+    if is_foreign || found.mode() & 0o022 != 0 {
         return Err(io::Error::other(
             "the pipe exists and other users can write to it; remove it or choose a path in a \
              directory owned by root",

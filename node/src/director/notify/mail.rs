@@ -69,13 +69,13 @@ pub(super) struct Mailed {
 impl Mailed {
     /// Builds the mail for this notification. `None` if no mail is configured or it would be a
     /// repeat.
-    pub(super) fn compose(&mut self, news: &News, global: &Global) -> Option<Mail> {
+    pub(super) fn compose(&mut self, notification: &News, global: &Global) -> Option<Mail> {
         let alerts = &global.alerts;
-        let Some(letter) = news.mail.as_ref() else {
+        let Some(letter) = notification.mail.as_ref() else {
             // A real server or quorum changed without a mail. Forget its last mailed state, so that
             // the next change is not suppressed as a repeat.
-            if news.key.field() == Field::Lvs {
-                self.last.remove(&news.key);
+            if notification.key.field() == Field::Lvs {
+                self.last.remove(&notification.key);
             }
             return None;
         };
@@ -83,21 +83,25 @@ impl Mailed {
         if alerts.notification_email.is_empty() {
             return None;
         }
-        let last = match news.lasting {
-            Lasting::Last => self.last.remove(&news.key),
+        let last = match notification.lasting {
+            Lasting::Last => self.last.remove(&notification.key),
             // The key has left the configuration meanwhile: send the mail, but don't remember the
             // state.
-            Lasting::State | Lasting::Moment if !is_known(self.keys.as_deref(), &news.key) => {
-                self.last.remove(&news.key)
+            Lasting::State | Lasting::Moment
+                if !is_known(self.keys.as_deref(), &notification.key) =>
+            {
+                self.last.remove(&notification.key)
             }
-            Lasting::State | Lasting::Moment => self.last.insert(news.key.clone(), news.state),
+            Lasting::State | Lasting::Moment => {
+                self.last.insert(notification.key.clone(), notification.state)
+            }
         };
-        if last == Some(news.state) {
+        if last == Some(notification.state) {
             return None;
         }
-        let router = global.router_id.get(&news.node).unwrap_or(&news.node);
+        let router = global.router_id.get(&notification.node).unwrap_or(&notification.node);
         let subject = format!("[{router}] {}", letter.subject);
-        let message = match write(&subject, letter, &news.node, alerts) {
+        let message = match write(&subject, letter, &notification.node, alerts) {
             Ok(message) => message,
             Err(error) => {
                 Sink::Mail.failed();

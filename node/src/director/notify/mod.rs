@@ -77,12 +77,12 @@ pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()
 
 /// Runs until the daemon's stop has been notified, or an input channel is closed.
 pub(crate) async fn run(mut inputs: Inputs) {
-    let said = inputs.eligibility.wait_for(|one| *one != Eligibility::default());
+    let first_report = inputs.eligibility.wait_for(|report| *report != Eligibility::default());
     // After a timeout, carry on and treat all interfaces as down.
-    let _ = tokio::time::timeout(REPORT_WITHIN, said).await;
-    let mut teller = Teller::new(inputs);
-    teller.watch().await;
-    let late = tokio::time::timeout(END_WITHIN, teller.finish()).await.is_err();
+    let _ = tokio::time::timeout(REPORT_WITHIN, first_report).await;
+    let mut thread = Teller::new(inputs);
+    thread.watch().await;
+    let late = tokio::time::timeout(END_WITHIN, thread.finish()).await.is_err();
     if late {
         tracing::warn!(
             "dropping the notifications that are still pending {END_WITHIN:?} after the stop"
@@ -164,7 +164,7 @@ impl Teller {
     /// check.
     fn follow_silence(&mut self) -> Option<Duration> {
         let now = unix_ms();
-        let until = self.inputs.state.borrow().silence_at(now).map(|one| one.until_unix_ms);
+        let until = self.inputs.state.borrow().silence_at(now).map(|silence| silence.until_unix_ms);
         self.ways.set_silenced(until.is_some(), &self.config.global);
         until.map(|until| Duration::from_millis(until - now).min(SILENCE_LOOK))
     }
@@ -202,7 +202,7 @@ impl Teller {
         let node = state.node_named(&self.inputs.name).map(|(node, _)| node);
         let held = |name: &str| {
             let group = state.groups.get(name).or_else(|| state.shares.get(name)?.get(&node?))?;
-            let cause = || state.leases.get(group).map(|one| one.cause.to_string());
+            let cause = || state.leases.get(group).map(|lease| lease.cause.to_string());
             let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
             self.epochs.get(group).map(held)
         };
@@ -241,9 +241,9 @@ impl Teller {
         change.report(&self.inputs.reporter);
         let cluster = self.inputs.state.borrow().cluster.clone();
         let global = &self.config.global;
-        let news = change.news(&cluster, &self.inputs.name, &global.alerts);
-        tracing::info!(epoch = change.epoch.0, cause = %change.cause, "{}", news.line);
-        self.ways.tell(news, global).await;
+        let notification = change.news(&cluster, &self.inputs.name, &global.alerts);
+        tracing::info!(epoch = change.epoch.0, cause = %change.cause, "{}", notification.line);
+        self.ways.tell(notification, global).await;
     }
 
     /// Waits until all notifications are delivered.

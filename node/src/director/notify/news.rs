@@ -102,7 +102,7 @@ impl Keys {
     pub(super) fn new(config: &Arc<Config>, before: &Config) -> Self {
         let changed = config.virtual_servers.since(&before.virtual_servers);
         let changed: Vec<_> =
-            changed.filter(|one| one.before.is_some()).map(|one| one.key).collect();
+            changed.filter(|change| change.before.is_some()).map(|change| change.key).collect();
         let gone = &keys(&before.excerpt(&changed)) - &keys(&config.excerpt(&changed));
         Self { config: config.clone(), gone: gone.into_iter().collect() }
     }
@@ -127,7 +127,9 @@ pub(super) fn is_known(keys: Option<&Keys>, key: &Key) -> bool {
         Key::Server(name, Subject::VirtualServer) => config.virtual_servers.get(name).is_some(),
         Key::Server(name, Subject::RealServer(address)) => {
             let server = config.virtual_servers.get(name);
-            server.is_some_and(|one| one.real_servers.iter().any(|real| real.address == *address))
+            server.is_some_and(|server| {
+                server.real_servers.iter().any(|real| real.address == *address)
+            })
         }
     }
 }

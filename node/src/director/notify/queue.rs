@@ -32,9 +32,9 @@ impl<T> Queue<T> {
         Arc::new(Self { what, capacity, line, changed: Notify::new() })
     }
 
-    pub(super) fn push(&self, one: T) {
+    pub(super) fn push(&self, entry: T) {
         let mut line = self.line();
-        line.waiting.push_back(one);
+        line.waiting.push_back(entry);
         let full = line.waiting.len() > self.capacity;
         if full {
             line.waiting.pop_front();
@@ -66,8 +66,8 @@ impl<T> Queue<T> {
         loop {
             {
                 let mut line = self.line();
-                if let Some(one) = line.waiting.pop_front() {
-                    return Some(one);
+                if let Some(entry) = line.waiting.pop_front() {
+                    return Some(entry);
                 }
                 if line.closed {
                     return None;

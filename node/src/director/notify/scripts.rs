@@ -74,17 +74,20 @@ impl Scripts {
     }
 
     /// Queues the notification's scripts, and starts as many as the limits allow.
-    pub(super) fn handle_news(&mut self, news: &News, alerts: &Alerts) {
-        for Call { word, script, arguments } in &news.scripts {
-            match Job::new(script, alerts, news.env.clone(), self.within) {
+    pub(super) fn handle_news(&mut self, notification: &News, alerts: &Alerts) {
+        for Call { word: setting, script, arguments } in &notification.scripts {
+            match Job::new(script, alerts, notification.env.clone(), self.within) {
                 Ok(mut job) => {
                     job.is_patient = true;
                     job.words.extend(arguments.iter().cloned());
-                    self.plan(&news.key, Planned { word, line: news.line.clone(), job });
+                    self.plan(
+                        &notification.key,
+                        Planned { word: setting, line: notification.line.clone(), job },
+                    );
                 }
                 Err(error) => {
                     Sink::Script.failed();
-                    tracing::error!("{word} for {}: {error}", news.line);
+                    tracing::error!("{setting} for {}: {error}", notification.line);
                 }
             }
         }
@@ -92,7 +95,7 @@ impl Scripts {
     }
 
     fn plan(&mut self, key: &Key, planned: Planned) {
-        let runs = self.whose.values().any(|one| one == key);
+        let runs = self.whose.values().any(|running| running == key);
         let line = self.lines.entry(key.clone()).or_default();
         if line.is_empty() && !runs {
             self.line_up(key.clone());
@@ -128,8 +131,8 @@ impl Scripts {
         if self.lines.get(key).is_some_and(VecDeque::is_empty) {
             self.lines.remove(key);
             // The search is short: the oldest subjects are at the front.
-            if !self.whose.values().any(|one| one == key)
-                && let Some(at) = self.ready.iter().position(|one| one == key)
+            if !self.whose.values().any(|running| running == key)
+                && let Some(at) = self.ready.iter().position(|ready| ready == key)
             {
                 self.ready.remove(at);
             }
@@ -205,17 +208,19 @@ impl Scripts {
 }
 
 fn report(planned: &Planned, ended: &Ended) {
-    let Planned { word, line, job } = planned;
+    let Planned { word: setting, line, job } = planned;
     if !matches!(ended, Ended::Exited(0)) {
         Sink::Script.failed();
     }
     match ended {
-        Ended::Exited(0) => tracing::debug!("{word} for {line} succeeded"),
+        Ended::Exited(0) => tracing::debug!("{setting} for {line} succeeded"),
         Ended::TimedOut => {
             let limit = job.timeout;
-            tracing::warn!("{word} for {line} was killed: it took longer than {limit:?}");
+            tracing::warn!("{setting} for {line} was killed: it took longer than {limit:?}");
         }
-        Ended::Exited(_) | Ended::Signalled(_) => tracing::warn!("{word} for {line} {ended}"),
-        Ended::NotStarted(_) | Ended::Unusable(_) => tracing::error!("{word} for {line} {ended}"),
+        Ended::Exited(_) | Ended::Signalled(_) => tracing::warn!("{setting} for {line} {ended}"),
+        Ended::NotStarted(_) | Ended::Unusable(_) => {
+            tracing::error!("{setting} for {line} {ended}")
+        }
     }
 }

@@ -81,12 +81,12 @@ impl ServerChange {
     /// operator are skipped: the command has its own event.
     pub(super) fn report(&self, reporter: &Reporter) {
         let Event { server: (service, protocol), subject, up, cause, .. } = &self.event;
-        let is_news = match cause {
+        let is_recorded = match cause {
             Cause::Standing(standing) => *standing != Standing::Disabled,
             Cause::Quorum => true,
             Cause::Began | Cause::Removed | Cause::GivenUp => false,
         };
-        if !is_news || self.epoch == Epoch::default() {
+        if !is_recorded || self.epoch == Epoch::default() {
             return;
         }
         let (virtual_server, up) = (service.name(*protocol), *up);
@@ -136,7 +136,7 @@ impl ServerChange {
             ("CLUSTER", cluster.to_owned()),
             ("CAUSE", cause.clone()),
         ]);
-        env.extend(real_server.map(|one| ("LEASEHOLD_REAL_SERVER".to_owned(), one)));
+        env.extend(real_server.map(|address| ("LEASEHOLD_REAL_SERVER".to_owned(), address)));
         News {
             key: Key::Server(event.server.clone(), event.subject),
             state,
@@ -151,25 +151,25 @@ impl ServerChange {
     }
 
     fn script(&self) -> Option<Call> {
-        let word = match (self.event.subject, self.event.up) {
+        let setting = match (self.event.subject, self.event.up) {
             (Subject::RealServer(_), true) => "notify_up",
             (Subject::RealServer(_), false) => "notify_down",
             (Subject::VirtualServer, true) => "quorum_up",
             (Subject::VirtualServer, false) => "quorum_down",
         };
         let script = self.event.script.clone()?;
-        Some(Call { word, script, arguments: Vec::new() })
+        Some(Call { word: setting, script, arguments: Vec::new() })
     }
 
     /// By default, real servers send mail and virtual servers don't, as with keepalived
     /// (`validate_check_config` of `check_data.c`).
     fn mail(&self, cluster: &str, node: &str, alerts: &Alerts) -> Option<Letter> {
         let event = &self.event;
-        let unsaid = match event.subject {
+        let default = match event.subject {
             Subject::RealServer(_) => true,
             Subject::VirtualServer => false,
         };
-        if !event.smtp_alert.or(alerts.smtp_alert_checker).unwrap_or(unsaid) {
+        if !event.smtp_alert.or(alerts.smtp_alert_checker).unwrap_or(default) {
             return None;
         }
         let body = format!(

@@ -82,18 +82,18 @@ impl Sinks {
         }
     }
 
-    pub(super) async fn tell(&mut self, news: News, global: &Global) {
-        let news = Arc::new(news);
-        let apart = match news.key.field() {
+    pub(super) async fn tell(&mut self, notification: News, global: &Global) {
+        let notification = Arc::new(notification);
+        let apart = match notification.key.field() {
             Field::Vrrp => &mut self.vrrp,
             Field::Lvs => &mut self.lvs,
         };
-        apart.tell(&news, global);
-        self.states.handle_news(&news);
+        apart.tell(&notification, global);
+        self.states.handle_news(&notification);
         for (which, pipe) in &self.pipes {
-            if which.takes(&news.key) {
+            if which.takes(&notification.key) {
                 // This does not block for long: if the pipe is full, its task keeps a backlog.
-                let _ = pipe.tell.send(ToPipe::News(news.clone())).await;
+                let _ = pipe.tell.send(ToPipe::News(notification.clone())).await;
             }
         }
     }
@@ -105,7 +105,7 @@ impl Sinks {
             if is_silenced {
                 apart.held.get_or_insert_default();
             } else if let Some(held) = apart.held.take() {
-                held.values().for_each(|news| apart.mail(news, global));
+                held.values().for_each(|notification| apart.mail(notification, global));
             }
         }
     }
@@ -148,12 +148,12 @@ impl Sinks {
             if self.pipes.contains_key(&which) {
                 continue;
             }
-            let (tell, told) = mpsc::channel(WAITING);
+            let (sender, receiver) = mpsc::channel(WAITING);
             let (going, gone) = oneshot::channel();
             let before = self.leaving.remove(settings.path());
             let fifo = Fifo::new(settings.clone(), self.states.of(which), before, going);
-            self.tasks.spawn(fifo.run(told));
-            self.pipes.insert(which, Pipe { settings, tell, gone });
+            self.tasks.spawn(fifo.run(receiver));
+            self.pipes.insert(which, Pipe { settings, tell: sender, gone });
         }
     }
 
@@ -180,15 +180,15 @@ impl Apart {
         }
     }
 
-    fn tell(&mut self, news: &Arc<News>, global: &Global) {
-        self.scripts.handle_news(news, &global.alerts);
-        let mut post = news.clone();
+    fn tell(&mut self, notification: &Arc<News>, global: &Global) {
+        self.scripts.handle_news(notification, &global.alerts);
+        let mut post = notification.clone();
         match &mut self.held {
-            None => self.mail(news, global),
+            None => self.mail(notification, global),
             Some(held) => {
-                hold(held, news);
+                hold(held, notification);
                 if !self.webhooks.is_empty() {
-                    post = Arc::new(news.silenced());
+                    post = Arc::new(notification.silenced());
                 }
             }
         }
@@ -197,8 +197,8 @@ impl Apart {
         }
     }
 
-    fn mail(&mut self, news: &News, global: &Global) {
-        if let Some(mail) = self.mailed.compose(news, global) {
+    fn mail(&mut self, notification: &News, global: &Global) {
+        if let Some(mail) = self.mailed.compose(notification, global) {
             self.mails.push(mail);
         }
     }
@@ -231,15 +231,15 @@ impl Apart {
 }
 
 /// Keeps a notification for mailing after the silence, if it will still be relevant then.
-fn hold(held: &mut BTreeMap<Key, Arc<News>>, news: &Arc<News>) {
-    if news.lasting == Lasting::Moment {
+fn hold(held: &mut BTreeMap<Key, Arc<News>>, notification: &Arc<News>) {
+    if notification.lasting == Lasting::Moment {
         return;
     }
-    let earlier = held.remove(&news.key);
+    let earlier = held.remove(&notification.key);
     // A real server is up or down, so its second change undoes the first.
-    let is_undone =
-        news.key.field() == Field::Lvs && earlier.is_some_and(|one| one.state != news.state);
-    if news.lasting == Lasting::State && !is_undone {
-        held.insert(news.key.clone(), news.clone());
+    let is_undone = notification.key.field() == Field::Lvs
+        && earlier.is_some_and(|earlier| earlier.state != notification.state);
+    if notification.lasting == Lasting::State && !is_undone {
+        held.insert(notification.key.clone(), notification.clone());
     }
 }

@@ -93,9 +93,9 @@ impl Change {
             // As in keepalived, priority changes are written to pipes but run no script.
             State::MasterPriority | State::BackupPriority => None,
         };
-        let own = own.and_then(|(word, script)| {
+        let own = own.and_then(|(setting, script)| {
             let script = script.clone()?;
-            Some(Call { word, script, arguments: Vec::new() })
+            Some(Call { word: setting, script, arguments: Vec::new() })
         });
         let every = notify.notify.clone().filter(|_| is_state(transition.state));
         let every = every.map(|script| {
@@ -195,7 +195,7 @@ fn described(
     transition: &Transition,
     director: &str,
 ) -> Option<(Notify, Vec<IpAddr>)> {
-    let vips = |one: &Instance| one.vips().map(|vip| vip.address).collect::<Vec<_>>();
+    let vips = |instance: &Instance| instance.vips().map(|vip| vip.address).collect::<Vec<_>>();
     match transition.kind {
         Kind::Instance => {
             let instance = config.instances.get(&transition.name)?;

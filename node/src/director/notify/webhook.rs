@@ -52,10 +52,10 @@ pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
         Ok(target) => target,
         Err(error) => return tracing::error!("webhook: {error}"),
     };
-    while let Some(news) = queue.pop().await {
-        if let Err(error) = deliver(&target, &news, &queue).await {
+    while let Some(notification) = queue.pop().await {
+        if let Err(error) = deliver(&target, &notification, &queue).await {
             Sink::Webhook.failed();
-            tracing::warn!("webhook {url}: could not deliver `{}`: {error}", news.line);
+            tracing::warn!("webhook {url}: could not deliver `{}`: {error}", notification.line);
             if matches!(error, PostError::Stopping) {
                 return;
             }
@@ -65,10 +65,14 @@ pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
 
 /// Posts one notification, with retries. A stopping daemon waits for this, so there are no retries
 /// once the queue is closed.
-async fn deliver(target: &Target, news: &News, queue: &Queue<Arc<News>>) -> Result<(), PostError> {
+async fn deliver(
+    target: &Target,
+    notification: &News,
+    queue: &Queue<Arc<News>>,
+) -> Result<(), PostError> {
     let mut tried = 0;
     loop {
-        let post = tokio::time::timeout(TIMEOUT, post(target, news.json.clone()));
+        let post = tokio::time::timeout(TIMEOUT, post(target, notification.json.clone()));
         let posted = queue.in_time(post).await.ok_or(PostError::Stopping)?;
         tried += 1;
         match posted.unwrap_or(Err(PostError::Silent)) {

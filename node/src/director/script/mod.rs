@@ -279,9 +279,9 @@ struct Program {
 impl Program {
     /// The user and the last lines of output, for [`RunResult`].
     fn details(&mut self) -> String {
-        let said = self.outputs.iter_mut().find_map(Output::line);
-        let said = said.map(|line| format!(": {line}")).unwrap_or_default();
-        format!(" as user {}{said}", self.user)
+        let output = self.outputs.iter_mut().find_map(Output::line);
+        let output = output.map(|line| format!(": {line}")).unwrap_or_default();
+        format!(" as user {}{output}", self.user)
     }
 
     /// Sends SIGTERM, then SIGKILL, to the process group. The child is not reaped in between, so
@@ -313,11 +313,11 @@ impl Program {
     /// Returns when the child has exited, without reaping it.
     async fn exited(&self) {
         use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
-        let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | WaitPidFlag::WNOHANG;
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | WaitPidFlag::WNOHANG;
         let mut pause = tokio::time::interval(Duration::from_millis(20));
         while let Some(group) = self.group {
             pause.tick().await;
-            if !matches!(waitid(Id::Pid(group), look), Ok(WaitStatus::StillAlive)) {
+            if !matches!(waitid(Id::Pid(group), flags), Ok(WaitStatus::StillAlive)) {
                 return;
             }
         }
@@ -370,16 +370,16 @@ pub(crate) fn ids(run_as: &RunAs) -> Result<(Uid, Gid), StartError> {
 }
 
 fn account(run_as: &RunAs) -> Result<(User, Gid), StartError> {
-    let look = |name: &str| {
+    let lookup = |name: &str| {
         User::from_name(name).map_err(|error| StartError::Lookup(name.to_owned(), error))
     };
     let user = match &run_as.user {
-        Some(name) => look(name)?.ok_or_else(|| StartError::NoUser(name.clone()))?,
+        Some(name) => lookup(name)?.ok_or_else(|| StartError::NoUser(name.clone()))?,
         None => {
             let mut found = None;
             for name in DEFAULT_USERS {
                 if found.is_none() {
-                    found = look(name)?;
+                    found = lookup(name)?;
                 }
             }
             found.ok_or(StartError::NoDefault)?

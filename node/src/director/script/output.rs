@@ -69,8 +69,9 @@ impl Output {
         }
         let text = String::from_utf8_lossy(&self.tail);
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        let tidy =
-            |line: &str| line.chars().filter(|one| !one.is_control()).take(TOLD_MAX).collect();
+        let tidy = |line: &str| {
+            line.chars().filter(|character| !character.is_control()).take(TOLD_MAX).collect()
+        };
         lines.rev().take(2).map(tidy).reduce(|last, before| format!("{before} / {last}"))
     }
 

@@ -69,7 +69,7 @@ pub(super) fn check(path: &Path) -> Result<PathBuf, Unsafe> {
 
 /// The components of `path`, last first.
 fn steps(path: &Path) -> Vec<OsString> {
-    let named = path.components().rev().filter_map(|one| match one {
+    let named = path.components().rev().filter_map(|component| match component {
         Component::Normal(name) => Some(name.to_owned()),
         Component::ParentDir => Some(OsString::from("..")),
         Component::RootDir | Component::CurDir | Component::Prefix(_) => None,

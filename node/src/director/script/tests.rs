@@ -49,9 +49,9 @@ async fn await_gone(pid: &str) {
             let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
             !status.is_empty() && !status.contains("State:\tZ")
         };
-        let mut look = tokio::time::interval(Duration::from_millis(10));
+        let mut interval = tokio::time::interval(Duration::from_millis(10));
         while alive() {
-            look.tick().await;
+            interval.tick().await;
         }
     };
     timeout(LONG, gone).await.expect("the process outlived its time");
@@ -59,9 +59,9 @@ async fn await_gone(pid: &str) {
 
 async fn await_text(path: &Path) -> String {
     let written = async {
-        let mut look = tokio::time::interval(Duration::from_millis(10));
+        let mut interval = tokio::time::interval(Duration::from_millis(10));
         loop {
-            look.tick().await;
+            interval.tick().await;
             if let Ok(text) = fs::read_to_string(path)
                 && text.ends_with('\n')
             {
@@ -73,14 +73,14 @@ async fn await_text(path: &Path) -> String {
 }
 
 #[tokio::test]
-async fn its_exit_is_told() {
+async fn the_exit_status_or_signal_is_returned() {
     assert_eq!(run(shell("exit 0", LONG)).await, Ended::Exited(0));
     assert_eq!(run(shell("exit 7", LONG)).await, Ended::Exited(7));
     assert_eq!(run(shell("kill -9 $$", LONG)).await, Ended::Signalled(9));
 }
 
 #[tokio::test]
-async fn a_program_that_hangs_dies_with_what_it_started() {
+async fn a_hung_program_is_killed_with_its_children() {
     let folder = open_folder();
     let (child, own) = (folder.path().join("child"), folder.path().join("own"));
     // Both the program and its child ignore SIGTERM.
@@ -101,7 +101,7 @@ async fn a_program_that_hangs_dies_with_what_it_started() {
 }
 
 #[tokio::test]
-async fn a_program_that_heeds_the_request_is_not_waited_for() {
+async fn a_program_that_exits_on_sigterm_ends_the_grace_period() {
     let begun = Instant::now();
     let text = "sleep 60";
     assert_eq!(run(shell(text, Duration::from_millis(100))).await, Ended::TimedOut);
@@ -109,7 +109,7 @@ async fn a_program_that_heeds_the_request_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_program_that_leaves_another_running_has_ended_and_the_other_lives() {
+async fn a_background_child_survives_the_normal_exit_of_a_program() {
     let folder = open_folder();
     let path = folder.path().join("pid");
     let text = format!("sleep 60 & echo $! > {}", path.display());
@@ -123,7 +123,7 @@ async fn a_program_that_leaves_another_running_has_ended_and_the_other_lives() {
 }
 
 #[tokio::test]
-async fn a_future_that_is_dropped_takes_the_program_with_it() {
+async fn dropping_the_future_kills_the_program() {
     let folder = open_folder();
     let path = folder.path().join("pid");
     let text = format!("sleep 60 & echo $! > {}; wait", path.display());
@@ -140,7 +140,7 @@ async fn output_goes_nowhere_and_blocks_nothing() {
 }
 
 #[tokio::test]
-async fn it_gets_what_it_is_given_and_nothing_else() {
+async fn a_program_inherits_no_groups_or_environment() {
     let folder = open_folder();
     let path = folder.path().join("seen");
     let text = "id -un; id -G; pwd; env | sort | tr '\\n' ' '; echo; echo end";
@@ -160,23 +160,23 @@ async fn it_gets_what_it_is_given_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn what_does_not_start_says_why() {
+async fn a_failed_start_reports_the_reason() {
     let folder = open_folder();
     let path = folder.path().join("plain");
     fs::write(&path, "#!/bin/sh\nexit 0\n").unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-    let said = |ended| {
+    let message = |ended| {
         let Ended::Unusable(why) = ended else { panic!("{ended:?}") };
         why
     };
     let plain = path.display().to_string();
-    let why = said(run(job(&[&plain], LONG)).await);
+    let why = message(run(job(&[&plain], LONG)).await);
     assert!(why.contains(&plain) && why.contains("ermission denied"), "{why}");
-    let why = said(run(job(&["no-such-program"], LONG)).await);
+    let why = message(run(job(&["no-such-program"], LONG)).await);
     assert!(why.contains("program no-such-program was not found"), "{why}");
-    let mut stranger = shell("exit 0", LONG);
-    stranger.run_as.user = Some("no-such-user".to_owned());
-    let why = said(run(stranger).await);
+    let mut unknown_user = shell("exit 0", LONG);
+    unknown_user.run_as.user = Some("no-such-user".to_owned());
+    let why = message(run(unknown_user).await);
     assert!(why.contains("user no-such-user does not exist"), "{why}");
 }
 
@@ -203,7 +203,7 @@ async fn root_runs_only_what_root_alone_can_change() {
 }
 
 #[test]
-fn each_step_of_a_path_is_looked_at() {
+fn every_component_of_a_path_is_checked() {
     if !geteuid().is_root() {
         return;
     }
@@ -221,29 +221,29 @@ fn each_step_of_a_path_is_looked_at() {
     let resolved = fs::canonicalize(&program).unwrap();
     assert_eq!(security::check(&program).unwrap(), resolved);
     assert_eq!(security::check(&link).unwrap(), resolved);
-    let said = |path: &Path| security::check(path).unwrap_err().to_string();
+    let message = |path: &Path| security::check(path).unwrap_err().to_string();
     mode(&program, 0o757);
-    assert!(said(&link).contains("inner/program is writable by everyone"));
+    assert!(message(&link).contains("inner/program is writable by everyone"));
     mode(&program, 0o755);
     mode(&inner, 0o777);
-    assert!(said(&link).contains("inner is writable by everyone"));
+    assert!(message(&link).contains("inner is writable by everyone"));
     mode(&inner, 0o1777);
     assert_eq!(security::check(&link).unwrap(), resolved, "sticky, as /tmp is");
     fs::hard_link(&program, inner.join("twin")).unwrap();
-    assert!(said(&link).contains("inner/program is a hard link"));
+    assert!(message(&link).contains("inner/program is a hard link"));
     mode(&inner, 0o775);
-    assert!(said(&link).contains("inner is writable by its group"), "also where it is root's");
+    assert!(message(&link).contains("inner is writable by its group"), "also where it is root's");
     std::os::unix::fs::chown(&inner, None, Some(65534)).unwrap();
-    assert!(said(&link).contains("inner is writable by its group"));
+    assert!(message(&link).contains("inner is writable by its group"));
     mode(&inner, 0o755);
     std::os::unix::fs::lchown(&link, Some(65534), None).unwrap();
-    assert!(said(&link).contains("link belongs to user 65534"));
+    assert!(message(&link).contains("link belongs to user 65534"));
     std::os::unix::fs::symlink("loop", folder.path().join("loop")).unwrap();
-    assert!(said(&folder.path().join("loop")).contains("symbolic links"));
+    assert!(message(&folder.path().join("loop")).contains("symbolic links"));
 }
 
 #[test]
-fn words_are_parted_as_by_a_shell() {
+fn arguments_are_split_as_by_a_shell() {
     let words = |text| split(text).unwrap();
     assert_eq!(words("/usr/bin/killall -0  haproxy"), ["/usr/bin/killall", "-0", "haproxy"]);
     assert_eq!(
@@ -259,7 +259,7 @@ fn words_are_parted_as_by_a_shell() {
 }
 
 #[test]
-fn a_script_without_a_user_runs_as_the_clusters() {
+fn a_script_without_a_user_runs_as_the_default_user() {
     let alerts = Alerts {
         script_user: Some("checker".to_owned()),
         script_group: Some("checkers".to_owned()),
@@ -282,20 +282,24 @@ fn a_script_without_a_user_runs_as_the_clusters() {
 }
 
 #[tokio::test]
-async fn one_that_fails_is_told_with_its_user_and_what_it_said() {
+async fn a_failure_reports_the_user_and_the_last_output() {
     let details = async |text| run_check(shell(text, LONG), &STARTING).await.details;
     let user = user();
-    let said = details("echo first >&2; echo ' not permitted ' >&2; echo >&2; exit 1").await;
-    assert_eq!(said, format!(" as user {user}: first / not permitted"));
-    let said = details("seq 50000; echo why; exit 1").await;
-    assert_eq!(said, format!(" as user {user}: 50000 / why"), "where standard error has nothing");
+    let message = details("echo first >&2; echo ' not permitted ' >&2; echo >&2; exit 1").await;
+    assert_eq!(message, format!(" as user {user}: first / not permitted"));
+    let message = details("seq 50000; echo why; exit 1").await;
+    assert_eq!(
+        message,
+        format!(" as user {user}: 50000 / why"),
+        "where standard error has nothing"
+    );
     assert_eq!(details("exit 1").await, format!(" as user {user}"));
     assert_eq!(details("echo well >&2").await, "");
 }
 
 /// A script's background child keeps writing after the daemon that read its output has exited.
 #[test]
-fn what_it_left_running_neither_waits_for_a_reader_nor_dies_for_want_of_one() {
+fn a_background_child_neither_blocks_nor_dies_without_a_reader() {
     let folder = open_folder();
     let (go, done) = (folder.path().join("go"), folder.path().join("done"));
     let text = format!(

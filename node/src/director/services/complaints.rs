@@ -34,7 +34,8 @@ impl Complaints {
     /// The groups that are due for a retry, except the groups in `served`, which are programmed
     /// anyway.
     pub(crate) fn due(&self, served: &BTreeSet<GroupId>, now: Instant) -> BTreeSet<GroupId> {
-        let due = self.0.iter().filter(|(group, one)| one.due <= now && !served.contains(group));
+        let due =
+            self.0.iter().filter(|(group, failure)| failure.due <= now && !served.contains(group));
         due.map(|(group, _)| *group).collect()
     }
 
@@ -50,8 +51,8 @@ impl Complaints {
             return;
         }
         let mut asked = asked(state);
-        self.0.retain(|group, one| {
-            asked.get(group) == Some(&one.asked)
+        self.0.retain(|group, failure| {
+            asked.get(group) == Some(&failure.asked)
                 && (!served.contains(group) || failures.contains_key(group))
         });
         for (group, why) in failures {
@@ -64,7 +65,7 @@ impl Complaints {
     }
 
     pub(crate) fn list(&self) -> impl Iterator<Item = (GroupId, &str)> {
-        self.0.iter().map(|(group, one)| (*group, one.why.as_str()))
+        self.0.iter().map(|(group, failure)| (*group, failure.why.as_str()))
     }
 }
 
@@ -108,51 +109,59 @@ mod tests {
         [(WEB, "EINVAL".to_owned())].into()
     }
 
-    fn complains(one: &Complaints) -> bool {
-        one.list().next().is_some()
+    fn complains(failures: &Complaints) -> bool {
+        failures.list().next().is_some()
     }
 
     #[test]
-    fn it_is_kept_where_the_group_went_elsewhere_until_a_try_goes_well() {
-        let (now, mut one) = (Instant::now(), Complaints::default());
-        one.handle_look(&state(1), &[WEB].into(), refused(), now);
+    fn a_failure_outlasts_a_move_until_a_retry_succeeds() {
+        let (now, mut failures) = (Instant::now(), Complaints::default());
+        failures.handle_look(&state(1), &[WEB].into(), refused(), now);
         let elsewhere = [MAIL].into();
-        one.handle_look(&state(1), &elsewhere, BTreeMap::new(), now + RETRY.longest);
-        assert!(complains(&one), "time alone clears no failure");
+        failures.handle_look(&state(1), &elsewhere, BTreeMap::new(), now + RETRY.longest);
+        assert!(complains(&failures), "time alone clears no failure");
 
-        assert!(one.due(&elsewhere, now + RETRY.first / 2).is_empty());
+        assert!(failures.due(&elsewhere, now + RETRY.first / 2).is_empty());
         assert!(
-            one.due(&[WEB].into(), now + RETRY.first).is_empty(),
+            failures.due(&[WEB].into(), now + RETRY.first).is_empty(),
             "a served group needs no retry"
         );
         let tried = now + RETRY.first;
-        assert_eq!(one.due(&elsewhere, tried), [WEB].into());
-        one.handle_look(&state(1), &[WEB, MAIL].into(), refused(), tried);
-        assert!(one.due(&elsewhere, tried + RETRY.first).is_empty(), "the next wait is longer");
-        assert_eq!(one.due(&elsewhere, tried + RETRY.first * 2), [WEB].into());
-        one.handle_look(&state(1), &[WEB, MAIL].into(), BTreeMap::new(), tried + RETRY.first * 2);
-        assert!(!complains(&one));
+        assert_eq!(failures.due(&elsewhere, tried), [WEB].into());
+        failures.handle_look(&state(1), &[WEB, MAIL].into(), refused(), tried);
+        assert!(
+            failures.due(&elsewhere, tried + RETRY.first).is_empty(),
+            "the next wait is longer"
+        );
+        assert_eq!(failures.due(&elsewhere, tried + RETRY.first * 2), [WEB].into());
+        failures.handle_look(
+            &state(1),
+            &[WEB, MAIL].into(),
+            BTreeMap::new(),
+            tried + RETRY.first * 2,
+        );
+        assert!(!complains(&failures));
     }
 
     #[test]
-    fn it_ends_with_a_success() {
-        let (now, mut one) = (Instant::now(), Complaints::default());
-        one.handle_look(&state(1), &[WEB].into(), refused(), now);
-        one.handle_look(&state(1), &[WEB].into(), BTreeMap::new(), now);
-        assert!(!complains(&one));
+    fn a_success_clears_the_failure() {
+        let (now, mut failures) = (Instant::now(), Complaints::default());
+        failures.handle_look(&state(1), &[WEB].into(), refused(), now);
+        failures.handle_look(&state(1), &[WEB].into(), BTreeMap::new(), now);
+        assert!(!complains(&failures));
     }
 
     #[test]
-    fn another_configuration_of_the_group_is_tried_and_of_another_group_is_not() {
-        let (now, mut one) = (Instant::now(), Complaints::default());
-        one.handle_look(&state(1), &[WEB].into(), refused(), now);
-        let mut other = state(1);
-        let mut config = (*other.config).clone();
+    fn only_a_change_of_the_failed_group_clears_the_failure() {
+        let (now, mut failures) = (Instant::now(), Complaints::default());
+        failures.handle_look(&state(1), &[WEB].into(), refused(), now);
+        let mut changed = state(1);
+        let mut config = (*changed.config).clone();
         config.instances.get_mut("mail").expect("it is there").preempt = false;
-        other.config = config.into();
-        one.handle_look(&other, &[].into(), BTreeMap::new(), now);
-        assert!(complains(&one));
-        one.handle_look(&state(2), &[].into(), BTreeMap::new(), now);
-        assert!(!complains(&one));
+        changed.config = config.into();
+        failures.handle_look(&changed, &[].into(), BTreeMap::new(), now);
+        assert!(complains(&failures));
+        failures.handle_look(&state(2), &[].into(), BTreeMap::new(), now);
+        assert!(!complains(&failures));
     }
 }

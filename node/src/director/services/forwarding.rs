@@ -48,7 +48,7 @@ impl Forwarding {
     fn hindered(&self, state: &State) -> BTreeMap<GroupId, String> {
         let mut groups = BTreeMap::new();
         let homes = state.config.homes();
-        for server in state.config.virtual_servers.iter().filter(|one| translates(one)) {
+        for server in state.config.virtual_servers.iter().filter(|server| translates(server)) {
             for (entrance, name) in homes.of_server(server) {
                 let key = Key::new(entrance, server.protocol);
                 let obstacle = self.obstacles.get(&key.family());
@@ -68,21 +68,21 @@ impl Forwarding {
 /// and ufw. The chain's rules may still accept the traffic, so this fault counts against a director
 /// only if another director does not have it.
 pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault> {
-    let nat = || config.virtual_servers.iter().filter(|one| translates(one));
+    let nat = || config.virtual_servers.iter().filter(|server| translates(server));
     let chains = if nat().next().is_some() { dropping_chains() } else { Vec::new() };
     if chains.is_empty() {
         return Vec::new();
     }
     let homes = config.homes();
     let names: BTreeSet<&str> =
-        nat().flat_map(|one| homes.of_server(one)).filter_map(|(_, name)| name).collect();
+        nat().flat_map(|server| homes.of_server(server)).filter_map(|(_, name)| name).collect();
     let instances = names.into_iter().filter_map(|name| config.instances.get(name));
     let places: BTreeSet<_> = instances
-        .flat_map(|one| networks(one, director))
+        .flat_map(|instance| networks(instance, director))
         .map(|(interface, network, _)| (interface, network))
         .collect();
     let lacks = places.into_iter().filter_map(|(interface, network)| {
-        let chain = chains.iter().find(|one| one.concerns(Family::of(network.address)))?;
+        let chain = chains.iter().find(|chain| chain.concerns(Family::of(network.address)))?;
         let why = format!(
             "the firewall may drop the replies of NAT real servers: {chain} has the policy drop"
         );
@@ -95,7 +95,7 @@ pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault
 }
 
 fn translates(server: &VirtualServer) -> bool {
-    let nat = |one: &RealServer| one.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat;
+    let nat = |real: &RealServer| real.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat;
     server.real_servers.iter().any(nat)
 }
 
@@ -113,7 +113,7 @@ fn obstacles() -> BTreeMap<Family, String> {
             return Some((family, format!("{setting} is 0")));
         }
         // Rules are not evaluated, so only a chain with policy drop and no rules is sure to drop.
-        let chain = chains.iter().find(|one| one.all && one.concerns(family))?;
+        let chain = chains.iter().find(|chain| chain.all && chain.concerns(family))?;
         Some((family, format!("the firewall drops all forwarded packets ({chain})")))
     };
     [Family::Inet, Family::Inet6].into_iter().filter_map(obstacle).collect()

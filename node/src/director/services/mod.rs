@@ -66,7 +66,7 @@ struct Services {
 impl Services {
     async fn turn(&mut self) {
         loop {
-            let look_at = Instant::from_std(self.inputs.servers.look_at());
+            let reconcile_at = Instant::from_std(self.inputs.servers.look_at());
             let rested = Instant::now() >= self.health_at;
             tokio::select! {
                 biased;
@@ -83,7 +83,7 @@ impl Services {
                     self.look();
                 }
                 () = tokio::time::sleep_until(self.health_at), if !rested => {}
-                () = tokio::time::sleep_until(look_at) => self.look(),
+                () = tokio::time::sleep_until(reconcile_at) => self.look(),
             }
         }
     }
@@ -122,17 +122,17 @@ impl Services {
     /// Reports to the leader the instances whose services can't all be served here.
     fn report_impaired(&self, Desired { state, open, .. }: &Desired) {
         // For groups that are open here, use the real result instead of the service probe's.
-        let rehearsed = self.rehearsals.groups().filter(|(group, _)| !open.contains_key(group));
+        let probed = self.rehearsals.groups().filter(|(group, _)| !open.contains_key(group));
         let groups: BTreeMap<GroupId, &str> =
-            rehearsed.chain(self.inputs.servers.impaired()).collect();
+            probed.chain(self.inputs.servers.impaired()).collect();
         let why =
             |(name, group): (&String, _)| Some((name.clone(), (*groups.get(group)?).to_owned()));
         let now: BTreeMap<String, String> = state.groups.iter().filter_map(why).collect();
-        self.inputs.eligibility.send_if_modified(|one| {
-            let differs = one.impaired != now;
-            one.impaired = now;
+        self.inputs.eligibility.send_if_modified(|eligibility| {
+            let differs = eligibility.impaired != now;
+            eligibility.impaired = now;
             // A change of only the revision is not urgent: the next regular renewal carries it.
-            one.services_checked = Some(self.rehearsals.revision());
+            eligibility.services_checked = Some(self.rehearsals.revision());
             differs
         });
     }

@@ -109,8 +109,11 @@ impl Kind {
             family: key.family(),
             protocol: if let Key::Address { protocol, .. } = key { Some(*protocol) } else { None },
             scheduler: settings.scheduler.clone(),
-            engine: settings.persistence.as_ref().and_then(|one| one.engine.clone()),
-            nat_only: servers.iter().all(|one| one.forward == Forward::Nat),
+            engine: settings
+                .persistence
+                .as_ref()
+                .and_then(|persistence| persistence.engine.clone()),
+            nat_only: servers.iter().all(|server| server.forward == Forward::Nat),
         }
     }
 }

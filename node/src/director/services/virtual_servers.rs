@@ -91,9 +91,10 @@ impl VirtualServers {
         let served = served_here(self.node, desired);
         let mut names = BTreeSet::new();
         let only_real_servers =
-            state.config.virtual_servers.since(&old.config.virtual_servers).all(|one| {
-                names.insert(one.key);
-                one.before.map(VirtualServer::settings) == one.after.map(VirtualServer::settings)
+            state.config.virtual_servers.since(&old.config.virtual_servers).all(|change| {
+                names.insert(change.key);
+                change.before.map(VirtualServer::settings)
+                    == change.after.map(VirtualServer::settings)
             });
         if !only_real_servers
             || !state.config.has_surroundings_of(&old.config)
@@ -166,7 +167,7 @@ impl VirtualServers {
         // Sync only while this node is a member: otherwise it has no services (see `served_here`).
         let is_member = desired.state.members.contains_key(&self.node);
         let sync = service::sync(config, &desired.state.groups, &open).filter(|_| is_member);
-        let wishes = DesiredServices {
+        let services = DesiredServices {
             table: &self.table,
             owned: self.journal.keys(),
             sync: sync.as_ref(),
@@ -175,9 +176,9 @@ impl VirtualServers {
             drain_for: drain_for(config),
         };
         let choice = config.global.dataplane;
-        let put = put(&mut self.balancer, choice, &wishes, &mut self.drains)
+        let put = put(&mut self.balancer, choice, &services, &mut self.drains)
             // Retry once with a new balancer: the old netlink socket may have lost a reply.
-            .or_else(|_| put(&mut self.balancer, choice, &wishes, &mut self.drains));
+            .or_else(|_| put(&mut self.balancer, choice, &services, &mut self.drains));
         match put {
             Ok(Done { mut failures, unsynced, before, others_persist }) => {
                 if let Some(Err(error)) =
@@ -199,7 +200,8 @@ impl VirtualServers {
                 self.complain(failures)
             }
             Err(error) => {
-                let groups: BTreeSet<GroupId> = self.table.values().map(|one| one.group).collect();
+                let groups: BTreeSet<GroupId> =
+                    self.table.values().map(|service| service.group).collect();
                 self.complain_of_all(Some(format!("virtual servers: {error}")));
                 groups.into_iter().map(|group| (group, error.to_string())).collect()
             }
@@ -303,14 +305,14 @@ impl VirtualServers {
 fn put(
     balancer: &mut Option<(Dataplane, Balancer)>,
     choice: Dataplane,
-    wishes: &DesiredServices<'_>,
+    services: &DesiredServices<'_>,
     drains: &mut Drains,
 ) -> Result<Done, BalancerError> {
     let mut opened = match balancer.take().filter(|(is, _)| *is == choice) {
         Some((_, opened)) => opened,
-        None => Balancer::open_alone(choice, wishes.owned, wishes.end_sync)?,
+        None => Balancer::open_alone(choice, services.owned, services.end_sync)?,
     };
-    let done = opened.put(wishes, drains, boot_now())?;
+    let done = opened.put(services, drains, boot_now())?;
     *balancer = Some((choice, opened));
     Ok(done)
 }
@@ -335,7 +337,11 @@ fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
 /// The services of shared instances.
 fn shared(table: &Table, desired: &Desired) -> Vec<Key> {
     let shares: BTreeSet<_> = desired.state.shares.values().flat_map(BTreeMap::values).collect();
-    table.iter().filter(|(_, one)| shares.contains(&one.group)).map(|(key, _)| *key).collect()
+    table
+        .iter()
+        .filter(|(_, service)| shares.contains(&service.group))
+        .map(|(key, _)| *key)
+        .collect()
 }
 
 fn drain_for(config: &Config) -> Duration {

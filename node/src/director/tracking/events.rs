@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn processes_are_told_from_threads_and_the_rest_is_passed_over() {
+    fn thread_events_and_unknown_events_are_ignored() {
         assert_eq!(parse(&message(1, &[7, 6, 9, 9])), Some(Event::Forked { parent: 6 }));
         assert_eq!(parse(&message(1, &[6, 6, 9, 6])), None, "a thread");
         assert_eq!(parse(&message(2, &[9, 9])), Some(Event::Renamed { pid: 9 }));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_request_is_as_long_as_it_says() {
+    fn the_length_fields_of_the_request_are_correct() {
         let request = request();
         assert_eq!(request.len(), 40);
         assert_eq!(request[..4], 40u32.to_ne_bytes());

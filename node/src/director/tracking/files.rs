@@ -39,7 +39,7 @@ pub(super) async fn watch(
     task: u64,
     files: BTreeMap<String, TrackFile>,
     first: BTreeSet<String>,
-    tell: mpsc::Sender<Observed>,
+    sender: mpsc::Sender<Observed>,
 ) {
     let begin = tokio::task::spawn_blocking(move || {
         let named = first.iter().filter_map(|name| files.get_key_value(name));
@@ -52,7 +52,7 @@ pub(super) async fn watch(
     let Ok((mut files, mut watches, mut known)) = begin.await else { return };
     loop {
         let readings = known.clone();
-        if tell.send(Observed::Files { task, readings }).await.is_err() {
+        if sender.send(Observed::Files { task, readings }).await.is_err() {
             return;
         }
         let mut values = known.clone();
@@ -122,18 +122,19 @@ impl Watches {
             // Fails if the directory was deleted, which removes its watch too.
             let _ = inotify.rm_watch(*gone);
         }
-        let others = set != self.set;
+        let has_changed = set != self.set;
         self.set = set;
-        others || missing
+        has_changed || missing
     }
 
     /// Waits up to a second for events. True if any may concern a tracked file.
     fn wait(&self) -> bool {
-        let watched = self.inotify.as_ref().map(|one| PollFd::new(one.as_fd(), PollFlags::POLLIN));
+        let watched =
+            self.inotify.as_ref().map(|inotify| PollFd::new(inotify.as_fd(), PollFlags::POLLIN));
         let mut watched: Vec<_> = watched.into_iter().collect();
         // An interruption only makes the round shorter.
         let _ = poll(&mut watched, REWATCH);
-        let events = self.inotify.as_ref().and_then(|one| one.read_events().ok());
+        let events = self.inotify.as_ref().and_then(|inotify| inotify.read_events().ok());
         events.iter().flatten().any(|event| match &event.name {
             Some(name) => self.names.contains(name),
             // The event queue overflowed, or a watched directory is gone.

@@ -66,10 +66,10 @@ pub(crate) struct Inputs {
 pub(crate) async fn run(inputs: Inputs) {
     let Inputs { node, name, mut state, eligibility, orders, numbers, scripts } = inputs;
     let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
-    let (tell, mut told) = mpsc::channel(OBSERVED);
+    let (sender, mut receiver) = mpsc::channel(OBSERVED);
     let mut reported = eligibility.subscribe();
     let mut tracker = Tracker { name, ..Tracker::default() };
-    tracker.follow(&state.borrow_and_update().clone(), &tell);
+    tracker.follow(&state.borrow_and_update().clone(), &sender);
     let mut only_leases_moved = false;
     loop {
         {
@@ -98,12 +98,12 @@ pub(crate) async fn run(inputs: Inputs) {
                 if changed.is_err() { return }
                 let state = state.borrow_and_update().clone();
                 only_leases_moved = Arc::ptr_eq(&state.config, &tracker.config);
-                tracker.follow(&state, &tell);
+                tracker.follow(&state, &sender);
             }
             changed = reported.changed() => {
                 if changed.is_err() { return }
             }
-            Some(observed) = told.recv() => tracker.handle_observed(observed, boot_now()),
+            Some(observed) = receiver.recv() => tracker.handle_observed(observed, boot_now()),
             () = tokio::time::sleep(pause), if due.is_some() => tracker.handle_timeout(boot_now()),
         }
     }
@@ -159,7 +159,7 @@ impl<Of> Drop for Source<Of> {
 }
 
 impl Tracker {
-    fn follow(&mut self, state: &State, tell: &mpsc::Sender<Observed>) {
+    fn follow(&mut self, state: &State, sender: &mpsc::Sender<Observed>) {
         self.revision = state.revision;
         let config = &state.config;
         if Arc::ptr_eq(config, &self.config) {
@@ -170,34 +170,34 @@ impl Tracker {
         self.is_awaited |= self.groups != groups;
         self.groups = groups;
         let followed = followed(config);
-        self.scripts.follow(config, &self.name, &followed, tell);
+        self.scripts.follow(config, &self.name, &followed, sender);
         self.facts.scripts = self.scripts.conditions();
-        self.follow_files(&followed, tell);
-        self.follow_processes(&followed, tell);
+        self.follow_files(&followed, sender);
+        self.follow_processes(&followed, sender);
         self.followed = followed;
     }
 
-    fn follow_files(&mut self, followed: &Tracking, tell: &mpsc::Sender<Observed>) {
+    fn follow_files(&mut self, followed: &Tracking, sender: &mpsc::Sender<Observed>) {
         let mut files = self.config.files.clone();
         files.retain(|name, _| followed.files.contains_key(name));
         if files == self.files.of {
             return;
         }
         let old = &self.files.of;
-        let path = |one: &TrackFile| one.file.clone();
+        let path = |file: &TrackFile| file.file.clone();
         let same = |name: &String| old.get(name).map(path) == files.get(name).map(path);
         self.facts.files.retain(|name, _| same(name));
         let task = self.files.end();
         let all = files.keys().filter(|name| self.initialised.insert((*name).clone()));
         let first = all.cloned().collect();
         if !files.is_empty() {
-            let watch = files::watch(task, files.clone(), first, tell.clone());
+            let watch = files::watch(task, files.clone(), first, sender.clone());
             self.files.running = Some(tokio::spawn(watch).abort_handle());
         }
         self.files.of = files;
     }
 
-    fn follow_processes(&mut self, followed: &Tracking, tell: &mpsc::Sender<Observed>) {
+    fn follow_processes(&mut self, followed: &Tracking, sender: &mpsc::Sender<Observed>) {
         let mut processes = self.config.processes.clone();
         processes.retain(|name, _| followed.processes.contains_key(name));
         if processes == self.processes.of {
@@ -212,8 +212,8 @@ impl Tracker {
         for (name, process) in &processes {
             let words = split(&process.process);
             match words.ok().and_then(|words| ProcessName::new(process, &words)) {
-                Some(one) => {
-                    names.insert(name.clone(), one);
+                Some(matcher) => {
+                    names.insert(name.clone(), matcher);
                 }
                 None => tracing::warn!(
                     process = %name,
@@ -222,7 +222,7 @@ impl Tracker {
             }
         }
         if !names.is_empty() {
-            let watch = processes::watch(task, names, tell.clone());
+            let watch = processes::watch(task, names, sender.clone());
             self.processes.running = Some(tokio::spawn(watch).abort_handle());
         }
         self.processes.of = processes;
@@ -260,11 +260,11 @@ impl Tracker {
     }
 
     fn handle_files(&mut self, readings: files::Readings) {
-        let said = std::mem::take(&mut self.facts.odd_files);
+        let logged = std::mem::take(&mut self.facts.odd_files);
         self.facts.files.clear();
         for (name, (number, odd)) in readings {
             if let Some(odd) = odd {
-                if said.get(&name) != Some(&odd) {
+                if logged.get(&name) != Some(&odd) {
                     tracing::warn!(file = %name, "{odd}");
                 }
                 self.facts.odd_files.insert(name.clone(), odd);
@@ -305,44 +305,45 @@ impl Tracker {
         orders: &mpsc::Sender<Order>,
     ) {
         given_up.retain(|group, epoch| {
-            held.iter().any(|one| one.group == *group && one.epoch == *epoch)
+            held.iter().any(|lease| lease.group == *group && lease.epoch == *epoch)
         });
-        for one in held {
+        for lease in held {
             let faulty = |verdict: &Verdict| verdict.fault.is_some() && !verdict.pending;
-            if self.verdicts.get(one.name).is_some_and(faulty)
-                && given_up.get(&one.group) != Some(&one.epoch)
+            if self.verdicts.get(lease.name).is_some_and(faulty)
+                && given_up.get(&lease.group) != Some(&lease.epoch)
                 // If the queue is full, the next round tries again.
-                && orders.try_send(Order::Surrender(one.group, Cause::Unserviceable)).is_ok()
+                && orders.try_send(Order::Surrender(lease.group, Cause::Unserviceable)).is_ok()
             {
                 tracing::warn!(
-                    instance = %one.name,
+                    instance = %lease.name,
                     "releasing the lease because of a tracking fault"
                 );
-                given_up.insert(one.group, one.epoch);
+                given_up.insert(lease.group, lease.epoch);
             }
         }
     }
 
     fn tell(&self, numbers: &watch::Sender<Numbers>) {
-        numbers.send_if_modified(|one| {
-            let differs = **one != self.facts.files;
+        numbers.send_if_modified(|published| {
+            let differs = **published != self.facts.files;
             if differs {
-                *one = Arc::new(self.facts.files.clone());
+                *published = Arc::new(self.facts.files.clone());
             }
             differs
         });
     }
 
     fn script_results(&self) -> ScriptResults {
-        let known = self.facts.scripts.iter().filter(|(_, one)| **one != Condition::Unknown);
-        known.map(|(name, one)| (name.clone(), *one == Condition::Well)).collect()
+        let known =
+            self.facts.scripts.iter().filter(|(_, condition)| **condition != Condition::Unknown);
+        known.map(|(name, condition)| (name.clone(), *condition == Condition::Well)).collect()
     }
 
     /// Evaluates each instance, and reports its fault, priority change and remark if they changed.
     fn report(&mut self, eligibility: &watch::Sender<Eligibility>) {
         let verdicts = judge(&self.config, &self.name, &self.facts, &self.verdicts);
         for (name, verdict) in &verdicts {
-            let before = self.verdicts.get(name).and_then(|one| one.fault.as_ref());
+            let before = self.verdicts.get(name).and_then(|verdict| verdict.fault.as_ref());
             match (before, &verdict.fault) {
                 (None, Some(why)) => tracing::warn!(instance = %name, "fault: {why}"),
                 (Some(_), None) => tracing::info!(instance = %name, "the fault has cleared"),
@@ -351,32 +352,32 @@ impl Tracker {
         }
         let deltas: BTreeMap<_, _> = verdicts
             .iter()
-            .filter(|(_, one)| one.priority_delta != 0)
-            .map(|(name, one)| (name.clone(), one.priority_delta))
+            .filter(|(_, verdict)| verdict.priority_delta != 0)
+            .map(|(name, verdict)| (name.clone(), verdict.priority_delta))
             .collect();
         let faults: BTreeMap<_, _> = verdicts
             .iter()
-            .filter_map(|(name, one)| Some((name.clone(), one.fault.clone()?)))
+            .filter_map(|(name, verdict)| Some((name.clone(), verdict.fault.clone()?)))
             .collect();
         let remarks: BTreeMap<_, _> = verdicts
             .iter()
-            .filter_map(|(name, one)| Some((name.clone(), one.remark.clone()?)))
+            .filter_map(|(name, verdict)| Some((name.clone(), verdict.remark.clone()?)))
             .collect();
         self.verdicts = verdicts;
         let is_complete = self.facts.are_complete(&self.followed) && !self.scripts.is_any_rising();
         let complete = is_complete.then_some(self.revision);
-        eligibility.send_if_modified(|one| {
-            let tracked = complete.or(one.tracked).or(Some(Revision::default()));
+        eligibility.send_if_modified(|report| {
+            let tracked = complete.or(report.tracked).or(Some(Revision::default()));
             // Notifying the watchers triggers a renewal. A change of only the revision can wait for
             // the next regular renewal.
-            let is_urgent = one.priority_delta != deltas
-                || one.faults != faults
-                || one.remarks != remarks
-                || (self.is_awaited && one.tracked != tracked);
-            one.priority_delta = deltas;
-            one.faults = faults;
-            one.remarks = remarks;
-            one.tracked = tracked;
+            let is_urgent = report.priority_delta != deltas
+                || report.faults != faults
+                || report.remarks != remarks
+                || (self.is_awaited && report.tracked != tracked);
+            report.priority_delta = deltas;
+            report.faults = faults;
+            report.remarks = remarks;
+            report.tracked = tracked;
             is_urgent
         });
         self.is_awaited &= complete.is_none();

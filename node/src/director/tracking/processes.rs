@@ -28,7 +28,7 @@ pub(super) type Names = BTreeMap<String, ProcessName>;
 type Counts = BTreeMap<String, u32>;
 
 /// Sends the process counts, at once and on every change.
-pub(super) async fn watch(task: u64, names: Names, tell: mpsc::Sender<Observed>) {
+pub(super) async fn watch(task: u64, names: Names, sender: mpsc::Sender<Observed>) {
     let names = Arc::new(names);
     let mut events = Events::open();
     let mut known: Option<Counts> = None;
@@ -42,7 +42,7 @@ pub(super) async fn watch(task: u64, names: Names, tell: mpsc::Sender<Observed>)
         let Ok((counts, pids)) = scanned else { return };
         if known.as_ref() != Some(&counts) {
             known = Some(counts.clone());
-            if tell.send(Observed::Processes { task, counts }).await.is_err() {
+            if sender.send(Observed::Processes { task, counts }).await.is_err() {
                 return;
             }
         }
@@ -90,7 +90,7 @@ fn matches_any(pid: u32, names: &Names) -> bool {
     if names.values().any(ProcessName::is_full) {
         return true;
     }
-    look(pid, false).is_some_and(|(comm, _)| names.values().any(|one| one.matches(&comm, &[])))
+    look(pid, false).is_some_and(|(comm, _)| names.values().any(|name| name.matches(&comm, &[])))
 }
 
 /// A process's name (comm), and its command line if `full`. `None` if it is gone or a zombie.

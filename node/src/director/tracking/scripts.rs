@@ -65,7 +65,7 @@ impl Scripts {
         config: &Config,
         director: &str,
         followed: &Tracking,
-        tell: &mpsc::Sender<Observed>,
+        sender: &mpsc::Sender<Observed>,
     ) {
         self.running.retain(|name, _| followed.scripts.contains_key(name));
         for name in followed.scripts.keys() {
@@ -87,59 +87,60 @@ impl Scripts {
                 None => (Streak::default(), String::new()),
             };
             self.tasks += 1;
-            let again = repeat(name.clone(), self.tasks, job.clone(), interval, tell.clone());
+            let again = repeat(name.clone(), self.tasks, job.clone(), interval, sender.clone());
             let alive = Alive(tokio::spawn(again).abort_handle());
             let task = self.tasks;
-            let one =
+            let running =
                 Running { task, job, interval, streak, is_rising, why, unusable, _alive: alive };
-            self.running.insert(name.clone(), one);
+            self.running.insert(name.clone(), running);
         }
     }
 
     pub(super) fn handle_report(&mut self, report: Report, config: &Config) {
         let Report { name, task, ended, details } = report;
-        let (Some(one), Some(script)) = (self.running.get_mut(&name), config.scripts.get(&name))
+        let (Some(running), Some(script)) =
+            (self.running.get_mut(&name), config.scripts.get(&name))
         else {
             return;
         };
-        if one.task != task {
+        if running.task != task {
             return;
         }
         if let Ended::Unusable(_) = ended {
-            if one.unusable.replace(ended.to_string()) != one.unusable {
+            if running.unusable.replace(ended.to_string()) != running.unusable {
                 tracing::error!(script = %name, "the script is ignored because it {ended}");
             }
             return;
         }
-        if one.unusable.take().is_some() {
+        if running.unusable.take().is_some() {
             tracing::info!(script = %name, "the script starts again, and is no longer ignored");
         }
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
-        if one.streak.handle_result(good, script.rise, script.fall) {
+        if running.streak.handle_result(good, script.rise, script.fall) {
             if good {
                 tracing::info!(script = %name, "the script succeeded");
             } else {
-                one.why = format!("{ended}{details}");
-                tracing::warn!(script = %name, "the script {}", one.why);
+                running.why = format!("{ended}{details}");
+                tracing::warn!(script = %name, "the script {}", running.why);
             }
         }
-        one.is_rising &= good && one.streak.well() == Some(false);
+        running.is_rising &= good && running.streak.well() == Some(false);
     }
 
     /// Whether any script with `init_fail` has neither failed nor reached `rise` successes yet.
     pub(super) fn is_any_rising(&self) -> bool {
-        self.running.values().any(|one| one.is_rising && one.unusable.is_none())
+        self.running.values().any(|running| running.is_rising && running.unusable.is_none())
     }
 
     pub(super) fn conditions(&self) -> BTreeMap<String, Condition> {
-        let condition = |one: &Running| match (&one.unusable, one.streak.well()) {
+        let condition = |running: &Running| match (&running.unusable, running.streak.well()) {
             (Some(why), _) => Condition::Unusable(why.clone()),
             (None, None) => Condition::Unknown,
             (None, Some(true)) => Condition::Well,
-            (None, Some(false)) => Condition::NotWell(one.why.clone()),
+            (None, Some(false)) => Condition::NotWell(running.why.clone()),
         };
-        self.running.iter().map(|(name, one)| (name.clone(), condition(one))).collect()
+        self.running.iter().map(|(name, running)| (name.clone(), condition(running))).collect()
     }
 }
 
@@ -161,7 +162,7 @@ async fn repeat(
     task: u64,
     job: Result<Job, WordsError>,
     interval: Duration,
-    tell: mpsc::Sender<Observed>,
+    sender: mpsc::Sender<Observed>,
 ) {
     let mut start = tokio::time::interval(interval);
     // If a run takes longer than the interval, skip the runs that were missed.
@@ -174,7 +175,7 @@ async fn repeat(
         };
         let report =
             |ended, details| Observed::Script(Report { name: name.clone(), task, ended, details });
-        if tell.send(report(ended, details)).await.is_err() {
+        if sender.send(report(ended, details)).await.is_err() {
             return;
         }
         // Start no new run while an unkillable run exists. Meanwhile each interval counts as a
@@ -184,7 +185,7 @@ async fn repeat(
             tokio::select! {
                 () = &mut left => break,
                 _ = start.tick() => {
-                    if tell.send(report(Ended::TimedOut, String::new())).await.is_err() {
+                    if sender.send(report(Ended::TimedOut, String::new())).await.is_err() {
                         return;
                     }
                 }

@@ -103,14 +103,14 @@ impl World {
     /// Waits until the report for VI_1 has this priority change and fault.
     async fn expect(&self, delta: i16, fault: Option<&str>) {
         let mut seen = self.eligibility.subscribe();
-        let fits = |one: &Eligibility| {
-            let found = one.faults.get("VI_1");
+        let fits = |report: &Eligibility| {
+            let found = report.faults.get("VI_1");
             let fault = match (found, fault) {
                 (None, None) => true,
                 (Some(found), Some(part)) => found.contains(part),
                 (None, Some(_)) | (Some(_), None) => false,
             };
-            fault && one.priority_delta.get("VI_1").copied().unwrap_or(0) == delta
+            fault && report.priority_delta.get("VI_1").copied().unwrap_or(0) == delta
         };
         let found = timeout(LONG, seen.wait_for(fits)).await;
         let now = self.eligibility.borrow().clone();
@@ -120,9 +120,9 @@ impl World {
 
 async fn await_lines(path: &Path, count: usize) -> Vec<String> {
     let written = async {
-        let mut look = tokio::time::interval(Duration::from_millis(10));
+        let mut interval = tokio::time::interval(Duration::from_millis(10));
         loop {
-            look.tick().await;
+            interval.tick().await;
             let text = fs::read_to_string(path).unwrap_or_default();
             if text.ends_with('\n') && text.lines().count() >= count {
                 return text.lines().map(ToOwned::to_owned).collect();
@@ -147,7 +147,7 @@ async fn a_script_without_a_weight_is_a_fault_while_it_fails() {
 }
 
 #[tokio::test]
-async fn a_fault_gives_up_what_is_held_once_and_not_before_anything_is_known() {
+async fn a_fault_surrenders_a_lease_once_and_a_pending_script_does_not() {
     let mut world = World::new();
     world.follow_script("slow", "exec sleep 60", 0);
     let path = world.follow_file("load", 1);
@@ -171,11 +171,11 @@ async fn a_fault_gives_up_what_is_held_once_and_not_before_anything_is_known() {
 }
 
 #[tokio::test]
-async fn a_weight_is_added_and_what_others_say_stays() {
+async fn weights_are_added_and_the_rest_of_the_report_is_kept() {
     let mut world = World::new();
-    world.eligibility.send_modify(|one| {
-        one.impaired.insert("VI_1".to_owned(), "mine".to_owned());
-        one.interfaces_up.insert("eth0".to_owned());
+    world.eligibility.send_modify(|report| {
+        report.impaired.insert("VI_1".to_owned(), "mine".to_owned());
+        report.interfaces_up.insert("eth0".to_owned());
     });
     world.follow_script("good", "exit 0", 20);
     world.follow_script("bad", "exit 1", -5);
@@ -204,7 +204,10 @@ async fn a_script_that_cannot_start_is_ignored() {
     world.follow_script("chk", "exit 0", 0).script.command = "/no/such/program".to_owned();
     world.apply();
     let mut seen = world.eligibility.subscribe();
-    timeout(LONG, seen.wait_for(|one| one.remarks.contains_key("VI_1"))).await.unwrap().unwrap();
+    timeout(LONG, seen.wait_for(|report| report.remarks.contains_key("VI_1")))
+        .await
+        .unwrap()
+        .unwrap();
     world.expect(0, None).await;
     world.config.scripts.get_mut("chk").unwrap().script.command = "'open".to_owned();
     world.apply();
@@ -235,19 +238,19 @@ async fn a_stopping_daemon_leaves_no_script_behind() {
     world.follow_script("chk", &text, 0);
     world.apply();
     let pid = await_lines(&log, 1).await.remove(0);
-    world.eligibility.send_modify(|one| one.stopping = true);
+    world.eligibility.send_modify(|report| report.stopping = true);
     timeout(LONG, &mut world.thread).await.expect("it goes on").unwrap();
     let gone = async {
-        let mut look = tokio::time::interval(Duration::from_millis(10));
+        let mut interval = tokio::time::interval(Duration::from_millis(10));
         while Path::new(&format!("/proc/{pid}")).exists() {
-            look.tick().await;
+            interval.tick().await;
         }
     };
     timeout(LONG, gone).await.expect("the script outlived it");
 }
 
 #[tokio::test]
-async fn a_change_keeps_what_is_known_and_faults_no_fit_instance() {
+async fn a_configuration_change_keeps_results_and_causes_no_false_fault() {
     let mut world = World::new();
     let log = world.path("log");
     world.follow_script("chk", &format!("echo run >> {}", log.display()), 0);
@@ -270,7 +273,7 @@ async fn a_change_keeps_what_is_known_and_faults_no_fit_instance() {
 }
 
 #[tokio::test]
-async fn an_interface_that_is_tracked_counts_as_the_kernel_says() {
+async fn a_tracked_interface_follows_the_reported_link_state() {
     let mut world = World::new();
     let weighted = Weight { weight: Some(-30), reverse: false };
     world.tracking().interfaces.insert("eth1".to_owned(), Weight::default());
@@ -278,11 +281,11 @@ async fn an_interface_that_is_tracked_counts_as_the_kernel_says() {
     world.apply();
     world.expect(-30, Some("tracked interface eth1 is down")).await;
     let up = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    world.eligibility.send_modify(|one| one.interfaces_up = up(&["eth1"]));
+    world.eligibility.send_modify(|report| report.interfaces_up = up(&["eth1"]));
     world.expect(-30, None).await;
-    world.eligibility.send_modify(|one| one.interfaces_up = up(&["eth1", "eth2"]));
+    world.eligibility.send_modify(|report| report.interfaces_up = up(&["eth1", "eth2"]));
     world.expect(0, None).await;
-    world.eligibility.send_modify(|one| one.interfaces_up = up(&["eth2"]));
+    world.eligibility.send_modify(|report| report.interfaces_up = up(&["eth2"]));
     world.expect(0, Some("tracked interface eth1 is down")).await;
 }
 
@@ -313,7 +316,7 @@ async fn a_file_counts_whichever_way_it_is_written() {
 }
 
 #[tokio::test]
-async fn a_file_may_lie_where_nothing_is_yet_and_behind_a_link() {
+async fn a_file_may_be_a_symlink_into_a_directory_that_is_created_later() {
     let mut world = World::new();
     let link = world.follow_file("link", 1);
     let folder = world.path("later");
@@ -420,7 +423,7 @@ async fn processes_are_counted_as_they_come_and_go() {
 }
 
 #[tokio::test]
-async fn a_process_that_is_back_in_time_was_never_missed() {
+async fn a_process_that_restarts_within_the_delay_causes_no_fault() {
     let mut world = World::new();
     let program = Program::new(&world, 'b');
     let process = TrackProcess {
@@ -446,7 +449,7 @@ async fn a_process_that_is_back_in_time_was_never_missed() {
 
 /// A file that only a real server's check uses is read too, and does not affect any instance.
 #[tokio::test]
-async fn the_number_that_a_check_goes_by_is_told() {
+async fn the_number_for_a_file_check_is_published() {
     let mut world = World::new();
     let path = world.path("load");
     let file = TrackFile {
@@ -464,23 +467,23 @@ async fn the_number_that_a_check_goes_by_is_told() {
     server.real_servers = vec![real];
     world.config.virtual_servers = vec![server].into();
     world.apply();
-    let told = async |world: &mut World, wanted: Option<i64>| {
+    let expect_number = async |world: &mut World, wanted: Option<i64>| {
         let fits = |numbers: &Numbers| numbers.get("load").copied() == wanted;
         let found = timeout(LONG, world.numbers.wait_for(fits)).await.is_ok();
         assert!(found, "not {wanted:?}: {:?}", world.numbers.borrow());
     };
-    told(&mut world, Some(4)).await;
+    expect_number(&mut world, Some(4)).await;
     assert_eq!(fs::read_to_string(&path).unwrap(), "4\n");
     fs::write(&path, "-7").unwrap();
-    told(&mut world, Some(-7)).await;
+    expect_number(&mut world, Some(-7)).await;
     // A rename, as `sed -i` does.
     fs::write(world.path("new"), "8").unwrap();
     fs::rename(world.path("new"), &path).unwrap();
-    told(&mut world, Some(8)).await;
+    expect_number(&mut world, Some(8)).await;
     fs::remove_file(&path).unwrap();
-    told(&mut world, Some(0)).await;
+    expect_number(&mut world, Some(0)).await;
     world.expect(0, None).await;
     world.config.virtual_servers = Vec::new().into();
     world.apply();
-    told(&mut world, None).await;
+    expect_number(&mut world, None).await;
 }

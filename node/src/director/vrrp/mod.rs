@@ -135,8 +135,9 @@ impl VrrpThread {
         show.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.follow();
         loop {
-            let tell = self.reported_at.filter(|_| self.untold).map(|at| at.after(REPORT_APART));
-            let due = self.routers.poll_timeout().into_iter().chain(tell).min();
+            let report_at =
+                self.reported_at.filter(|_| self.untold).map(|at| at.after(REPORT_APART));
+            let due = self.routers.poll_timeout().into_iter().chain(report_at).min();
             tokio::select! {
                 biased;
                 changed = self.inputs.open.changed() => {
@@ -203,7 +204,7 @@ impl VrrpThread {
     fn follow(&mut self) {
         let state = self.inputs.state.borrow_and_update().clone();
         let report = self.reported.borrow_and_update().clone();
-        let known = self.followed.as_ref().is_some_and(|one| one.is(&state, &report));
+        let known = self.followed.as_ref().is_some_and(|followed| followed.is(&state, &report));
         if !known || self.lacks_source() {
             let followed = Followed {
                 config: state.config.clone(),
@@ -220,7 +221,7 @@ impl VrrpThread {
     /// Whether any instance has no source address. This is polled, because no event signals a new
     /// address.
     fn lacks_source(&self) -> bool {
-        self.routers.all().iter().any(|one| one.spoken.lacks_source())
+        self.routers.all().iter().any(|instance| instance.spoken.lacks_source())
     }
 
     fn compose(&mut self, state: &State, followed: &Followed) {
@@ -228,22 +229,25 @@ impl VrrpThread {
         let config = &state.config;
         let mut sources = Sources::new(config);
         let before = self.routers.take().into_iter();
-        let mut before: BTreeMap<_, _> = before.map(|one| (one.name.clone(), one)).collect();
+        let mut before: BTreeMap<_, _> =
+            before.map(|instance| (instance.name.clone(), instance)).collect();
         let mut all = Vec::new();
         for (name, group, instance, _) in state.instances() {
             let delta = followed.priority_delta.get(name).copied().unwrap_or(0);
-            let known = before.get(name).map(|one| &one.spoken);
+            let known = before.get(name).map(|known| &known.spoken);
             let up = &followed.interfaces_up;
             let director = (self.inputs.name.as_str(), delta);
-            let spoken = Spoken::new(&config.global, instance, director, &mut sources, up, known);
+            let adverts = Spoken::new(&config.global, instance, director, &mut sources, up, known);
             all.push(match before.remove(name) {
-                Some(mut one) => {
-                    one.group = group;
-                    one.router.handle_settings(spoken.settings(one.sequence.highest()), now);
-                    one.spoken = spoken;
-                    one
+                Some(mut existing) => {
+                    existing.group = group;
+                    existing
+                        .router
+                        .handle_settings(adverts.settings(existing.sequence.highest()), now);
+                    existing.spoken = adverts;
+                    existing
                 }
-                None => Instance::new(name.to_owned(), group, spoken, now),
+                None => Instance::new(name.to_owned(), group, adverts, now),
             });
         }
         // Instances that left the configuration stop being master.
@@ -259,11 +263,9 @@ impl VrrpThread {
 
     /// Joins the multicast groups that the instances need, and leaves all others.
     fn listen(&mut self) {
-        let groups = self
-            .routers
-            .all()
-            .iter()
-            .filter_map(|one| Some((one.spoken.interface.clone(), one.spoken.group?)));
+        let groups = self.routers.all().iter().filter_map(|instance| {
+            Some((instance.spoken.interface.clone(), instance.spoken.group?))
+        });
         let wanted: BTreeSet<(String, IpAddr)> = groups.collect();
         for (interface, group) in self.joined.difference(&wanted) {
             self.receiver.leave(interface, *group);
@@ -293,16 +295,17 @@ impl VrrpThread {
         let claims = self.inputs.claims.borrow_and_update().clone();
         let now = boot_now();
         let node = self.inputs.node;
-        let standing = |one: &mut Instance| {
-            let lease = state.leases.get(&one.group);
+        let standing = |instance: &mut Instance| {
+            let lease = state.leases.get(&instance.group);
             match lease.map(|lease| (lease.holder, lease.epoch)) {
                 Some((Some(holder), epoch)) if holder == node => {
-                    let opened = open.get(&one.group).is_some_and(|it| it.epoch == epoch);
+                    let opened =
+                        open.get(&instance.group).is_some_and(|lease| lease.epoch == epoch);
                     // A lease that was open and has closed is about to move to another director.
-                    let was_open = one.opened == Some(epoch);
+                    let was_open = instance.opened == Some(epoch);
                     match (opened, led && !was_open) {
                         (true, _) => {
-                            one.opened = Some(epoch);
+                            instance.opened = Some(epoch);
                             Standing::Open
                         }
                         (false, true) => Standing::Granted,
@@ -336,39 +339,39 @@ impl VrrpThread {
 
     /// Executes the routers' pending commands.
     fn carry_out(&mut self) {
-        let stirred = self.routers.take_stirred();
+        let dirty = self.routers.take_stirred();
         // Report foreign masters before yielding, so that the leader knows why the lease ended.
-        for index in &stirred {
+        for index in &dirty {
             self.judge(*index);
         }
         self.report();
-        for index in stirred {
+        for index in dirty {
             self.obey(index);
         }
     }
 
     fn obey(&mut self, index: usize) {
-        let one = self.routers.at(index);
-        while let Some(command) = one.router.poll_command() {
+        let instance = self.routers.at(index);
+        while let Some(command) = instance.router.poll_command() {
             match command {
                 Command::Advertise(priority) => {
                     // Send no advert for a lease that expired while this process was frozen. Copy
                     // the lease: a borrow held while sending would block the lease thread.
-                    let lease = self.inputs.open.borrow().get(&one.group).copied();
-                    let over = lease.is_none_or(|it| it.until <= boot_now());
-                    if priority > 0 && over && one.router.is_open() {
+                    let lease = self.inputs.open.borrow().get(&instance.group).copied();
+                    let over = lease.is_none_or(|lease| lease.until <= boot_now());
+                    if priority > 0 && over && instance.router.is_open() {
                         continue;
                     }
-                    one.advertise(&mut self.transmitter, priority);
+                    instance.advertise(&mut self.transmitter, priority);
                 }
                 // If a queue is full, dropping is fine: adverts repeat.
                 Command::Announce => {
-                    drop(self.inputs.reannounce.try_send(one.name.clone()));
-                    drop(self.inputs.lower_adverts.try_send(one.name.clone()));
+                    drop(self.inputs.reannounce.try_send(instance.name.clone()));
+                    drop(self.inputs.lower_adverts.try_send(instance.name.clone()));
                 }
                 Command::Yield => {
-                    tracing::warn!("{} yields to a master from outside the cluster", one.name);
-                    let order = Order::Surrender(one.group, Cause::Yielded);
+                    tracing::warn!("{} yields to a master from outside the cluster", instance.name);
+                    let order = Order::Surrender(instance.group, Cause::Yielded);
                     // If the queue is full, the next foreign advert repeats the order.
                     let _ = self.inputs.orders.try_send(order);
                 }
@@ -379,31 +382,32 @@ impl VrrpThread {
     /// Notes an instance's foreign master for the next report, and logs it if it persists.
     fn judge(&mut self, index: usize) {
         let now = boot_now();
-        let one = self.routers.at(index);
-        let master = one.router.foreign_master(now);
+        let instance = self.routers.at(index);
+        let master = instance.router.foreign_master(now);
         // Wait an interval: a director's advert may arrive before the log names it as the holder.
-        let interval = Duration::from_millis(one.router.settings().expected.interval_ms.into());
-        let lasting = master.filter(|it| now.since(it.since) >= interval);
-        if let Some(master) = lasting.filter(|it| one.told != Some(it.source)) {
+        let interval =
+            Duration::from_millis(instance.router.settings().expected.interval_ms.into());
+        let lasting = master.filter(|foreign| now.since(foreign.since) >= interval);
+        if let Some(master) = lasting.filter(|foreign| instance.told != Some(foreign.source)) {
             tracing::error!(
                 "{}: router {}, outside the cluster, sends adverts for VRID {} with priority {}",
-                one.name,
+                instance.name,
                 master.source,
-                one.router.settings().expected.vrid,
+                instance.router.settings().expected.vrid,
                 master.priority
             );
         }
-        one.told = lasting.map(|it| it.source);
+        instance.told = lasting.map(|foreign| foreign.source);
         // An instance that is configured to yield is reported even if it has no foreign master.
-        let said = (master.is_some() || one.router.would_yield()).then(|| Foreigner {
-            master: master.map(|it| (it.source, it.priority)),
-            listens: one.router.listens(now),
+        let foreigner = (master.is_some() || instance.router.would_yield()).then(|| Foreigner {
+            master: master.map(|foreign| (foreign.source, foreign.priority)),
+            listens: instance.router.listens(now),
         });
-        if self.foreigners.get(&one.name) != said.as_ref() {
+        if self.foreigners.get(&instance.name) != foreigner.as_ref() {
             self.untold = true;
-            match said {
-                Some(said) => drop(self.foreigners.insert(one.name.clone(), said)),
-                None => drop(self.foreigners.remove(&one.name)),
+            match foreigner {
+                Some(foreigner) => drop(self.foreigners.insert(instance.name.clone(), foreigner)),
+                None => drop(self.foreigners.remove(&instance.name)),
             }
         }
     }
@@ -417,17 +421,20 @@ impl VrrpThread {
             return;
         }
         (self.untold, self.reported_at) = (false, Some(now));
-        self.inputs.eligibility.send_modify(|one| one.foreigners.clone_from(&self.foreigners));
+        self.inputs
+            .eligibility
+            .send_modify(|report| report.foreigners.clone_from(&self.foreigners));
     }
 
     fn tell_guard(&self, open: &OpenLeases) {
-        let mine = self.routers.all().iter().filter(|one| open.contains_key(&one.group));
-        let farewells: Vec<Farewell> =
-            mine.filter_map(|one| one.spoken.farewell(one.sequence.highest())).collect();
-        self.inputs.farewells.send_if_modified(|told| {
-            let differs = !same(told, &farewells);
+        let mine = self.routers.all().iter().filter(|instance| open.contains_key(&instance.group));
+        let farewells: Vec<Farewell> = mine
+            .filter_map(|instance| instance.spoken.farewell(instance.sequence.highest()))
+            .collect();
+        self.inputs.farewells.send_if_modified(|published| {
+            let differs = !same(published, &farewells);
             if differs {
-                *told = Arc::new(farewells);
+                *published = Arc::new(farewells);
             }
             differs
         });
@@ -435,15 +442,18 @@ impl VrrpThread {
 
     fn show(&self) {
         let now = boot_now();
-        let instances = self.routers.all().iter().map(|one| {
+        let instances = self.routers.all().iter().map(|instance| {
             let view = InstanceView {
-                sent: one.sent,
-                heard: one.router.counters.heard,
-                dropped: one.router.counters.dropped.clone(),
-                unsent: one.unsent.clone(),
-                foreign: one.router.foreign_master(now).map(|it| (it.source, it.priority)),
+                sent: instance.sent,
+                heard: instance.router.counters.heard,
+                dropped: instance.router.counters.dropped.clone(),
+                unsent: instance.unsent.clone(),
+                foreign: instance
+                    .router
+                    .foreign_master(now)
+                    .map(|foreign| (foreign.source, foreign.priority)),
             };
-            (one.name.clone(), view)
+            (instance.name.clone(), view)
         });
         let view = VrrpView { instances: instances.collect(), unknown: self.unknown.clone() };
         self.inputs.vrrp.send_if_modified(|shown| {
@@ -456,8 +466,8 @@ impl VrrpThread {
 
 /// Compares two lists, ignoring sequence numbers. These rise with every advert, and the guard
 /// computes its own.
-fn same(one: &[Farewell], other: &[Farewell]) -> bool {
-    one.len() == other.len() && one.iter().zip(other).all(|(one, other)| one.is_like(other))
+fn same(old: &[Farewell], new: &[Farewell]) -> bool {
+    old.len() == new.len() && old.iter().zip(new).all(|(before, after)| before.is_like(after))
 }
 
 fn epochs(open: &OpenLeases) -> Vec<(GroupId, Epoch)> {

@@ -42,13 +42,14 @@ impl Routers {
     /// Every router starts in `dirty`.
     pub(super) fn new(all: Vec<Instance>) -> Self {
         let mut numbers = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
-        for (index, one) in all.iter().enumerate() {
-            let here = numbers.entry(one.spoken.interface.clone()).or_default();
-            let vrid = one.router.settings().expected.vrid;
-            here.entry((one.spoken.family, vrid)).or_default().push(index);
+        for (index, instance) in all.iter().enumerate() {
+            let here = numbers.entry(instance.spoken.interface.clone()).or_default();
+            let vrid = instance.router.settings().expected.vrid;
+            here.entry((instance.spoken.family, vrid)).or_default().push(index);
         }
         let due = all.iter().enumerate();
-        let due = due.filter_map(|(index, one)| Some((one.router.poll_timeout()?, index)));
+        let due =
+            due.filter_map(|(index, instance)| Some((instance.router.poll_timeout()?, index)));
         Self { due: due.collect(), stirred: (0..all.len()).collect(), numbers, all }
     }
 
@@ -67,7 +68,7 @@ impl Routers {
     pub(super) fn handle_timeout(&mut self, now: BootNanos) {
         let later = self.due.split_off(&(BootNanos(now.0 + 1), 0));
         for (_, index) in std::mem::replace(&mut self.due, later) {
-            self.change(index, |one| one.router.handle_timeout(now));
+            self.change(index, |instance| instance.router.handle_timeout(now));
         }
     }
 
@@ -78,10 +79,10 @@ impl Routers {
         now: BootNanos,
     ) {
         for index in 0..self.all.len() {
-            let one = &mut self.all[index];
-            let current = standing(one);
-            if one.standing.replace(current) != Some(current) {
-                self.change(index, |one| one.router.handle_standing(current, now));
+            let instance = &mut self.all[index];
+            let current = standing(instance);
+            if instance.standing.replace(current) != Some(current) {
+                self.change(index, |instance| instance.router.handle_standing(current, now));
             }
         }
     }
@@ -89,10 +90,10 @@ impl Routers {
     /// Notifies each router whether another program on this machine serves one of its addresses.
     pub(super) fn handle_claims(&mut self, claims: &BTreeSet<IpAddr>, now: BootNanos) {
         for index in 0..self.all.len() {
-            let one = &mut self.all[index];
-            let claimed = one.spoken.has_any(claims);
-            if std::mem::replace(&mut one.claimed, claimed) != claimed {
-                self.change(index, |one| one.router.handle_claimed(claimed, now));
+            let instance = &mut self.all[index];
+            let claimed = instance.spoken.has_any(claims);
+            if std::mem::replace(&mut instance.claimed, claimed) != claimed {
+                self.change(index, |instance| instance.router.handle_claimed(claimed, now));
             }
         }
     }
@@ -112,13 +113,14 @@ impl Routers {
             .flatten();
         // Two instances may share a VRID if they use different multicast groups.
         let to = Some(packet.destination());
-        let Some(index) = theirs.copied().max_by_key(|one| self.all[*one].spoken.group == to)
+        let Some(index) =
+            theirs.copied().max_by_key(|candidate| self.all[*candidate].spoken.group == to)
         else {
             return false;
         };
-        self.change(index, |one| {
-            one.router.handle_packet(packet, now);
-            one.sequence.hear(one.router.highest_sequence());
+        self.change(index, |instance| {
+            instance.router.handle_packet(packet, now);
+            instance.sequence.hear(instance.router.highest_sequence());
         });
         true
     }
@@ -135,12 +137,12 @@ impl Routers {
     }
 
     fn change(&mut self, index: usize, event: impl FnOnce(&mut Instance)) {
-        let one = &mut self.all[index];
-        if let Some(at) = one.router.poll_timeout() {
+        let instance = &mut self.all[index];
+        if let Some(at) = instance.router.poll_timeout() {
             self.due.remove(&(at, index));
         }
-        event(one);
-        if let Some(at) = one.router.poll_timeout() {
+        event(instance);
+        if let Some(at) = instance.router.poll_timeout() {
             self.due.insert((at, index));
         }
         self.stirred.insert(index);
@@ -148,12 +150,12 @@ impl Routers {
 }
 
 impl Instance {
-    pub(super) fn new(name: String, group: GroupId, spoken: Spoken, now: BootNanos) -> Self {
-        let router = Router::new(spoken.settings(0), now);
+    pub(super) fn new(name: String, group: GroupId, adverts: Spoken, now: BootNanos) -> Self {
+        let router = Router::new(adverts.settings(0), now);
         Self {
             name,
             group,
-            spoken,
+            spoken: adverts,
             router,
             sequence: Sequence::default(),
             sent: 0,

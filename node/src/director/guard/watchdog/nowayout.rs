@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_misc_device_is_the_first_of_the_core_if_both_have_the_same_parent() {
+    fn the_misc_device_is_watchdog0_if_both_have_the_same_parent() {
         let sysfs = Sysfs::with_misc_device();
         sysfs.core_watchdog("class/watchdog/watchdog0", "1");
         sysfs.ipmi("N");
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ipmi_driver_tells_by_its_parameter() {
+    fn the_ipmi_driver_is_checked_by_its_module_parameter() {
         let sysfs = Sysfs::with_misc_device();
         sysfs.core_watchdog("class/watchdog/watchdog1", "0");
         for (parameter, expected) in [("N", false), ("Y", true)] {

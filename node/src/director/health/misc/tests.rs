@@ -41,9 +41,9 @@ fn failed(why: &str) -> Outcome {
 
 #[test]
 fn every_status_with_and_without_dynamic() {
-    let well = Outcome::Passed(Effect::None);
-    assert_eq!(judge(Ended::Exited(0), false), well);
-    assert_eq!(judge(Ended::Exited(0), true), well);
+    let passing = Outcome::Passed(Effect::None);
+    assert_eq!(judge(Ended::Exited(0), false), passing);
+    assert_eq!(judge(Ended::Exited(0), true), passing);
     assert_eq!(judge(Ended::Exited(1), true), failed("exited with 1"));
     for status in 1..=255 {
         let plain = judge(Ended::Exited(status), false);
@@ -64,7 +64,7 @@ fn every_status_with_and_without_dynamic() {
 }
 
 #[tokio::test]
-async fn a_program_s_end_is_the_verdict() {
+async fn the_exit_status_decides_the_outcome() {
     assert_eq!(ask(&shell("exit 0")).await, Outcome::Passed(Effect::None));
     let Outcome::Failed(why) = ask(&shell("echo no >&2; exit 3")).await else {
         panic!("it failed")
@@ -79,23 +79,23 @@ async fn a_program_s_end_is_the_verdict() {
 }
 
 #[tokio::test]
-async fn it_gets_its_line_and_nothing_else() {
+async fn the_program_gets_no_extra_arguments_or_variables() {
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o777)).unwrap();
     let out = folder.path().join("out").display().to_string();
     let line =
         format!("/bin/sh -c 'echo $# \"$1\" >{out}; id -un >>{out}; env >>{out}' sh \"a b\"");
     assert_eq!(ask(&check(&line)).await, Outcome::Passed(Effect::None));
-    let said = fs::read_to_string(&out).unwrap();
-    let mut lines = said.lines();
+    let output = fs::read_to_string(&out).unwrap();
+    let mut lines = output.lines();
     assert_eq!(lines.next(), Some("1 a b"));
     assert_eq!(lines.next(), alerts().script_user.as_deref());
     let ours = ["PATH=", "PWD=", "SHLVL=", "_=", "OLDPWD="];
-    assert!(lines.all(|line| ours.iter().any(|one| line.starts_with(one))), "{said}");
+    assert!(lines.all(|line| ours.iter().any(|prefix| line.starts_with(prefix))), "{output}");
 }
 
 #[tokio::test]
-async fn one_that_takes_too_long_dies_with_what_it_started() {
+async fn a_timeout_kills_the_program_and_its_children() {
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o777)).unwrap();
     let child = folder.path().join("child");
@@ -115,7 +115,7 @@ async fn one_that_takes_too_long_dies_with_what_it_started() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_started_says_nothing_of_the_real_server() {
+async fn a_program_that_cannot_start_gives_an_unknown_outcome() {
     let unknown = |outcome: Outcome| match outcome {
         Outcome::Unknown(why) => why,
         Outcome::Passed(_) | Outcome::Failed(_) => panic!("{outcome:?}"),
@@ -123,23 +123,23 @@ async fn what_can_not_be_started_says_nothing_of_the_real_server() {
     assert!(unknown(ask(&check("/no/such/program")).await).contains("/no/such/program"));
     assert!(unknown(ask(&check("/etc/passwd")).await).contains("execute"));
     assert!(unknown(ask(&check("/bin/sh -c 'an open quote")).await).contains("quote"));
-    let mut stranger = check("/bin/true");
-    stranger.script.user = Some("no-such-user".to_owned());
-    assert!(unknown(ask(&stranger).await).contains("user no-such-user does not exist"));
+    let mut unknown_user = check("/bin/true");
+    unknown_user.script.user = Some("no-such-user".to_owned());
+    assert!(unknown(ask(&unknown_user).await).contains("user no-such-user does not exist"));
     if geteuid().is_root() {
         // Root does not run a world-writable program.
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("program");
         fs::write(&path, "#!/bin/sh\nexit 0\n").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
-        let mut unsafe_one = check(&path.display().to_string());
-        unsafe_one.script.user = Some("root".to_owned());
-        assert!(unknown(ask(&unsafe_one).await).contains("writable by everyone"));
+        let mut insecure = check(&path.display().to_string());
+        insecure.script.user = Some("root".to_owned());
+        assert!(unknown(ask(&insecure).await).contains("writable by everyone"));
     }
 }
 
 #[tokio::test]
-async fn a_turn_waits_until_the_one_before_is_gone() {
+async fn a_run_waits_until_the_previous_run_has_exited() {
     let check = MiscCheck { timeout_ms: Some(200), ..shell("exit 0") };
     let mut program = Program::new(&check, LONG, &alerts());
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
@@ -153,7 +153,7 @@ async fn a_turn_waits_until_the_one_before_is_gone() {
 }
 
 #[tokio::test]
-async fn no_more_run_at_once_than_may_and_each_has_its_turn() {
+async fn concurrent_programs_are_limited_and_all_of_them_run() {
     let folder = tempfile::tempdir().unwrap();
     let (marks, counts) = (folder.path().join("marks"), folder.path().join("counts"));
     fs::create_dir(&marks).unwrap();
@@ -173,24 +173,25 @@ async fn no_more_run_at_once_than_may_and_each_has_its_turn() {
     for outcome in all.join_all().await {
         assert_eq!(outcome, Outcome::Passed(Effect::None));
     }
-    let beside = fs::read_to_string(counts).unwrap();
-    let beside: Vec<u32> = beside.lines().map(|line| line.trim().parse().unwrap()).collect();
-    assert_eq!(beside.len(), 12);
-    assert!(beside.iter().all(|one| (1..=2).contains(one)), "{beside:?}");
+    let concurrent = fs::read_to_string(counts).unwrap();
+    let concurrent: Vec<u32> =
+        concurrent.lines().map(|line| line.trim().parse().unwrap()).collect();
+    assert_eq!(concurrent.len(), 12);
+    assert!(concurrent.iter().all(|count| (1..=2).contains(count)), "{concurrent:?}");
 }
 
 #[tokio::test]
-async fn one_that_hangs_gives_its_turn_when_its_time_is_over_and_waiting_costs_no_time() {
+async fn a_hung_program_frees_its_permit_and_waiting_does_not_use_up_the_timeout() {
     let running: &'static Semaphore = Box::leak(Box::new(Semaphore::new(1)));
     let program = |text, limit| {
         let mut program = Program::new(&shell(text), limit, &alerts());
         program.running = running;
         program
     };
-    let (mut hangs, mut well) =
+    let (mut hangs, mut passing) =
         (program("exec tail -f /dev/null", 800), program("sleep 0.8", 1_500));
     let began = Instant::now();
-    let (first, second) = tokio::join!(hangs.ask(), well.ask());
+    let (first, second) = tokio::join!(hangs.ask(), passing.ask());
     assert_eq!(first, failed_as_user("ran out of time, and was killed"));
     assert_eq!(second, Outcome::Passed(Effect::None), "it had waited for longer than its time");
     assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());

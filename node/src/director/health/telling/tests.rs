@@ -47,14 +47,14 @@ fn config(omega: bool) -> Config {
 
 impl World {
     fn new(omega: bool) -> Self {
-        let (line, changes) = server_changes();
-        let groups = [("VI_1", 1), ("VI_2", 2)].map(|(name, one)| (name.to_owned(), GroupId(one)));
+        let (sender, changes) = server_changes();
+        let groups = [("VI_1", 1), ("VI_2", 2)].map(|(name, id)| (name.to_owned(), GroupId(id)));
         let mut world = Self {
             config: Config::default(),
             health: Health::default(),
             reasons: Reasons::default(),
             groups: groups.into(),
-            telling: Telling::new(line),
+            telling: Telling::new(sender),
             changes,
         };
         world.configure(config(omega));
@@ -74,8 +74,8 @@ impl World {
         let open = open.iter().map(|(group, epoch)| (GroupId(*group), lease(*epoch))).collect();
         let overrides = Overrides::default();
         let Self { config, health, reasons, groups, .. } = self;
-        let look = Look { config, groups, health, overrides: &overrides, reasons };
-        self.telling.handle_open(look, &open)
+        let snapshot = Look { config, groups, health, overrides: &overrides, reasons };
+        self.telling.handle_open(snapshot, &open)
     }
 
     fn find(&mut self, verdict: Verdict) {
@@ -91,11 +91,11 @@ impl World {
         let overrides = Overrides::default();
         let Self { config, groups, health, reasons, .. } = self;
         self.telling.look(Look { config, groups, health, overrides: &overrides, reasons });
-        let mut told = Vec::new();
-        while let Some(Some(one)) = now(&self.changes).await {
-            told.push((one.event.to_string(), one.epoch.0, one.cause));
+        let mut events = Vec::new();
+        while let Some(Some(change)) = now(&self.changes).await {
+            events.push((change.event.to_string(), change.epoch.0, change.cause));
         }
-        told
+        events
     }
 }
 
@@ -103,7 +103,7 @@ impl World {
 async fn now(changes: &ServerChanges) -> Option<Option<ServerChange>> {
     tokio::select! {
         biased;
-        one = changes.pop() => Some(one),
+        change = changes.pop() => Some(change),
         () = std::future::ready(()) => None,
     }
 }
@@ -116,7 +116,7 @@ fn line_of(name: &str, word: &str, epoch: u64, cause: &str) -> (String, u64, Str
 }
 
 #[tokio::test]
-async fn the_epoch_is_that_of_the_lease_that_serves_it_here() {
+async fn an_event_has_the_epoch_of_the_serving_lease() {
     let mut world = World::new(false);
     let quorum = "the weight of the real servers that are up changed";
     assert_eq!(world.told().await, [line_of(VS, "UP", 0, "this director began")]);
@@ -139,7 +139,7 @@ async fn the_epoch_is_that_of_the_lease_that_serves_it_here() {
 }
 
 #[tokio::test]
-async fn what_is_given_up_or_removed_has_the_epoch_that_it_had() {
+async fn a_released_or_removed_server_keeps_its_last_epoch() {
     let mut world = World::new(true);
     assert!(world.told().await.is_empty(), "it is not served here");
     world.hold(&[(1, 11)], 1);
@@ -159,7 +159,7 @@ async fn what_is_given_up_or_removed_has_the_epoch_that_it_had() {
 }
 
 #[tokio::test]
-async fn what_a_configuration_gives_up_has_the_epoch_that_it_was_served_by() {
+async fn a_server_whose_vip_is_moved_or_removed_keeps_its_last_epoch() {
     let mut world = World::new(true);
     world.hold(&[(1, 11)], 1);
     world.told().await;
@@ -192,21 +192,21 @@ async fn what_a_configuration_gives_up_has_the_epoch_that_it_was_served_by() {
 }
 
 #[tokio::test]
-async fn a_lease_that_ended_and_came_back_unseen_is_told_as_both() {
+async fn a_new_epoch_is_reported_as_a_loss_and_a_takeover() {
     let mut world = World::new(true);
     world.hold(&[(1, 11)], 1);
     world.told().await;
     world.hold(&[(1, 14), (2, 15)], 2);
     let (over, quorum) = ("it is served here no more", "its checks pass");
-    let told = world.told().await;
-    assert_eq!(told[..2], [line_of(RS, "DOWN", 11, over), line_of(VS, "DOWN", 11, over)]);
-    assert_eq!(told.len(), 4, "{told:?}");
-    assert_eq!(told[2], line_of(RS, "UP", 14, quorum));
-    assert_eq!((told[3].0.as_str(), told[3].1), (format!("{VS} UP").as_str(), 14));
+    let events = world.told().await;
+    assert_eq!(events[..2], [line_of(RS, "DOWN", 11, over), line_of(VS, "DOWN", 11, over)]);
+    assert_eq!(events.len(), 4, "{events:?}");
+    assert_eq!(events[2], line_of(RS, "UP", 14, quorum));
+    assert_eq!((events[3].0.as_str(), events[3].1), (format!("{VS} UP").as_str(), 14));
 }
 
 #[tokio::test]
-async fn what_the_check_said_is_told_with_its_failure() {
+async fn a_failure_includes_the_reason_from_the_check() {
     let mut world = World::new(false);
     world.told().await;
     let (service, protocol) = world.config.virtual_servers[0].key();

@@ -40,11 +40,12 @@ fn change(name: &str, state: State) -> Arc<News> {
 
 /// Waits until the pipe has been created.
 async fn made(path: &Path) {
-    let mut look = tokio::time::interval(Duration::from_millis(5));
-    let is_there = || fs::metadata(path).is_ok_and(|one| one.uid() == user().uid.as_raw());
+    let mut interval = tokio::time::interval(Duration::from_millis(5));
+    let is_there =
+        || fs::metadata(path).is_ok_and(|metadata| metadata.uid() == user().uid.as_raw());
     let waiting = async {
         while !is_there() {
-            look.tick().await;
+            interval.tick().await;
         }
     };
     timeout(LONG, waiting).await.expect("no pipe was made");
@@ -60,7 +61,7 @@ fn instances(now: &[&str], before: &[&str]) -> ToPipe {
 }
 
 #[tokio::test]
-async fn it_is_made_for_the_scripts_user_and_gets_keepaliveds_lines() {
+async fn the_pipe_belongs_to_the_script_user_and_gets_keepaliveds_lines() {
     let folder = open_folder();
     let path = folder.path().join("fifo");
     let (events, task) = start(settings(&path, None), States::default());
@@ -81,7 +82,7 @@ async fn it_is_made_for_the_scripts_user_and_gets_keepaliveds_lines() {
 }
 
 #[tokio::test]
-async fn an_older_pipe_is_used_and_what_is_none_is_left_alone() {
+async fn an_existing_pipe_is_reused_and_other_files_are_left_alone() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let path = folder.path().join("sink");
@@ -101,8 +102,8 @@ async fn an_older_pipe_is_used_and_what_is_none_is_left_alone() {
     fs::write(&file, "precious").unwrap();
     let link = folder.path().join("link");
     std::os::unix::fs::symlink(&path, &link).unwrap();
-    for other in [&file, &link] {
-        let (events, task) = start(settings(other, None), States::default());
+    for not_a_pipe in [&file, &link] {
+        let (events, task) = start(settings(not_a_pipe, None), States::default());
         events.send(ToPipe::News(change("VI_1", State::Master))).await.unwrap();
         drop(events);
         timeout(LONG, task).await.expect("it gives up when it is told to end").unwrap();
@@ -113,7 +114,7 @@ async fn an_older_pipe_is_used_and_what_is_none_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_full_pipe_keeps_a_backlog_and_a_new_one_is_told_how_everything_stands() {
+async fn a_full_pipe_keeps_a_backlog_and_a_new_pipe_gets_all_states() {
     let folder = open_folder();
     let path = folder.path().join("fifo");
     let mut states = States::default();
@@ -136,21 +137,21 @@ async fn a_full_pipe_keeps_a_backlog_and_a_new_one_is_told_how_everything_stands
     let mut lines = lines_of(&path);
     assert_eq!(next(&mut lines).await, "INSTANCE \"VI_1\" MASTER 100");
     assert_eq!(next(&mut lines).await, "INSTANCE \"VI_2\" BACKUP 100");
-    let mut told: Vec<usize> = Vec::new();
-    while told.last() != Some(&(total - 1)) {
+    let mut numbers: Vec<usize> = Vec::new();
+    while numbers.last() != Some(&(total - 1)) {
         let line = next(&mut lines).await;
         let number = line.split('"').nth(1).and_then(|name| name.strip_prefix("instance-"));
-        told.push(number.expect("a whole line").parse().unwrap());
+        numbers.push(number.expect("a whole line").parse().unwrap());
     }
-    assert!(told.is_sorted(), "the order was changed");
-    let gaps: Vec<_> = told.windows(2).filter(|pair| pair[1] != pair[0] + 1).collect();
+    assert!(numbers.is_sorted(), "the order was changed");
+    let gaps: Vec<_> = numbers.windows(2).filter(|pair| pair[1] != pair[0] + 1).collect();
     assert_eq!(gaps.len(), 1, "the oldest of those that waited are missing, and no others");
-    assert!(told.len() >= BACKLOG + 1700, "{}", told.len());
+    assert!(numbers.len() >= BACKLOG + 1700, "{}", numbers.len());
     timeout(LONG, task).await.expect("it ends when all is written").unwrap();
 }
 
 #[tokio::test]
-async fn its_reader_gets_the_path_and_is_told_everything_again_when_it_starts_anew() {
+async fn the_reader_gets_the_path_and_all_states_after_a_restart() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let path = folder.path().join("fifo");
@@ -177,7 +178,7 @@ async fn its_reader_gets_the_path_and_is_told_everything_again_when_it_starts_an
 }
 
 #[tokio::test]
-async fn a_reader_that_starts_anew_hears_nothing_of_what_left_the_configuration() {
+async fn a_restarted_reader_gets_no_states_of_removed_instances() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let path = folder.path().join("fifo");
@@ -198,19 +199,19 @@ async fn a_reader_that_starts_anew_hears_nothing_of_what_left_the_configuration(
     }
 }
 
-async fn follow(ways: &mut Sinks, alerts: Alerts) -> Global {
+async fn follow(sinks: &mut Sinks, alerts: Alerts) -> Global {
     let config = Config {
         global: Global { alerts, ..Global::default() },
         instances: [("VI_1".to_owned(), Instance::new(1, "eth0"))].into(),
         ..Config::default()
     };
-    ways.follow(&config.clone().into(), &Config::default()).await;
+    sinks.follow(&config.clone().into(), &Config::default()).await;
     config.global
 }
 
 /// Otherwise the old reader would consume lines meant for the new reader.
 #[tokio::test]
-async fn a_new_reader_is_told_nothing_before_the_old_one_is_gone() {
+async fn a_new_reader_gets_nothing_until_the_old_reader_has_exited() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     // The reader script ignores SIGTERM, and keeps reading until it is killed.
@@ -232,19 +233,19 @@ async fn a_new_reader_is_told_nothing_before_the_old_one_is_gone() {
     };
     let instance =
         |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
-    let mut ways = Sinks::new();
-    let global = follow(&mut ways, alerts("old")).await;
-    ways.tell(instance(State::Backup), &global).await;
+    let mut sinks = Sinks::new();
+    let global = follow(&mut sinks, alerts("old")).await;
+    sinks.tell(instance(State::Backup), &global).await;
     assert_eq!(sink.next().await, "old INSTANCE \"VI_1\" BACKUP 100");
-    let global = follow(&mut ways, alerts("new")).await;
-    ways.tell(instance(State::Master), &global).await;
+    let global = follow(&mut sinks, alerts("new")).await;
+    sinks.tell(instance(State::Master), &global).await;
     assert_eq!(sink.next().await, "new INSTANCE \"VI_1\" BACKUP 100");
     assert_eq!(sink.next().await, "new INSTANCE \"VI_1\" MASTER 100");
 }
 
 /// A reader that the daemon did not start keeps running, so it still knows all states.
 #[tokio::test]
-async fn another_user_of_scripts_is_no_reason_to_tell_everything_again() {
+async fn changing_the_script_group_does_not_resend_the_states() {
     let folder = open_folder();
     let path = folder.path().join("fifo");
     let alerts = |group: Option<&str>| Alerts {
@@ -255,24 +256,24 @@ async fn another_user_of_scripts_is_no_reason_to_tell_everything_again() {
     };
     let instance =
         |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
-    let mut ways = Sinks::new();
-    let global = follow(&mut ways, alerts(None)).await;
+    let mut sinks = Sinks::new();
+    let global = follow(&mut sinks, alerts(None)).await;
     made(&path).await;
     let mut lines = lines_of(&path);
-    ways.tell(instance(State::Backup), &global).await;
+    sinks.tell(instance(State::Backup), &global).await;
     assert_eq!(next(&mut lines).await, "INSTANCE \"VI_1\" BACKUP 100");
-    let global = follow(&mut ways, alerts(Some("nogroup"))).await;
-    ways.tell(instance(State::Master), &global).await;
+    let global = follow(&mut sinks, alerts(Some("nogroup"))).await;
+    sinks.tell(instance(State::Master), &global).await;
     assert_eq!(next(&mut lines).await, "INSTANCE \"VI_1\" MASTER 100");
 }
 
 /// As in keepalived, `vrrp_notify_fifo` and `lvs_notify_fifo` may share a path, while `notify_fifo`
 /// is a separate pipe.
 #[tokio::test]
-async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
+async fn a_path_shared_by_vrrp_and_lvs_gets_each_line_once() {
     let folder = open_folder();
     let path = |name: &str| Some(folder.path().join(name).display().to_string());
-    let follow = async |ways: &mut Sinks, vrrp: &str, lvs: &str| {
+    let follow = async |sinks: &mut Sinks, vrrp: &str, lvs: &str| {
         let alerts = Alerts {
             notify_fifo: path("all"),
             vrrp_notify_fifo: path(vrrp),
@@ -281,7 +282,7 @@ async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
             ..Alerts::default()
         };
         let config = Config { global: Global { alerts, ..Global::default() }, ..Config::default() };
-        ways.follow(&config.clone().into(), &Config::default()).await;
+        sinks.follow(&config.clone().into(), &Config::default()).await;
         config.global
     };
     let real = |number| server::change(number, false).news("c1", "ds1", &Alerts::default());
@@ -289,15 +290,15 @@ async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
     let instance =
         |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
 
-    let mut ways = Sinks::new();
-    let global = follow(&mut ways, "both", "both").await;
+    let mut sinks = Sinks::new();
+    let global = follow(&mut sinks, "both", "both").await;
     let (all, both) = (folder.path().join("all"), folder.path().join("both"));
     made(&all).await;
     made(&both).await;
     let (mut all, mut both) = (lines_of(&all), lines_of(&both));
-    ways.tell(instance(State::Master), &global).await;
-    ways.tell(real(1), &global).await;
-    ways.tell(instance(State::Fault), &global).await;
+    sinks.tell(instance(State::Master), &global).await;
+    sinks.tell(real(1), &global).await;
+    sinks.tell(instance(State::Fault), &global).await;
     for lines in [&mut all, &mut both] {
         assert_eq!(next(lines).await, "INSTANCE \"VI_1\" MASTER 100");
         assert_eq!(next(lines).await, line(1));
@@ -305,12 +306,12 @@ async fn one_pipe_of_both_kinds_is_opened_once_and_told_everything_once() {
     }
 
     // From here on, the pipe `both` receives only the events of instances.
-    let global = follow(&mut ways, "both", "lvs").await;
+    let global = follow(&mut sinks, "both", "lvs").await;
     made(&folder.path().join("lvs")).await;
     let mut lvs = lines_of(&folder.path().join("lvs"));
-    ways.tell(real(2), &global).await;
-    ways.tell(instance(State::Stop), &global).await;
+    sinks.tell(real(2), &global).await;
+    sinks.tell(instance(State::Stop), &global).await;
     assert_eq!(next(&mut lvs).await, line(2));
     assert_eq!(next(&mut both).await, "INSTANCE \"VI_1\" STOP 100");
-    timeout(LONG, ways.finish()).await.expect("it ends when all is written");
+    timeout(LONG, sinks.finish()).await.expect("it ends when all is written");
 }

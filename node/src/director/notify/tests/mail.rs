@@ -19,14 +19,14 @@ use crate::director::notify::transition::Change;
 async fn relay(answers: Vec<&'static str>) -> (SmtpServer, mpsc::Receiver<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (tell, told) = mpsc::channel(64);
+    let (sender, received) = mpsc::channel(64);
     tokio::spawn(async move {
         for answer in answers {
             let (stream, _) = listener.accept().await.unwrap();
             let (read, mut write) = stream.into_split();
             write.write_all(b"220 relay\r\n").await.unwrap();
             let mut lines = BufReader::new(read).lines();
-            let (mut said, mut data) = (Vec::new(), false);
+            let (mut session, mut data) = (Vec::new(), false);
             while let Ok(Some(line)) = lines.next_line().await {
                 let reply = match line.as_str() {
                     "." => "250 taken",
@@ -38,7 +38,7 @@ async fn relay(answers: Vec<&'static str>) -> (SmtpServer, mpsc::Receiver<Vec<St
                 };
                 data = if line == "DATA" { true } else { data && line != "." };
                 let ends = line == "QUIT";
-                said.push(line);
+                session.push(line);
                 if !reply.is_empty() {
                     write.write_all(format!("{reply}\r\n").as_bytes()).await.unwrap();
                 }
@@ -46,14 +46,14 @@ async fn relay(answers: Vec<&'static str>) -> (SmtpServer, mpsc::Receiver<Vec<St
                     break;
                 }
             }
-            tell.send(said).await.unwrap();
+            sender.send(session).await.unwrap();
         }
     });
-    (SmtpServer::Address(address), told)
+    (SmtpServer::Address(address), received)
 }
 
-async fn next(told: &mut mpsc::Receiver<Vec<String>>) -> Vec<String> {
-    timeout(LONG, told.recv()).await.expect("nothing was mailed").expect("the relay lives")
+async fn next(received: &mut mpsc::Receiver<Vec<String>>) -> Vec<String> {
+    timeout(LONG, received.recv()).await.expect("nothing was mailed").expect("the relay lives")
 }
 
 fn global(server: SmtpServer) -> Global {
@@ -118,10 +118,11 @@ fn subjects_are_keepaliveds() {
 }
 
 #[test]
-fn nothing_is_mailed_that_nobody_asked_for() {
+fn mail_is_sent_only_if_configured() {
     let asked = global(nowhere());
-    let composes =
-        |global: &Global, one: &Change| subject(&mut Mailed::default(), one, global).is_some();
+    let composes = |global: &Global, change: &Change| {
+        subject(&mut Mailed::default(), change, global).is_some()
+    };
     assert!(composes(&asked, &change(State::Fault)));
     let without = |change: fn(&mut Alerts)| {
         let mut global = asked.clone();
@@ -129,18 +130,18 @@ fn nothing_is_mailed_that_nobody_asked_for() {
         global
     };
     let fault = change(State::Fault);
-    assert!(!composes(&without(|one| one.smtp_alert = false), &fault));
-    assert!(!composes(&without(|one| one.smtp_server = None), &fault));
-    assert!(!composes(&without(|one| one.notification_email.clear()), &fault));
-    assert!(!composes(&without(|one| one.no_email_faults = true), &fault));
-    assert!(composes(&without(|one| one.no_email_faults = true), &change(State::Master)));
-    let says = |smtp_alert| {
+    assert!(!composes(&without(|alerts| alerts.smtp_alert = false), &fault));
+    assert!(!composes(&without(|alerts| alerts.smtp_server = None), &fault));
+    assert!(!composes(&without(|alerts| alerts.notification_email.clear()), &fault));
+    assert!(!composes(&without(|alerts| alerts.no_email_faults = true), &fault));
+    assert!(composes(&without(|alerts| alerts.no_email_faults = true), &change(State::Master)));
+    let with_alert = |smtp_alert| {
         let mut event = change(State::Master);
         event.notify.smtp_alert = smtp_alert;
         event
     };
-    assert!(!composes(&asked, &says(Some(false))), "the instance's own setting wins");
-    assert!(composes(&without(|one| one.smtp_alert = false), &says(Some(true))));
+    assert!(!composes(&asked, &with_alert(Some(false))), "the instance's own setting wins");
+    assert!(composes(&without(|alerts| alerts.smtp_alert = false), &with_alert(Some(true))));
 }
 
 #[test]
@@ -157,12 +158,12 @@ fn no_state_is_mailed_twice_in_a_row() {
 
 #[tokio::test]
 async fn a_mail_reaches_the_relay_whole() {
-    let (server, mut told) = relay(vec!["250 ok"]).await;
+    let (server, mut received) = relay(vec!["250 ok"]).await;
     let queue = Queue::new("mail", 8);
     let task = tokio::spawn(run(queue.clone()));
     queue.push(compose(&mut Mailed::default(), &change(State::Master), &global(server)).unwrap());
     queue.close();
-    let said = next(&mut told).await;
+    let session = next(&mut received).await;
     for line in [
         "EHLO ds1.example.com",
         "RCPT TO:<ops@example.com>",
@@ -174,30 +175,33 @@ async fn a_mail_reaches_the_relay_whole() {
         "Epoch: 42",
         "Addresses: 192.168.1.100 2001:db8::1",
     ] {
-        assert!(said.iter().any(|one| one == line), "{line} is missing: {said:#?}");
+        assert!(session.iter().any(|sent| sent == line), "{line} is missing: {session:#?}");
     }
-    assert!(said.iter().any(|one| one.starts_with("MAIL FROM:<loadb01@example.com>")), "{said:#?}");
+    assert!(
+        session.iter().any(|sent| sent.starts_with("MAIL FROM:<loadb01@example.com>")),
+        "{session:#?}"
+    );
     timeout(LONG, task).await.expect("it ends when it is closed").unwrap();
 }
 
 #[tokio::test]
-async fn a_relay_that_says_later_is_asked_again_and_one_that_says_no_is_not() {
-    let (server, mut told) = relay(vec!["451 later", "550 no", "250 ok"]).await;
+async fn a_temporary_smtp_error_is_retried_and_a_permanent_error_is_not() {
+    let (server, mut received) = relay(vec!["451 later", "550 no", "250 ok"]).await;
     let queue = Queue::new("mail", 8);
     let task = tokio::spawn(run(queue.clone()));
     let (global, mut mailed) = (global(server), Mailed::default());
     queue.push(compose(&mut mailed, &change(State::Backup), &global).unwrap());
     queue.push(compose(&mut mailed, &change(State::Master), &global).unwrap());
-    let had = |said: &[String], text: &str| said.iter().any(|line| line.contains(text));
-    assert!(!had(&next(&mut told).await, "Subject"));
-    assert!(!had(&next(&mut told).await, "Subject"));
-    assert!(had(&next(&mut told).await, "MASTER state"), "the refused one was tried again");
+    let had = |session: &[String], text: &str| session.iter().any(|line| line.contains(text));
+    assert!(!had(&next(&mut received).await, "Subject"));
+    assert!(!had(&next(&mut received).await, "Subject"));
+    assert!(had(&next(&mut received).await, "MASTER state"), "the refused one was tried again");
     queue.close();
     timeout(LONG, task).await.expect("it ends when it is closed").unwrap();
 }
 
 #[tokio::test]
-async fn a_relay_that_never_greets_costs_the_time_that_is_set() {
+async fn a_relay_that_sends_no_banner_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut global = global(SmtpServer::Address(listener.local_addr().unwrap()));
     global.alerts.smtp_connect_timeout_ms = Some(50);
@@ -214,7 +218,7 @@ async fn a_relay_that_never_greets_costs_the_time_that_is_set() {
 
 /// A stopping daemon waits for pending mail, so that wait must be short.
 #[tokio::test]
-async fn a_relay_that_does_not_answer_holds_no_stop_up() {
+async fn an_unresponsive_relay_does_not_delay_a_stop() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     for server in [silent.local_addr().unwrap(), gone] {

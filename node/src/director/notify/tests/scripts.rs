@@ -29,18 +29,18 @@ fn every(text: &str) -> Notify {
 }
 
 #[tokio::test]
-async fn the_one_for_the_state_runs_first_and_has_no_more_words_than_configured() {
+async fn the_state_script_runs_first_and_gets_no_extra_arguments() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
-    let tell = |who: &str| Some(shell(&format!("echo {who} $# \"$*\" > {}", sink.path())));
+    let script = |who: &str| Some(shell(&format!("echo {who} $# \"$*\" > {}", sink.path())));
     let notify = Notify {
-        notify: tell("any"),
-        notify_master: tell("master"),
-        notify_backup: tell("backup"),
-        notify_fault: tell("fault"),
-        notify_stop: tell("stop"),
-        notify_deleted: tell("deleted"),
-        notify_master_rx_lower_pri: tell("lower"),
+        notify: script("any"),
+        notify_master: script("master"),
+        notify_backup: script("backup"),
+        notify_fault: script("fault"),
+        notify_stop: script("stop"),
+        notify_deleted: script("deleted"),
+        notify_master_rx_lower_pri: script("lower"),
         ..Notify::default()
     };
     let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
@@ -66,20 +66,20 @@ async fn the_one_for_the_state_runs_first_and_has_no_more_words_than_configured(
 }
 
 #[tokio::test]
-async fn a_group_is_told_as_such() {
+async fn a_sync_group_is_notified_with_kind_group() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let notify = every(&format!("echo \"$*\" $LEASEHOLD_KIND > {}", sink.path()));
-    let mut one = change("G", State::Fault, 7, &notify);
-    one.transition.kind = Kind::Group;
-    one.transition.priority = 0;
+    let mut group_change = change("G", State::Fault, 7, &notify);
+    group_change.transition.kind = Kind::Group;
+    group_change.transition.priority = 0;
     let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
-    scripts.handle_news(&one.news(&Alerts::default()), &Alerts::default());
+    scripts.handle_news(&group_change.news(&Alerts::default()), &Alerts::default());
     assert_eq!(next(&mut scripts, &mut sink).await, "GROUP G FAULT 0 GROUP");
 }
 
 #[tokio::test]
-async fn the_environment_has_the_epoch_and_the_rest() {
+async fn the_environment_describes_the_transition() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let text = format!("(env | grep ^LEASEHOLD_ | sort; id -un) > {}", sink.path());
@@ -104,7 +104,7 @@ async fn the_environment_has_the_epoch_and_the_rest() {
 /// A misbehaving script does not delay the scripts of other instances. The next script of the same
 /// instance runs once the bad script has exited or was killed.
 #[tokio::test]
-async fn a_bad_script_delays_its_own_instance_only_and_that_for_a_while() {
+async fn a_bad_script_delays_only_its_own_instance_until_it_times_out() {
     for bad in [
         "exec tail -f /dev/null",
         "exit 3",
@@ -119,24 +119,24 @@ async fn a_bad_script_delays_its_own_instance_only_and_that_for_a_while() {
         let good = |who: &str| Some(shell(&format!("echo {who} > {}", sink.path())));
         let notify =
             Notify { notify_master: Some(shell(bad)), notify: good("late"), ..Notify::default() };
-        let other = Notify { notify: good("other"), ..Notify::default() };
+        let unrelated = Notify { notify: good("other"), ..Notify::default() };
         let mut scripts = Scripts::new(Duration::from_secs(2), Duration::ZERO, starts(64));
         let alerts = Alerts::default();
         let began = std::time::Instant::now();
         scripts.handle_news(&news("bad", State::Master, 1, &notify), &alerts);
-        scripts.handle_news(&news("good", State::Master, 1, &other), &alerts);
-        let mut told = vec![next(&mut scripts, &mut sink).await];
-        if told[0] == "other" {
+        scripts.handle_news(&news("good", State::Master, 1, &unrelated), &alerts);
+        let mut lines = vec![next(&mut scripts, &mut sink).await];
+        if lines[0] == "other" {
             assert!(began.elapsed() < Duration::from_secs(2), "{bad}: {:?}", began.elapsed());
         }
-        told.push(next(&mut scripts, &mut sink).await);
-        told.sort();
-        assert_eq!(told, ["late", "other"], "{bad}");
+        lines.push(next(&mut scripts, &mut sink).await);
+        lines.sort();
+        assert_eq!(lines, ["late", "other"], "{bad}");
     }
 }
 
 #[tokio::test]
-async fn what_was_superseded_still_runs_in_order_and_the_oldest_goes_where_too_many_wait() {
+async fn queued_scripts_run_in_order_and_a_full_queue_drops_the_oldest() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let gate = folder.path().join("gate");
@@ -161,7 +161,7 @@ async fn what_was_superseded_still_runs_in_order_and_the_oldest_goes_where_too_m
 }
 
 #[tokio::test]
-async fn those_that_are_to_begin_apart_all_begin_one_after_the_other() {
+async fn script_starts_keep_their_minimum_interval() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let apart = Duration::from_millis(50);
@@ -171,24 +171,24 @@ async fn those_that_are_to_begin_apart_all_begin_one_after_the_other() {
     for name in ["a", "b", "c", "d", "e"] {
         scripts.handle_news(&news(name, State::Master, 7, &notify), &Alerts::default());
     }
-    let mut told = Vec::new();
+    let mut lines = Vec::new();
     for _ in 0..3 {
-        told.push(next(&mut scripts, &mut sink).await);
+        lines.push(next(&mut scripts, &mut sink).await);
     }
     assert!(began.elapsed() >= 2 * apart, "{:?}", began.elapsed());
     // `finish` also waits for scripts that have not started yet.
     scripts.finish().await;
     for _ in 0..2 {
-        told.push(sink.next().await);
+        lines.push(sink.next().await);
     }
-    told.sort();
-    assert_eq!(told, ["a", "b", "c", "d", "e"]);
+    lines.sort();
+    assert_eq!(lines, ["a", "b", "c", "d", "e"]);
     assert!(began.elapsed() >= 4 * apart, "{:?}", began.elapsed());
 }
 
 /// A semaphore without permits simulates that all permits are held by hung starts.
 #[tokio::test]
-async fn starts_that_hang_hold_up_only_those_of_the_same_field() {
+async fn hung_starts_delay_only_scripts_of_the_same_category() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let notify = |who: &str| every(&format!("echo {who} > {}", sink.path()));
@@ -202,12 +202,12 @@ async fn starts_that_hang_hold_up_only_those_of_the_same_field() {
 }
 
 #[tokio::test]
-async fn what_waits_is_bounded_over_all_subjects_too() {
+async fn the_total_number_of_queued_scripts_is_bounded() {
     // The first script waits for a permit for ever, and the others stay queued behind it.
     let mut scripts = Scripts::new(LONG, LONG, starts(0));
     for number in 0..=WAITING_IN_ALL + 5 {
-        let one = news(&number.to_string(), State::Master, 7, &every("true"));
-        scripts.handle_news(&one, &Alerts::default());
+        let notification = news(&number.to_string(), State::Master, 7, &every("true"));
+        scripts.handle_news(&notification, &Alerts::default());
     }
     assert_eq!(scripts.dropped(), 5);
     // An instance whose script was dropped can queue a new script, which drops the oldest again.

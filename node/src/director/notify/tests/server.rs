@@ -46,15 +46,16 @@ fn told(event: Event, alerts: &Alerts) -> News {
     ServerChange::new(event, cause, Epoch(42)).news("c1", "ds1", alerts)
 }
 
-fn post(news: &News) -> Value {
-    let mut post: Value = serde_json::from_str(&news.json).unwrap();
+fn post(notification: &News) -> Value {
+    let mut post: Value = serde_json::from_str(&notification.json).unwrap();
     assert!(post["unix_ms"].as_u64() > Some(1_700_000_000_000), "{post}");
     post.as_object_mut().unwrap().remove("unix_ms");
     post
 }
 
-fn env(news: &News) -> Vec<String> {
-    let mut all: Vec<_> = news.env.iter().map(|(key, value)| format!("{key}={value}")).collect();
+fn env(notification: &News) -> Vec<String> {
+    let mut all: Vec<_> =
+        notification.env.iter().map(|(key, value)| format!("{key}={value}")).collect();
     all.sort();
     all
 }
@@ -69,18 +70,18 @@ fn configured(numbers: &[u8]) -> Config {
 }
 
 #[test]
-fn a_real_servers_news_names_it_and_its_virtual_server() {
+fn a_real_server_notification_names_both_servers() {
     let script = Script { command: "/down".to_owned(), user: None, group: None };
     let mut event = event(real(1), false, Cause::Standing(Standing::Disabled));
     event.script = Some(script.clone());
-    let news = told(event, &Alerts::default());
-    assert_eq!(news.line, "RS [10.0.0.1]:tcp:80 [192.168.1.100]:tcp:80 DOWN");
-    assert_eq!((news.state, news.lasting), ("DOWN", Lasting::State));
-    let [call] = &news.scripts[..] else { panic!("one script") };
+    let notification = told(event, &Alerts::default());
+    assert_eq!(notification.line, "RS [10.0.0.1]:tcp:80 [192.168.1.100]:tcp:80 DOWN");
+    assert_eq!((notification.state, notification.lasting), ("DOWN", Lasting::State));
+    let [call] = &notification.scripts[..] else { panic!("one script") };
     assert_eq!((call.word, &call.script, call.arguments.len()), ("notify_down", &script, 0));
     let cause = "an operator disabled it";
     assert_eq!(
-        env(&news),
+        env(&notification),
         [
             &format!("LEASEHOLD_CAUSE={cause}"),
             "LEASEHOLD_CLUSTER=c1",
@@ -93,7 +94,7 @@ fn a_real_servers_news_names_it_and_its_virtual_server() {
         ]
     );
     assert_eq!(
-        post(&news),
+        post(&notification),
         json!({
             "cluster": "c1", "node": "ds1", "kind": "RS", "virtual_server": "192.168.1.100:80",
             "real_server": "10.0.0.1:80", "state": "DOWN", "epoch": 42, "cause": cause,
@@ -102,7 +103,7 @@ fn a_real_servers_news_names_it_and_its_virtual_server() {
 }
 
 #[test]
-fn a_quorums_news_has_no_real_server_and_the_name_that_commands_take() {
+fn a_quorum_notification_names_only_the_virtual_server_as_the_cli_does() {
     let words = |event: Event| {
         let word = told(event, &Alerts::default()).scripts.first().map(|call| call.word);
         word.expect("a script")
@@ -125,20 +126,20 @@ fn a_quorums_news_has_no_real_server_and_the_name_that_commands_take() {
         (Service::Group("web".to_owned()), Protocol::Tcp, "group web"),
     ] {
         event.server = (service, protocol);
-        let news = told(event.clone(), &Alerts::default());
-        assert!(news.scripts.is_empty(), "none is configured");
+        let notification = told(event.clone(), &Alerts::default());
+        assert!(notification.scripts.is_empty(), "none is configured");
         let wanted = json!({
             "cluster": "c1", "node": "ds1", "kind": "VS", "virtual_server": name, "state": "UP",
             "epoch": 42, "cause": Cause::Quorum.to_string(),
         });
-        assert_eq!(post(&news), wanted);
-        assert!(env(&news).contains(&format!("LEASEHOLD_VIRTUAL_SERVER={name}")));
-        assert!(env(&news).iter().all(|one| !one.contains("REAL_SERVER")));
+        assert_eq!(post(&notification), wanted);
+        assert!(env(&notification).contains(&format!("LEASEHOLD_VIRTUAL_SERVER={name}")));
+        assert!(env(&notification).iter().all(|variable| !variable.contains("REAL_SERVER")));
     }
 }
 
 #[test]
-fn mail_is_of_real_servers_where_nobody_says_anything_and_else_of_those_that_are_asked_for() {
+fn only_real_servers_are_mailed_unless_smtp_alert_is_set() {
     let mut global = Global::default();
     global.alerts.smtp_server = Some(SmtpServer::new("127.0.0.1", 9));
     global.alerts.notification_email = vec!["ops@example.com".to_owned()];
@@ -168,7 +169,7 @@ fn mail_is_of_real_servers_where_nobody_says_anything_and_else_of_those_that_are
 }
 
 #[test]
-fn a_way_back_that_nobody_wanted_mailed_and_a_stranger_swallow_no_mail() {
+fn an_unmailed_recovery_or_a_removed_server_suppresses_no_later_mail() {
     let mut global = Global::default();
     global.alerts.smtp_server = Some(SmtpServer::new("127.0.0.1", 9));
     global.alerts.notification_email = vec!["ops@example.com".to_owned()];
@@ -190,7 +191,7 @@ fn a_way_back_that_nobody_wanted_mailed_and_a_stranger_swallow_no_mail() {
 }
 
 #[test]
-fn what_left_the_configuration_is_forgotten_and_pipes_have_what_is_theirs() {
+fn removed_servers_are_forgotten_and_each_pipe_gets_its_own_category() {
     let mut states = States::default();
     let quorum = |cause| told(event(Subject::VirtualServer, true, cause), &Alerts::default());
     let down = |number| change(number, false).news("c1", "ds1", &Alerts::default());
@@ -221,16 +222,16 @@ fn what_left_the_configuration_is_forgotten_and_pipes_have_what_is_theirs() {
 }
 
 #[tokio::test]
-async fn a_line_that_is_full_drops_the_oldest_and_one_that_is_dropped_ends() {
-    let (line, changes) = server_changes();
+async fn a_full_queue_drops_the_oldest_and_dropping_the_sender_closes_it() {
+    let (sender, changes) = server_changes();
     let port = |number: usize| u16::try_from(number % (1 << 16)).unwrap();
     for number in 0..=WAITING {
-        line.push(change(port(number), false));
+        sender.push(change(port(number), false));
     }
-    drop(line);
+    drop(sender);
     let mut left = Vec::new();
-    while let Some(one) = timeout(LONG, changes.pop()).await.expect("nobody waits here") {
-        left.push(one.event.subject);
+    while let Some(change) = timeout(LONG, changes.pop()).await.expect("nobody waits here") {
+        left.push(change.event.subject);
     }
     assert_eq!(left.len(), WAITING);
     assert_eq!(left.last(), Some(&real(port(WAITING))));
@@ -245,21 +246,21 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
         alerts: Alerts { script_user: Some(user().name), ..Alerts::default() },
         ..Global::default()
     };
-    let mut ways = Sinks::new();
+    let mut sinks = Sinks::new();
     for number in 0..u16::try_from(2 * PARALLEL).unwrap() {
-        let mut one = change(number, false);
-        one.event.script = Some(shell("exec tail -f /dev/null"));
-        ways.tell(one.news("c1", "ds1", &global.alerts), &global).await;
+        let mut down = change(number, false);
+        down.event.script = Some(shell("exec tail -f /dev/null"));
+        sinks.tell(down.news("c1", "ds1", &global.alerts), &global).await;
     }
     let master = Some(shell(&format!("echo $LEASEHOLD_STATE > {}", sink.path())));
     let notify = Notify { notify_master: master, ..Notify::default() };
-    let news = std::sync::Arc::unwrap_or_clone(news("VI_1", State::Master, 7, &notify));
-    ways.tell(news, &global).await;
+    let notification = std::sync::Arc::unwrap_or_clone(news("VI_1", State::Master, 7, &notify));
+    sinks.tell(notification, &global).await;
     let line = async {
         loop {
             tokio::select! {
                 line = sink.next() => return line,
-                () = ways.turn() => {}
+                () = sinks.turn() => {}
             }
         }
     };

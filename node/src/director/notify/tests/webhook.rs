@@ -20,7 +20,7 @@ use crate::director::notify::webhook;
 async fn server(answers: Vec<u16>) -> (String, mpsc::Receiver<(String, Value)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
-    let (tell, told) = mpsc::channel(64);
+    let (sender, requests) = mpsc::channel(64);
     tokio::spawn(async move {
         let mut silent = Vec::new();
         for answer in answers {
@@ -31,13 +31,13 @@ async fn server(answers: Vec<u16>) -> (String, mpsc::Receiver<(String, Value)>) 
                 let text = String::from_utf8_lossy(&read).into_owned();
                 let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
                 let length = head.to_lowercase().lines().find_map(|line| {
-                    line.strip_prefix("content-length: ").and_then(|one| one.parse().ok())
+                    line.strip_prefix("content-length: ").and_then(|value| value.parse().ok())
                 });
                 if Some(body.len()) == length {
                     break (head.to_owned(), serde_json::from_str(body).unwrap());
                 }
             };
-            tell.send((head, body)).await.unwrap();
+            sender.send((head, body)).await.unwrap();
             if answer == 0 {
                 silent.push(stream);
                 continue;
@@ -49,21 +49,21 @@ async fn server(answers: Vec<u16>) -> (String, mpsc::Receiver<(String, Value)>) 
         drop(listener);
         std::future::pending::<()>().await;
     });
-    (url, told)
+    (url, requests)
 }
 
-async fn next(told: &mut mpsc::Receiver<(String, Value)>) -> (String, Value) {
-    timeout(LONG, told.recv()).await.expect("nothing was posted").expect("the server lives")
+async fn next(requests: &mut mpsc::Receiver<(String, Value)>) -> (String, Value) {
+    timeout(LONG, requests.recv()).await.expect("nothing was posted").expect("the server lives")
 }
 
 #[tokio::test]
-async fn it_is_posted_in_json_and_again_where_the_server_fails() {
-    let (url, mut told) = server(vec![500, 200, 204]).await;
+async fn a_notification_is_posted_as_json_and_retried_after_an_error() {
+    let (url, mut requests) = server(vec![500, 200, 204]).await;
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
     queue.push(news("VI_1", State::Master, 42, &Notify::default()));
     queue.push(news("VI_1", State::Backup, 42, &Notify::default()));
-    let (head, body) = next(&mut told).await;
+    let (head, body) = next(&mut requests).await;
     assert!(head.starts_with("POST /hook?a=b HTTP/1.1\r\n"), "{head}");
     assert!(head.contains("content-type: application/json"), "{head}");
     let wanted = json!({
@@ -72,21 +72,21 @@ async fn it_is_posted_in_json_and_again_where_the_server_fails() {
         "cause": "moved by an operator", "unix_ms": 1_700_000_000_123_u64,
     });
     assert_eq!(body, wanted);
-    assert_eq!(next(&mut told).await.1, wanted, "500 is no success");
-    assert_eq!(next(&mut told).await.1["state"], "BACKUP");
+    assert_eq!(next(&mut requests).await.1, wanted, "500 is no success");
+    assert_eq!(next(&mut requests).await.1["state"], "BACKUP");
     queue.close();
     timeout(LONG, task).await.expect("it ends when it is closed").unwrap();
 }
 
 #[tokio::test]
-async fn three_tries_are_all_and_the_next_one_is_told() {
-    let (url, mut told) = server(vec![500, 503, 404, 200]).await;
+async fn after_three_failed_attempts_the_next_notification_is_posted() {
+    let (url, mut requests) = server(vec![500, 503, 404, 200]).await;
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
     queue.push(news("VI_1", State::Master, 42, &Notify::default()));
     queue.push(news("VI_2", State::Master, 43, &Notify::default()));
     for name in ["VI_1", "VI_1", "VI_1", "VI_2"] {
-        assert_eq!(next(&mut told).await.1["name"], name);
+        assert_eq!(next(&mut requests).await.1["name"], name);
     }
     queue.close();
     timeout(LONG, task).await.expect("it ends when it is closed").unwrap();
@@ -94,20 +94,20 @@ async fn three_tries_are_all_and_the_next_one_is_told() {
 
 #[tokio::test]
 async fn a_server_that_does_not_answer_is_asked_again() {
-    let (url, mut told) = server(vec![0, 200]).await;
+    let (url, mut requests) = server(vec![0, 200]).await;
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
     let began = tokio::time::Instant::now();
     queue.push(news("VI_1", State::Master, 42, &Notify::default()));
-    next(&mut told).await;
-    next(&mut told).await;
+    next(&mut requests).await;
+    next(&mut requests).await;
     assert!(began.elapsed() >= Duration::from_secs(5), "{:?}", began.elapsed());
     queue.close();
     timeout(LONG, task).await.expect("it ends when it is closed").unwrap();
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_answer_holds_no_stop_up() {
+async fn an_unresponsive_server_does_not_delay_a_stop() {
     let (url, _told) = server(vec![0, 0]).await;
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
@@ -118,7 +118,7 @@ async fn a_server_that_does_not_answer_holds_no_stop_up() {
 }
 
 #[tokio::test]
-async fn what_is_no_http_url_is_refused() {
+async fn only_http_urls_are_accepted() {
     for url in ["https://127.0.0.1/", "nonsense", "/path", "ftp://127.0.0.1/x"] {
         let queue = Queue::new("webhook", 8);
         queue.push(news("VI_1", State::Master, 42, &Notify::default()));
@@ -128,15 +128,15 @@ async fn what_is_no_http_url_is_refused() {
 }
 
 #[tokio::test]
-async fn the_oldest_goes_where_too_many_wait() {
+async fn a_full_queue_drops_the_oldest_entry() {
     let queue: Arc<Queue<u32>> = Queue::new("number", 3);
     for number in 0..5 {
         queue.push(number);
     }
     queue.close();
     let mut left = Vec::new();
-    while let Some(one) = queue.pop().await {
-        left.push(one);
+    while let Some(number) = queue.pop().await {
+        left.push(number);
     }
     assert_eq!(left, [2, 3, 4]);
 }

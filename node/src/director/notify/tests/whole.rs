@@ -55,8 +55,8 @@ impl Daemon {
     }
 
     fn report(&self, interfaces: &[&str]) {
-        self.eligibility.send_modify(|one| {
-            one.interfaces_up = interfaces.iter().map(ToString::to_string).collect();
+        self.eligibility.send_modify(|report| {
+            report.interfaces_up = interfaces.iter().map(ToString::to_string).collect();
         });
     }
 
@@ -104,7 +104,7 @@ fn pipe(folder: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn what_happens_is_told_from_the_start_to_the_stop() {
+async fn every_transition_is_notified_from_start_to_stop() {
     let folder = open_folder();
     let path = pipe(folder.path());
     let mut lines = lines_of(&path);
@@ -121,13 +121,13 @@ async fn what_happens_is_told_from_the_start_to_the_stop() {
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" FAULT 100");
     daemon.report(&["eth0"]);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
-    daemon.eligibility.send_modify(|one| one.stopping = true);
+    daemon.eligibility.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     daemon.ended().await;
 }
 
 #[tokio::test]
-async fn a_stop_is_told_also_where_the_lease_thread_says_nothing_more() {
+async fn a_stop_is_notified_even_if_the_lease_thread_just_ends() {
     let folder = open_folder();
     let path = pipe(folder.path());
     let mut lines = lines_of(&path);
@@ -137,7 +137,7 @@ async fn a_stop_is_told_also_where_the_lease_thread_says_nothing_more() {
     for state in ["BACKUP", "MASTER"] {
         assert_eq!(next(&mut lines).await, format!("INSTANCE \"web\" {state} 100"));
     }
-    daemon.eligibility.send_modify(|one| one.stopping = true);
+    daemon.eligibility.send_modify(|report| report.stopping = true);
     let Daemon { open, task, state, bound, eligibility, lower_adverts, line } = daemon;
     drop((open, line));
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
@@ -146,7 +146,7 @@ async fn a_stop_is_told_also_where_the_lease_thread_says_nothing_more() {
 }
 
 #[tokio::test]
-async fn a_loss_is_told_when_the_addresses_are_gone() {
+async fn a_lost_lease_is_notified_once_its_addresses_are_unbound() {
     let folder = open_folder();
     let path = pipe(folder.path());
     let mut lines = lines_of(&path);
@@ -164,13 +164,13 @@ async fn a_loss_is_told_when_the_addresses_are_gone() {
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" MASTER_RX_LOWER_PRI 100");
     daemon.bound.send_replace(BTreeSet::new());
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
-    daemon.eligibility.send_modify(|one| one.stopping = true);
+    daemon.eligibility.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     daemon.ended().await;
 }
 
 #[tokio::test]
-async fn the_stop_waits_for_its_scripts_and_not_for_ever() {
+async fn a_stop_waits_a_limited_time_for_its_scripts() {
     let folder = open_folder();
     let path = pipe(folder.path());
     let mut lines = lines_of(&path);
@@ -183,17 +183,17 @@ async fn the_stop_waits_for_its_scripts_and_not_for_ever() {
     let daemon = Daemon::start(config(&path, notify));
     daemon.report(&["eth0"]);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
-    daemon.eligibility.send_modify(|one| one.stopping = true);
-    let mut told = [next(&mut lines).await, next(&mut lines).await];
-    told.sort();
-    assert_eq!(told, ["INSTANCE \"web\" STOP 100", "stopped"]);
+    daemon.eligibility.send_modify(|report| report.stopping = true);
+    let mut received = [next(&mut lines).await, next(&mut lines).await];
+    received.sort();
+    assert_eq!(received, ["INSTANCE \"web\" STOP 100", "stopped"]);
     daemon.ended().await;
 }
 
 #[tokio::test]
 async fn a_change_of_the_configuration_is_followed() {
     let folder = open_folder();
-    let (path, other) = (pipe(folder.path()), folder.path().join("other"));
+    let (path, new_path) = (pipe(folder.path()), folder.path().join("other"));
     let mut lines = lines_of(&path);
     let gone = Notify {
         notify_deleted: Some(shell(&format!("echo $LEASEHOLD_STATE > {}", path.display()))),
@@ -203,22 +203,22 @@ async fn a_change_of_the_configuration_is_followed() {
     daemon.report(&["eth0"]);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
     // A new pipe receives all current states.
-    nix::unistd::mkfifo(&other, nix::sys::stat::Mode::from_bits_truncate(0o600)).unwrap();
-    let mut others = lines_of(&other);
-    daemon.state.send_replace(Arc::new(state(config(&other, gone))));
-    assert_eq!(next(&mut others).await, "INSTANCE \"web\" BACKUP 100");
+    nix::unistd::mkfifo(&new_path, nix::sys::stat::Mode::from_bits_truncate(0o600)).unwrap();
+    let mut new_lines = lines_of(&new_path);
+    daemon.state.send_replace(Arc::new(state(config(&new_path, gone))));
+    assert_eq!(next(&mut new_lines).await, "INSTANCE \"web\" BACKUP 100");
     // A deleted instance is notified with the scripts from its previous configuration.
-    let mut without = config(&other, Notify::default());
+    let mut without = config(&new_path, Notify::default());
     without.instances.clear();
     daemon.state.send_replace(Arc::new(state(without)));
-    assert_eq!(next(&mut others).await, "INSTANCE \"web\" DELETED 100");
+    assert_eq!(next(&mut new_lines).await, "INSTANCE \"web\" DELETED 100");
     assert_eq!(next(&mut lines).await, "DELETED");
-    daemon.eligibility.send_modify(|one| one.stopping = true);
+    daemon.eligibility.send_modify(|report| report.stopping = true);
     daemon.ended().await;
 }
 
 #[tokio::test]
-async fn what_was_seen_of_real_servers_is_told_to_the_end_and_to_those_who_came_with_it() {
+async fn server_changes_reach_a_new_pipe_and_are_delivered_during_a_stop() {
     let folder = open_folder();
     let path = pipe(folder.path());
     let mut lines = lines_of(&path);
@@ -229,11 +229,11 @@ async fn what_was_seen_of_real_servers_is_told_to_the_end_and_to_those_who_came_
     let mut gone = change(1, false);
     gone.event.cause = checker::Cause::Removed;
     daemon.line.push(gone);
-    let mut told = [next(&mut lines).await, next(&mut lines).await];
-    told.sort();
+    let mut received = [next(&mut lines).await, next(&mut lines).await];
+    received.sort();
     let real = "RS [10.0.0.1]:tcp:80 [192.168.1.100]:tcp:80 DOWN";
-    assert_eq!(told, ["INSTANCE \"web\" BACKUP 100", real]);
-    daemon.eligibility.send_modify(|one| one.stopping = true);
+    assert_eq!(received, ["INSTANCE \"web\" BACKUP 100", real]);
+    daemon.eligibility.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     daemon.line.push(change(1, true));
     assert_eq!(next(&mut lines).await, real.replace("DOWN", "UP"), "after the stop was told");
@@ -245,7 +245,7 @@ async fn what_was_seen_of_real_servers_is_told_to_the_end_and_to_those_who_came_
 }
 
 #[tokio::test]
-async fn a_thread_that_checks_and_never_ends_is_not_waited_for() {
+async fn a_hung_health_thread_does_not_block_a_stop() {
     let daemon = Daemon::start(Config::default());
     daemon.report(&["eth0"]);
     let Daemon { open, task, line, .. } = daemon;
