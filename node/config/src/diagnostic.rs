@@ -190,7 +190,7 @@ struct Kept {
 
 impl Found {
     pub(crate) fn push(&mut self, diagnostic: Diagnostic) {
-        // A faulty keepalived `$definition` yields the same diagnostic at every use.
+        // An invalid keepalived `$definition` yields the same diagnostic at every use.
         if self.known.contains(&diagnostic) {
             return;
         }

@@ -104,16 +104,12 @@ impl Check {
             }
         }
         if !server.flags.is_none() {
-            self.refuse(
-                "flags",
-                "scheduler flags (sh always hashes only the client's address)".to_owned(),
-            );
+            let what = "scheduler flags (sh always hashes only the client's address)".to_owned();
+            self.refuse("flags", what);
         }
         if server.ops {
-            self.refuse(
-                "ops",
-                "one-packet scheduling (nftables always tracks connections)".to_owned(),
-            );
+            let what = "one-packet scheduling (nftables always tracks connections)".to_owned();
+            self.refuse("ops", what);
         }
         self.nftables_persistence(server);
         self.nftables_kind("lb_kind", server.lb_kind);

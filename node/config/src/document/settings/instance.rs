@@ -50,7 +50,7 @@ pub(super) fn instance() -> Settings<Instance> {
         garp: garp("garp").default_means("the cluster's"),
         /// Gives the VIPs a virtual MAC address that moves with them.
         use_vmac: switch(vmac(), "use_vmac", "true, false or a table"),
-        /// Does not treat it as a fault when the instance's own interface is down.
+        /// The instance does not enter the FAULT state when its own interface is down.
         dont_track_primary: boolean(),
         /// Routers on the instance's interface that the holder should be able to reach; at most 8.
         track_gateway: set(ip()),

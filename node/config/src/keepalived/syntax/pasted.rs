@@ -38,7 +38,7 @@ pub(super) fn mended(
             if !std::mem::replace(&mut refused, true) {
                 report.error(ch.at, odd.to_string(), &odd.hint());
             }
-            // With a plain quote in its place, the rest of the line causes no further errors.
+            // Substitute a plain quote, so that the rest of the line causes no further errors.
             ch.c = odd.meant.unwrap_or(ch.c);
         } else if (is_first || is_bare || !odd.is_visible()) && warned.insert(ch.c) {
             let message = format!("{odd}, which keepalived reads as a part of the word");
