@@ -68,27 +68,27 @@ pub(super) struct Parts {
 }
 
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
-    let Parts { dialer, directory, timing, raft: group, .. } = parts;
+    let Parts { dialer, directory, timing, raft, .. } = parts;
     let settings = directory.settings().clone();
-    tokio::spawn(membership::follow(group.clone()));
-    tokio::spawn(introduction::run(group.clone(), settings.clone(), settings.incarnation));
-    tokio::spawn(group.clone().stay_reachable());
+    tokio::spawn(membership::follow(raft.clone()));
+    tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
+    tokio::spawn(raft.clone().stay_reachable());
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let daemon = Daemon {
-        governor: governor::spawn(group.clone()),
+        governor: governor::spawn(raft.clone()),
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
         channels: Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() },
-        state: paced(group.state()),
+        state: paced(raft.state()),
         disk: Probe::new(&directory.store()),
         reporter: Reporter::new(settings.name.clone()),
         orders,
         settings,
         timing,
-        raft: group.clone(),
+        raft: raft.clone(),
         dialer: dialer.clone(),
     };
-    let (node, eligibility) = (group.node(), daemon.channels.eligibility.writer());
+    let (node, eligibility) = (raft.node(), daemon.channels.eligibility.writer());
     daemon.start_events(operators);
     let store = directory.store();
     disk_space::watch(&store, eligibility.clone())?;
@@ -100,7 +100,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         hung_after: guard::hung_after(&timing),
     };
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
-    let (address, listeners) = address::spawn(directory, group.clone(), dialer, parts.listener)?;
+    let (address, listeners) = address::spawn(directory, raft.clone(), dialer, parts.listener)?;
     let (fence, gate) = parts.fence.unzip();
     let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader)?;
     let threads = match daemon.settings.role {
@@ -118,7 +118,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     Ok(Running {
         address,
         node,
-        raft: group,
+        raft,
         eligibility,
         orders,
         guard,
@@ -155,7 +155,7 @@ impl Daemon {
         guard: GuardPipe,
         orders: mpsc::Receiver<Order>,
     ) -> anyhow::Result<Thread> {
-        let Self { channels, raft: group, governor, dialer, timing, .. } = self;
+        let Self { channels, raft, governor, dialer, timing, .. } = self;
         let Settings { node, name, incarnation, .. } = self.settings.clone();
         let machine = lease::Machine {
             settings: member::Settings { node, name, incarnation, timing: *timing, fencing },
@@ -170,13 +170,13 @@ impl Daemon {
             load: priority::Load::default(),
         };
         let inputs = holding::Inputs {
-            state: group.state(),
-            leadership: group.leadership(),
+            state: raft.state(),
+            leadership: raft.leadership(),
             eligibility: channels.eligibility.reader(),
             orders,
             programmed: channels.programmed.reader(),
             handed_over: channels.handed_over.reader(),
-            to_leader: ToLeader::new(governor.clone(), group, dialer.clone()),
+            to_leader: ToLeader::new(governor.clone(), raft, dialer.clone()),
         };
         thread::spawn("lease", move || lease::run(machine, inputs))
     }
@@ -310,8 +310,8 @@ impl Daemon {
     }
 
     fn recorder(&self) -> events::Recorder {
-        let Self { reporter, raft: group, disk, .. } = self;
-        events::Recorder { reporter: reporter.clone(), raft: group.clone(), disk: disk.clone() }
+        let Self { reporter, raft, disk, .. } = self;
+        events::Recorder { reporter: reporter.clone(), raft: raft.clone(), disk: disk.clone() }
     }
 
     fn start_events(&self, operators: &Handle) {
@@ -378,15 +378,15 @@ impl Daemon {
         view: View,
         unfit: BTreeMap<Profile, String>,
     ) -> (ControlService, watch::Sender<bool>) {
-        let Self { raft: group, dialer, .. } = self;
+        let Self { raft, dialer, .. } = self;
         let (ending, ends) = watch::channel(false);
         let seats = Arc::new(Semaphore::new(WATCHERS));
         let control = ControlService {
-            watching: Watching { state: group.state(), ending: ends, seats },
-            raft: group.clone(),
+            watching: Watching { state: raft.state(), ending: ends, seats },
+            raft: raft.clone(),
             view,
             ca: dialer.identity.ca_fingerprint(),
-            peers: Peers::new(dialer.clone(), group.clone()),
+            peers: Peers::new(dialer.clone(), raft.clone()),
             authors: Authors::default(),
             writers: Arc::default(),
             disk: self.disk.clone(),
@@ -406,20 +406,20 @@ impl Daemon {
         operators: &Handle,
     ) -> Serving {
         let Self { dialer, .. } = self;
-        let (group, governor) = (self.raft.clone(), self.governor.clone());
+        let (raft, governor) = (self.raft.clone(), self.governor.clone());
         let identity = dialer.identity.clone();
         let services = Services {
-            state: group.state(),
-            lease: LeaseService { raft: group.clone(), governor, disk: Some(self.disk.clone()) },
+            state: raft.state(),
+            lease: LeaseService { raft: raft.clone(), governor, disk: Some(self.disk.clone()) },
             admission: AdmissionService {
-                raft: group.clone(),
+                raft: raft.clone(),
                 identity: identity.clone(),
                 refusals: Refusals::default(),
                 at_once: Semaphore::new(AT_ONCE),
             },
             control: control.clone(),
             operators: operators.clone(),
-            raft: group.clone(),
+            raft: raft.clone(),
         };
         let (stop, stopped) = watch::channel(false);
         let wait = |mut stopped: watch::Receiver<bool>| async move {
@@ -428,8 +428,8 @@ impl Daemon {
         };
         let (peers_stop, local_stop) = (wait(stopped.clone()), wait(stopped));
         let health = {
-            let group = group.clone();
-            standard_services::health(move || group.has_leader())
+            let raft = raft.clone();
+            standard_services::health(move || raft.has_leader())
         };
         let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
         let peers = tokio::spawn(async move {

@@ -89,7 +89,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     // Return memory to the system: loading the fence parsed the kernel's BTF, tens of megabytes.
     crate::support::sys::trim();
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
-    let group = RaftNode::start(
+    let raft = RaftNode::start(
         RaftSettings {
             node: directory.settings().node,
             name: directory.settings().name.clone(),
@@ -110,7 +110,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         fencing,
         fence,
         watchdog,
-        raft: group,
+        raft,
         listener,
         socket,
         http: settings.http,
@@ -157,11 +157,11 @@ async fn clear_remainders(
 /// The timing profiles that this director cannot switch to without a restart, and why.
 fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
     let needs_watchdog = matches!(settings.watchdog, Some((_, watchdog::Need::Required)));
-    let why = |other: &Timing| {
-        if settings.fence == FenceKind::AddressLifetime && !lifetime::suits(other) {
+    let why = |candidate: &Timing| {
+        if settings.fence == FenceKind::AddressLifetime && !lifetime::suits(candidate) {
             return Some("runs with --fence address-lifetime, which needs the profile lifetime");
         }
-        (needs_watchdog && !watchdog::suits(timing, other)).then_some(
+        (needs_watchdog && !watchdog::suits(timing, candidate)).then_some(
             "runs with --watchdog required, and its watchdog timeout is too long for this \
                  profile",
         )

@@ -88,7 +88,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     let Running {
         address,
         node,
-        raft: group,
+        raft,
         eligibility,
         orders,
         lease,
@@ -99,9 +99,9 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         ..
     } = running;
     serving.ending.send_replace(true);
-    eligibility.send_modify(|one| one.stopping = true);
-    let mut state = group.state();
-    let held: Vec<_> = state.borrow().held_by(node).iter().map(|one| one.group).collect();
+    eligibility.send_modify(|report| report.stopping = true);
+    let mut state = raft.state();
+    let held: Vec<_> = state.borrow().held_by(node).iter().map(|lease| lease.group).collect();
     let is_director = !threads.is_empty();
     let keeps_connections = is_director && state.borrow().config.global.lvs_sync_daemon.is_some();
     for group in held {
@@ -118,9 +118,9 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         // `drain` may have released them a moment ago.
         tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
-    if group.leadership().borrow().is_leader
-        && let Some(to) = group.successor()
-        && let Err(error) = group.transfer_leadership(to).await
+    if raft.leadership().borrow().is_leader
+        && let Some(to) = raft.successor()
+        && let Err(error) = raft.transfer_leadership(to).await
     {
         tracing::warn!(%error, "could not hand over the leadership");
     }
@@ -136,7 +136,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     }
     recorder.farewell().await;
     serving.stop.send_replace(true);
-    group.shutdown().await;
+    raft.shutdown().await;
     serving.peers.abort();
     // Let control clients receive their pending responses and the shutdown error.
     let mut local = serving.local;

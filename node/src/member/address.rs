@@ -71,7 +71,7 @@ impl Handle {
     }
 
     pub(super) async fn save_timing(&self, timing: Value) -> anyhow::Result<()> {
-        with(&self.directory, |one| one.update(|settings| settings.timing = timing)).await
+        with(&self.directory, |dir| dir.update(|settings| settings.timing = timing)).await
     }
 
     /// Makes this node listen on `address` too. Returns when it is listening and has saved the
@@ -87,7 +87,7 @@ impl Handle {
 /// Starts the address reconciler. The receiver yields every peer listener, beginning with `first`.
 pub(crate) fn spawn(
     directory: Directory,
-    group: RaftNode,
+    raft: RaftNode,
     dialer: Arc<Dialer>,
     first: TcpListener,
 ) -> anyhow::Result<(Handle, mpsc::Receiver<TcpListener>)> {
@@ -98,17 +98,17 @@ pub(crate) fn spawn(
     let (say, notice) = watch::channel(None);
     let Settings { node, name, incarnation, listen: listens, .. } = directory.settings().clone();
     let identity = directory.identity();
-    let agreed = recorded(&group.state().borrow(), node);
+    let agreed = recorded(&raft.state().borrow(), node);
     let directory = Arc::new(Mutex::new(directory));
-    tokio::spawn(find_members(Arc::clone(&identity), Arc::clone(&directory), paced(group.state())));
+    tokio::spawn(find_members(Arc::clone(&identity), Arc::clone(&directory), paced(raft.state())));
     let handle = Handle { orders, notice, directory: Arc::clone(&directory) };
     if identity.authority().is_err() {
-        tokio::spawn(certificate::keep(dialer.clone(), handle.clone(), group.state()));
+        tokio::spawn(certificate::keep(dialer.clone(), handle.clone(), raft.state()));
     }
     let keeper = Keeper {
         directory,
         dialer,
-        raft: group,
+        raft,
         more,
         node,
         name,
@@ -132,12 +132,12 @@ async fn find_members(
     loop {
         let now = state.borrow_and_update().clone();
         if !now.members.is_empty() {
-            let members = now.members.iter().map(|(id, one)| (*id, one.address.as_str()));
+            let members = now.members.iter().map(|(id, member)| (*id, member.address.as_str()));
             let moved = identity.locate(&members.collect::<BTreeMap<_, _>>());
             if moved != noted {
                 noted.clone_from(&moved);
                 if let Err(error) =
-                    with(&directory, |one| one.update(|settings| settings.moved = moved)).await
+                    with(&directory, |dir| dir.update(|settings| settings.moved = moved)).await
                 {
                     tracing::warn!("{error:#}");
                 }
@@ -163,7 +163,7 @@ fn lock(directory: &Mutex<Directory>) -> MutexGuard<'_, Directory> {
 }
 
 fn recorded(state: &State, node: NodeId) -> Option<String> {
-    state.members.get(&node).map(|one| one.address.clone())
+    state.members.get(&node).map(|member| member.address.clone())
 }
 
 struct Keeper {
@@ -185,12 +185,12 @@ struct Keeper {
 impl Keeper {
     async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
         loop {
-            let said = self.look().await.unwrap_or_else(|error| Some(format!("{error:#}")));
-            if *self.say.borrow() != said {
-                if let Some(why) = &said {
+            let notice = self.look().await.unwrap_or_else(|error| Some(format!("{error:#}")));
+            if *self.say.borrow() != notice {
+                if let Some(why) = &notice {
                     tracing::warn!("{why}");
                 }
-                self.say.send_replace(said);
+                self.say.send_replace(notice);
             }
             tokio::select! {
                 order = orders.recv() => {
@@ -244,20 +244,20 @@ impl Keeper {
         let vips: BTreeSet<IpAddr> = all.map(|vip| vip.address).collect();
         let (name, listens) = (self.name.clone(), self.listens.clone());
         let peers: Vec<String> = peers.iter().map(|(_, address)| address.clone()).collect();
-        let look =
+        let check =
             move || own_address::notice(&name, &listens, peers.iter().map(String::as_str), &vips);
-        tokio::task::spawn_blocking(look).await.context("reading this machine's addresses")
+        tokio::task::spawn_blocking(check).await.context("reading this machine's addresses")
     }
 
     /// The peers' addresses from the log. While the log is empty, uses the addresses saved at the
     /// join.
     fn peers(&self, state: &State) -> Vec<(NodeId, String)> {
-        let members = state.members.iter().map(|(id, one)| (*id, one.address.clone()));
+        let members = state.members.iter().map(|(id, member)| (*id, member.address.clone()));
         let mut peers: Vec<_> = members.collect();
         if peers.is_empty() {
             let directory = lock(&self.directory);
             let known = directory.settings().peers.iter();
-            peers = known.map(|one| (one.id, one.address.clone())).collect();
+            peers = known.map(|peer| (peer.id, peer.address.clone())).collect();
         }
         peers.retain(|(id, _)| *id != self.node);
         peers
@@ -283,7 +283,7 @@ impl Keeper {
                 continue;
             }
             let mut nodes = status["nodes"].as_array()?.iter();
-            let own = nodes.find(|one| one["id"].as_u64() == Some(self.node.0))?;
+            let own = nodes.find(|entry| entry["id"].as_u64() == Some(self.node.0))?;
             return own["address"].as_str().map(str::to_owned);
         }
         None
@@ -310,7 +310,7 @@ impl Keeper {
         ];
         let mut why = anyhow!("no other member is known");
         for (peer, address) in peers {
-            let told = async {
+            let proposal = async {
                 let channel = timeout(ANSWER_WITHIN, self.connect(*peer, address)).await??;
                 let mut leader = LeaseClient::new(channel);
                 let mut outcome = Vec::new();
@@ -321,7 +321,7 @@ impl Keeper {
                 }
                 anyhow::Ok(serde_json::from_slice(&outcome)?)
             };
-            match timeout(TOLD_WITHIN, told).await {
+            match timeout(TOLD_WITHIN, proposal).await {
                 Ok(Ok(outcome)) => return accepted(outcome),
                 Ok(Err(error)) => why = error.context(address.clone()),
                 Err(_) => why = anyhow!("{address}: no answer within {TOLD_WITHIN:?}"),
@@ -340,12 +340,12 @@ impl Keeper {
         // Do not bind twice: this may be an earlier address, or another name for the current
         // address.
         let mut named = address.to_socket_addrs()?;
-        let more = match named.any(|one| self.bound.contains(&one)) {
+        let more = match named.any(|socket| self.bound.contains(&socket)) {
             true => None,
             false => Some(listen::bind(&address)?),
         };
         let listen = address.clone();
-        with(&self.directory, |one| one.update(|settings| settings.listen = listen)).await?;
+        with(&self.directory, |dir| dir.update(|settings| settings.listen = listen)).await?;
         if let Some(listener) = more {
             self.bound.insert(listener.local_addr()?);
             self.more.send(listener).await.context("the peer service has stopped")?;

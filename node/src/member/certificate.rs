@@ -42,7 +42,7 @@ pub(super) async fn keep(
 async fn renew(dialer: &Dialer, address: &address::Handle, state: &State) -> anyhow::Result<()> {
     let request = dialer.identity.renewal_request()?;
     let mut why = anyhow!("no director is known");
-    for (id, director) in state.members.iter().filter(|(_, one)| one.role == Role::Director) {
+    for (id, director) in state.members.iter().filter(|(_, member)| member.role == Role::Director) {
         let asked = async {
             let channel = dialer.open(*id, &director.address, ANSWER_WITHIN / 2).await?;
             match AdmissionClient::new(channel).join(request.clone()).await {

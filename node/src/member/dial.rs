@@ -72,8 +72,8 @@ pub(crate) async fn from_command(endpoint: Endpoint) -> anyhow::Result<Channel> 
 pub(crate) async fn read_sources(is_vip: impl Fn(&Bound) -> bool) -> Sources {
     let sources = Sources::default();
     if let Ok(actual) = async { Addresses::open()?.read().await }.await {
-        let vips = actual.iter().filter(|one| is_vip(one));
-        sources.set(SourceTable::new(vips.map(|one| (one.address, &one.interface)), &actual));
+        let vips = actual.iter().filter(|bound| is_vip(bound));
+        sources.set(SourceTable::new(vips.map(|vip| (vip.address, &vip.interface)), &actual));
     }
     sources
 }

@@ -13,17 +13,17 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Starts a thread that polls the disk space, so that a stalled disk blocks no other work.
 pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
-    let room = DiskReserve::open(store)?;
+    let reserve = DiskReserve::open(store)?;
     thread::spawn("room", move || async move {
         loop {
-            let full = room.keep().unwrap_or_else(|error| {
+            let full = reserve.keep().unwrap_or_else(|error| {
                 Some(format!("cannot reserve space for the Raft log: {error}"))
             });
-            eligibility.send_if_modified(|one| {
-                let changed = one.full != full;
+            eligibility.send_if_modified(|report| {
+                let changed = report.full != full;
                 if changed {
                     tell(full.as_deref());
-                    one.full = full;
+                    report.full = full;
                 }
                 changed
             });

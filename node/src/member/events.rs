@@ -81,14 +81,13 @@ impl Recorder {
     /// Proposes the oldest queued events, unless the disks are slow. Uncommitted events stay
     /// queued.
     async fn record(&self, has_full_disk: bool) {
-        let Self { reporter: Reporter { node, outbox }, raft: group, disk } = self;
-        let is_read = group.state().borrow().format_read() >= EVENTS;
+        let Self { reporter: Reporter { node, outbox }, raft, disk } = self;
+        let is_read = raft.state().borrow().format_read() >= EVENTS;
         let news = outbox.borrow().next_entry(has_full_disk);
-        if news.is_empty() || !is_read || !group.has_leader() || !group.disks_are_quick(disk).await
-        {
+        if news.is_empty() || !is_read || !raft.has_leader() || !raft.disks_are_quick(disk).await {
             return;
         }
-        match group.propose(Command::Record { news: news.clone() }).await {
+        match raft.propose(Command::Record { news: news.clone() }).await {
             Ok(_) => outbox.send_modify(|all| all.handle_recorded(&news, node, unix_ms())),
             Err(error) => tracing::debug!(%error, "events are not recorded yet"),
         }
@@ -101,12 +100,12 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
     // Subscribe before the task starts, so that no event is missed.
     let news = governor.news();
     async move {
-        let Recorder { reporter, raft: group, .. } = &recorder;
+        let Recorder { reporter, raft, .. } = &recorder;
         tokio::join!(
             recorder.run(&governor),
             collect(news, reporter),
-            watch_leases(group, open, reporter),
-            watch_quorum(group, reporter, &no_quorum),
+            watch_leases(raft, open, reporter),
+            watch_quorum(raft, reporter, &no_quorum),
         );
     }
 }
@@ -121,11 +120,7 @@ async fn collect(mut news: broadcast::Receiver<News>, reporter: &Reporter) {
     }
 }
 
-async fn watch_leases(
-    group: &RaftNode,
-    mut open: watch::Receiver<OpenLeases>,
-    reporter: &Reporter,
-) {
+async fn watch_leases(raft: &RaftNode, mut open: watch::Receiver<OpenLeases>, reporter: &Reporter) {
     let mut lapses = Lapses::default();
     while open.changed().await.is_ok() {
         let epochs = {
@@ -137,8 +132,8 @@ async fn watch_leases(
             }
             epochs().collect()
         };
-        let state = group.state().borrow().clone();
-        for lapse in lapses.handle_open(epochs, group.node(), &state, boot_now()) {
+        let state = raft.state().borrow().clone();
+        for lapse in lapses.handle_open(epochs, raft.node(), &state, boot_now()) {
             reporter.report(|_| lapse);
         }
     }
@@ -147,17 +142,17 @@ async fn watch_leases(
 /// Reports the loss and return of the quorum. Polls four times per ttl, because no event signals an
 /// unreachable leader.
 async fn watch_quorum(
-    group: &RaftNode,
+    raft: &RaftNode,
     reporter: &Reporter,
     no_quorum: &watch::Sender<Option<NoQuorum>>,
 ) {
-    let mut watch = QuorumWatch::new(reporter.node.clone(), &group.timing(), boot_now());
-    while !*group.removed().borrow() {
-        tokio::time::sleep(group.timing().ttl / 4).await;
-        watch.handle_timing(&group.timing());
-        let event = match group.leader_heard_ago().filter(|_| group.has_leader()) {
+    let mut watch = QuorumWatch::new(reporter.node.clone(), &raft.timing(), boot_now());
+    while !*raft.removed().borrow() {
+        tokio::time::sleep(raft.timing().ttl / 4).await;
+        watch.handle_timing(&raft.timing());
+        let event = match raft.leader_heard_ago().filter(|_| raft.has_leader()) {
             Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),
-            None => watch.handle_no_leader(voters(group), boot_now(), unix_ms()),
+            None => watch.handle_no_leader(voters(raft), boot_now(), unix_ms()),
         };
         no_quorum.send_replace(watch.lost().cloned());
         let Some(event) = event else { continue };
@@ -172,8 +167,8 @@ async fn watch_quorum(
     }
 }
 
-fn voters(group: &RaftNode) -> Voters {
-    let (voters, silent) = (group.members().voters, group.silent_peers());
+fn voters(raft: &RaftNode) -> Voters {
+    let (voters, silent) = (raft.members().voters, raft.silent_peers());
     let silent = voters.iter().filter(|(node, _)| silent.contains(node));
     Voters { voters: voters.len(), silent: silent.map(|(_, peer)| peer.name.clone()).collect() }
 }

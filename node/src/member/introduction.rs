@@ -14,27 +14,27 @@ use crate::support::thread;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Records this start in the log, then repeats the entry when needed until the daemon exits.
-pub(crate) async fn run(group: RaftNode, settings: Settings, incarnation: u64) {
+pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
     let node = settings.node;
-    introduce(&group, settings, incarnation).await;
-    repeat(&group, Command::Started { node, incarnation, format: FORMAT }).await;
+    introduce(&raft, settings, incarnation).await;
+    repeat(&raft, Command::Started { node, incarnation, format: FORMAT }).await;
 }
 
 /// Founds the cluster if this is its first node, and records this start in the log.
-async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
+async fn introduce(raft: &RaftNode, settings: Settings, incarnation: u64) {
     if settings.node == NodeId(1) {
-        match group.found().await {
+        match raft.found().await {
             // `Founded` means that an earlier run founded the cluster.
             Ok(()) | Err(StartError::Founded) => {}
             Err(error) => thread::die(&format!("founding the cluster: {error}")),
         }
     }
-    let mut state = group.state();
+    let mut state = raft.state();
     loop {
         let (founded, started) = {
             let state = state.borrow_and_update();
             let own = state.members.get(&settings.node);
-            (!state.cluster.is_empty(), own.is_some_and(|one| one.incarnation >= incarnation))
+            (!state.cluster.is_empty(), own.is_some_and(|member| member.incarnation >= incarnation))
         };
         if founded && started {
             return;
@@ -48,7 +48,7 @@ async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
                 address: settings.listen.clone(),
             }
         };
-        match group.propose(command).await {
+        match raft.propose(command).await {
             // This node may have a long log to apply before it sees its own entry.
             Ok(proposed) => {
                 if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
@@ -70,8 +70,8 @@ async fn introduce(group: &RaftNode, settings: Settings, incarnation: u64) {
 /// Proposes `started` again whenever a member restarts or the leader changes, until all members are
 /// known to read the latest format. A rolling upgrade needs this: members that run the first
 /// release apply `started` but discard its format version.
-async fn repeat(group: &RaftNode, started: Command) {
-    let (mut state, mut leadership) = (group.state(), group.leadership());
+async fn repeat(raft: &RaftNode, started: Command) {
+    let (mut state, mut leadership) = (raft.state(), raft.leadership());
     let mut known = None;
     let mut complete = true;
     loop {
@@ -80,14 +80,14 @@ async fn repeat(group: &RaftNode, started: Command) {
             let starts = state.members.iter().map(|(node, member)| (*node, member.incarnation));
             (starts.collect::<BTreeMap<_, _>>(), state.format_read() == FORMAT)
         };
-        let heard = Some((leadership.borrow_and_update().leader, starts));
-        if known != heard {
-            if !complete && let Err(error) = group.propose(started.clone()).await {
+        let observed = Some((leadership.borrow_and_update().leader, starts));
+        if known != observed {
+            if !complete && let Err(error) = raft.propose(started.clone()).await {
                 tracing::debug!(%error, "cannot record this node's log format version yet");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            known = heard;
+            known = observed;
         }
         complete = all;
         let gone = tokio::select! {

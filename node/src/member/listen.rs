@@ -55,7 +55,7 @@ mod tests {
 
     /// 192.0.2.0/24 is reserved for documentation, so this machine has no address in it.
     #[tokio::test]
-    async fn an_address_that_is_not_there_yet_is_listened_on() {
+    async fn a_missing_address_can_be_bound() {
         let listener = bind("192.0.2.77:0").unwrap();
         assert_eq!(listener.local_addr().unwrap().ip(), IpAddr::from([192, 0, 2, 77]));
         assert!(bind("[2001:db8::77]:0").is_ok());

@@ -26,26 +26,26 @@ pub(crate) fn settled(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
 
-pub(crate) async fn follow(group: RaftNode) {
-    let mut state = group.state();
-    let mut leadership = group.leadership();
+pub(crate) async fn follow(raft: RaftNode) {
+    let mut state = raft.state();
+    let mut leadership = raft.leadership();
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     loop {
         let steps = {
-            let (now, timing) = (leadership.borrow_and_update().clone(), group.timing());
+            let (now, timing) = (leadership.borrow_and_update().clone(), raft.timing());
             let state = state.borrow_and_update();
             if now.is_leader && boot_now().since(now.since) > settled(&timing) {
-                standing(&group, timing.ttl).steps(&wanted(&state))
+                standing(&raft, timing.ttl).steps(&wanted(&state))
             } else {
                 Steps::default()
             }
         };
-        tell(&group, &steps, &mut waiting);
+        tell(&raft, &steps, &mut waiting);
         // Try steps that failed before last, so that they do not block other steps.
         let next = steps.ready.into_iter().min_by_key(|step| failed.get(step).copied());
         let taken = match next {
-            Some(step) if take(&group, step).await => {
+            Some(step) if take(&raft, step).await => {
                 failed.remove(&step);
                 true
             }
@@ -73,23 +73,23 @@ fn wanted(state: &State) -> BTreeMap<NodeId, bool> {
 }
 
 /// The membership as this leader sees it. A member counts as up if it replied within `timeout`.
-pub(crate) fn standing(group: &RaftNode, silence: Duration) -> Standing {
-    let Members { voters, learners, voter_sets } = group.members();
+pub(crate) fn standing(raft: &RaftNode, timeout: Duration) -> Standing {
+    let Members { voters, learners, voter_sets } = raft.members();
     let all = voters.keys().chain(learners.keys()).copied();
     Standing {
         voter_sets,
-        answering: all.filter(|node| group.reaches(*node, silence)).collect(),
-        caught_up: learners.keys().copied().filter(|node| group.has_nearly_all(*node)).collect(),
+        answering: all.filter(|node| raft.reaches(*node, timeout)).collect(),
+        caught_up: learners.keys().copied().filter(|node| raft.has_nearly_all(*node)).collect(),
         learners: learners.into_keys().collect(),
     }
 }
 
 /// Logs each step once after it has been blocked for a while. `waiting` has the time since when
 /// each step is blocked, or `None` once it is logged.
-fn tell(group: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
+fn tell(raft: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
     let now = boot_now();
-    waiting.retain(|step, _| steps.waiting.iter().any(|(one, _)| one == step));
-    let state = group.state().borrow().clone();
+    waiting.retain(|step, _| steps.waiting.iter().any(|(blocked, _)| blocked == step));
+    let state = raft.state().borrow().clone();
     let name = |node: &NodeId| state.name_of(*node);
     for (step, why) in &steps.waiting {
         let since = waiting.entry(*step).or_insert(Some(now));
@@ -114,9 +114,9 @@ fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> Strin
 
 /// Returns an error message if the remaining voters would have no majority without `node`. Only
 /// voters that replied during the last `within` count.
-pub(crate) fn needs(group: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
-    let missing = standing(group, within).misses(node)?;
-    let state = group.state().borrow().clone();
+pub(crate) fn needs(raft: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
+    let missing = standing(raft, within).misses(node)?;
+    let state = raft.state().borrow().clone();
     let name = |node: &NodeId| state.name_of(*node);
     if missing.is_empty() {
         return Some(format!("{} is the only voter", name(&node)));
@@ -125,19 +125,19 @@ pub(crate) fn needs(group: &RaftNode, within: Duration, node: NodeId) -> Option<
 }
 
 /// Carries out one membership change. Returns true on success.
-async fn take(group: &RaftNode, step: Step) -> bool {
-    let state = group.state().borrow().clone();
-    let member = state.name_of(step.node().unwrap_or_else(|| group.node()));
+async fn take(raft: &RaftNode, step: Step) -> bool {
+    let state = raft.state().borrow().clone();
+    let member = state.name_of(step.node().unwrap_or_else(|| raft.node()));
     let result = match step {
-        Step::Settle => group.settle_members().await,
+        Step::Settle => raft.settle_members().await,
         Step::Learn(id) => {
             let Some(member) = state.members.get(&id) else { return true };
             let peer = Peer { name: member.name.clone(), address: member.address.clone() };
-            group.add_learner(id, peer).await
+            raft.add_learner(id, peer).await
         }
-        Step::Promote(id) => group.promote(id).await,
-        Step::Demote(id) => group.demote(id).await,
-        Step::Remove(id) => group.remove(id).await,
+        Step::Promote(id) => raft.promote(id).await,
+        Step::Demote(id) => raft.demote(id).await,
+        Step::Remove(id) => raft.remove(id).await,
     };
     match result {
         Ok(()) => {
@@ -146,10 +146,10 @@ async fn take(group: &RaftNode, step: Step) -> bool {
         }
         // A leader cannot demote or remove itself, so it hands over to another voter.
         Err(MembershipError::Leads(_)) => {
-            if let Some(to) = group.successor()
-                && let Err(error) = group.transfer_leadership(to).await
+            if let Some(to) = raft.successor()
+                && let Err(error) = raft.transfer_leadership(to).await
             {
-                tracing::warn!(%error, "cannot hand over the leadership, so this node stays a voter");
+                tracing::warn!(%error, "cannot hand over the leadership; this node stays a voter");
             }
             false
         }

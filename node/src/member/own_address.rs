@@ -10,12 +10,12 @@ use nix::sys::socket::SockaddrStorage;
 /// The addresses of this network namespace; empty if they cannot be read.
 pub(crate) fn own_addresses() -> BTreeSet<IpAddr> {
     let all = getifaddrs().into_iter().flatten();
-    all.filter_map(|one| ip(&one.address?)).collect()
+    all.filter_map(|entry| ip(&entry.address?)).collect()
 }
 
 fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
-    let v4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
-    v4.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
+    let v4 = address.as_sockaddr_in().map(|socket| IpAddr::V4(socket.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|socket| IpAddr::V6(socket.ip())))
 }
 
 fn resolve(address: &str) -> anyhow::Result<Vec<SocketAddr>> {
@@ -83,13 +83,13 @@ mod tests {
     const ELSEWHERE: &str = "192.0.2.77:7400";
 
     #[test]
-    fn the_loopback_s_address_is_one_of_this_machine() {
+    fn loopback_is_an_own_address() {
         assert!(own_addresses().contains(&IpAddr::from([127, 0, 0, 1])));
         assert!(!own_addresses().contains(&IpAddr::from([192, 0, 2, 77])));
     }
 
     #[test]
-    fn an_address_that_is_not_here_is_named_with_the_way_out() {
+    fn a_missing_address_is_reported_with_a_remedy() {
         assert_eq!(lacks("127.0.0.1:7400"), None);
         assert_eq!(lacks("localhost:7400"), None);
         assert_eq!(notice("ds3", "127.0.0.1:7400", [], &BTreeSet::new()), None);

@@ -55,7 +55,8 @@ pub(crate) async fn keep(directory: address::Handle, mut state: Paced<Arc<State>
     let mut written = None;
     loop {
         let now = state.borrow_and_update().clone();
-        if let Some(timing) = now.retimed.map(|one| one.timing).filter(|one| written != Some(*one))
+        if let Some(timing) =
+            now.retimed.map(|retimed| retimed.timing).filter(|timing| written != Some(*timing))
         {
             written = Some(timing);
             if let Err(error) = directory.save_timing(stored(&now, timing)).await {

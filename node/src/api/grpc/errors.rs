@@ -36,18 +36,18 @@ pub(super) fn invalid(faults: &[String]) -> Status {
         bytes += fault.len();
         bytes < 4000
     });
-    let (told, rest) = faults.split_at(fitting.count().max(1).min(faults.len()));
+    let (shown, rest) = faults.split_at(fitting.count().max(1).min(faults.len()));
     let more = match rest.len() {
         0 => String::new(),
         1 => "\nand 1 more fault".to_owned(),
         count => format!("\nand {count} more faults"),
     };
-    Status::invalid_argument(told.join("\n") + &more)
+    Status::invalid_argument(shown.join("\n") + &more)
 }
 
 pub(super) fn named(state: &State, name: &str) -> Result<NodeId, Status> {
     state.node_named(name).map(|(node, _)| node).ok_or_else(|| {
-        let known: Vec<_> = state.members.values().map(|one| one.name.as_str()).collect();
+        let known: Vec<_> = state.members.values().map(|member| member.name.as_str()).collect();
         Status::not_found(format!("no node is called {name}; the members are {}", known.join(", ")))
     })
 }
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_conflict_says_who_when_and_why_in_one_line() {
+    fn a_conflict_names_author_time_and_message_in_one_line() {
         let line = |origin: Option<Origin>| {
             conflict(Revision(7), Revision(9), origin.as_ref()).message().to_owned()
         };

@@ -28,13 +28,13 @@ impl ControlService {
     /// because the members have not replied yet. `check` gets the time since the first attempt.
     pub(super) async fn patiently(
         &self,
-        look: impl Fn(Duration) -> Result<(), Status>,
+        check: impl Fn(Duration) -> Result<(), Status>,
     ) -> Result<(), Status> {
         let begun = boot_now();
         loop {
-            let asked = boot_now().since(begun);
-            let answer = look(asked);
-            if answer.is_ok() || asked >= self.raft.timing().ttl * 2 {
+            let elapsed = boot_now().since(begun);
+            let answer = check(elapsed);
+            if answer.is_ok() || elapsed >= self.raft.timing().ttl * 2 {
                 return answer;
             }
             tokio::time::sleep(LOOK_AGAIN).await;

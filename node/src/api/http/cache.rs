@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_hundred_who_ask_together_share_one_answer_and_then_it_is_freed() {
+    async fn concurrent_requests_share_one_response_that_is_then_freed() {
         let (cache, made) = (Cache::default(), Arc::new(AtomicU32::new(0)));
         let ask = || {
             let made = made.clone();

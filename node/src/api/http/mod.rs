@@ -59,20 +59,20 @@ pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
 }
 
 async fn bind(address: SocketAddr) -> TcpListener {
-    let mut is_told = false;
+    let mut is_logged = false;
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 tracing::info!("metrics and the status page are at http://{address}/");
                 return listener;
             }
-            Err(_) if is_told => {}
+            Err(_) if is_logged => {}
             Err(error) => tracing::warn!(
                 "no metrics or status page until {address} can be bound ({error}); use --http to \
                  choose another address, or --http off"
             ),
         }
-        is_told = true;
+        is_logged = true;
         tokio::time::sleep(BIND_AGAIN).await;
     }
 }

@@ -87,8 +87,10 @@ impl Site {
     /// Handles `/readyz`. A node stays ready during an election, but not without a quorum.
     fn readiness(&self) -> Answer {
         let (view, state) = (&self.control.view, self.control.state());
-        let has_started =
-            state.members.get(&view.node).is_some_and(|one| one.incarnation >= view.incarnation);
+        let has_started = state
+            .members
+            .get(&view.node)
+            .is_some_and(|member| member.incarnation >= view.incarnation);
         let why = if *view.raft.removed().borrow() {
             "removed from the cluster".to_owned()
         } else if *self.control.watching.ending.borrow() {

@@ -18,16 +18,17 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
         "0 if this node has been without a leader for longer than an election takes.",
         presence.no_quorum.is_none(),
     );
-    let members = || state.members.iter().map(|(id, one)| ([("member", &*one.name)], *id, one));
+    let members =
+        || state.members.iter().map(|(id, member)| ([("member", &*member.name)], *id, member));
     out.gauges(
         "leasehold_member_up",
         "Whether the member is reachable. Absent while this node does not know.",
-        members().filter_map(|(labels, id, one)| Some((labels, presence.is_up(id, one)?))),
+        members().filter_map(|(labels, id, member)| Some((labels, presence.is_up(id, member)?))),
     );
     out.gauges(
         "leasehold_member_drained",
         "Whether an operator has drained the member.",
-        members().map(|(labels, _, one)| (labels, one.drained)),
+        members().map(|(labels, _, member)| (labels, member.drained)),
     );
     out.gauge(
         "leasehold_config_revision",
@@ -42,9 +43,9 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
     raft(out, &sources.view.raft, &sources.store);
 }
 
-fn raft(out: &mut Exposition, group: &RaftNode, store: &Path) {
-    let (status, has_leader) = (group.status(), group.has_leader());
-    let leads = group.leadership().borrow().is_leader && has_leader;
+fn raft(out: &mut Exposition, raft: &RaftNode, store: &Path) {
+    let (status, has_leader) = (raft.status(), raft.has_leader());
+    let leads = raft.leadership().borrow().is_leader && has_leader;
     out.gauge(
         "leasehold_raft_has_leader",
         "Whether this node is in contact with a leader.",
@@ -55,11 +56,11 @@ fn raft(out: &mut Exposition, group: &RaftNode, store: &Path) {
     out.gauge(
         "leasehold_raft_voters",
         "The number of voting members.",
-        group.members().voters.len() as u64,
+        raft.members().voters.len() as u64,
     );
     let [last, committed, applied, snapshot] =
         [status.last_log, status.committed, status.applied, status.snapshot]
-            .map(|one| one.unwrap_or(0));
+            .map(|index| index.unwrap_or(0));
     out.gauge(
         "leasehold_raft_committed_index",
         "The last log index known to be committed.",

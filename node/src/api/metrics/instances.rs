@@ -37,8 +37,8 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
     let deltas = view.eligibility.borrow().priority_delta.clone();
     let now = boot_now();
     let left = |group: GroupId, lease: &Lease| {
-        let mine = open.get(&group).filter(|one| one.epoch == lease.epoch);
-        mine.map_or(Duration::ZERO, |one| one.until.since(now))
+        let mine = open.get(&group).filter(|held| held.epoch == lease.epoch);
+        mine.map_or(Duration::ZERO, |held| held.until.since(now))
     };
     let instances = presence.instances();
     let leases =
@@ -97,18 +97,18 @@ fn moves(out: &mut Exposition, totals: &Totals) {
 }
 
 fn adverts(out: &mut Exposition, vrrp: &VrrpView) {
-    let all = || vrrp.instances.iter().map(|(name, one)| ((LABEL, name.as_str()), one));
+    let all = || vrrp.instances.iter().map(|(name, adverts)| ((LABEL, name.as_str()), adverts));
     out.counters(
         "leasehold_adverts_sent_total",
         "VRRP adverts sent.",
-        all().map(|(instance, one)| ([instance], one.sent)),
+        all().map(|(instance, adverts)| ([instance], adverts.sent)),
     );
     out.counters(
         "leasehold_adverts_received_total",
         "VRRP adverts received.",
-        all().map(|(instance, one)| ([instance], one.heard)),
+        all().map(|(instance, adverts)| ([instance], adverts.heard)),
     );
-    let dropped = all().map(|(instance, one)| (instance, &one.dropped));
+    let dropped = all().map(|(instance, adverts)| (instance, &adverts.dropped));
     out.counters(
         "leasehold_adverts_dropped_total",
         "VRRP packets dropped. The instance label is empty for packets that match no instance.",
@@ -121,6 +121,6 @@ fn adverts(out: &mut Exposition, vrrp: &VrrpView) {
     out.gauges(
         "leasehold_foreign_master",
         "Whether a VRRP router outside the cluster is master for the instance.",
-        all().map(|(instance, one)| ([instance], one.foreign.is_some())),
+        all().map(|(instance, adverts)| ([instance], adverts.foreign.is_some())),
     );
 }

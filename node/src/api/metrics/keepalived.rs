@@ -50,9 +50,11 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, state: &State, vrrp
         adverts: vrrp.instances.get(name),
     });
     let routers: Vec<Router<'_>> = routers.collect();
-    states(out, "keepalived_vrrp_state", &routers, &view.name, |one| &one.virtual_ipaddress);
-    states(out, "keepalived_vrrp_excluded_state", &routers, &view.name, |one| {
-        &one.virtual_ipaddress_excluded
+    states(out, "keepalived_vrrp_state", &routers, &view.name, |instance| {
+        &instance.virtual_ipaddress
+    });
+    states(out, "keepalived_vrrp_excluded_state", &routers, &view.name, |instance| {
+        &instance.virtual_ipaddress_excluded
     });
     let mut count = |name: &str, of: &dyn Fn(&Router<'_>) -> u64| {
         let samples = routers.iter().map(|router| (router.labels(), of(router)));
@@ -64,8 +66,8 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, state: &State, vrrp
     };
     count("become_master", &|router| router.tally.became_master);
     count("release_master", &|router| router.tally.released_master);
-    count("advertisements_sent", &|router| router.adverts.map_or(0, |one| one.sent));
-    count("advertisements_received", &|router| router.adverts.map_or(0, |one| one.heard));
+    count("advertisements_sent", &|router| router.adverts.map_or(0, |adverts| adverts.sent));
+    count("advertisements_received", &|router| router.adverts.map_or(0, |adverts| adverts.heard));
     for (name, reasons) in ERRORS {
         count(name, &|router| {
             reasons.iter().filter_map(|why| router.adverts?.dropped.get(why)).sum()
@@ -75,7 +77,7 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, state: &State, vrrp
     out.gauges(
         "keepalived_script_status",
         "Whether the tracked script succeeds.",
-        scripts.iter().map(|(name, is_well)| ([("name", name.as_str())], *is_well)),
+        scripts.iter().map(|(name, succeeds)| ([("name", name.as_str())], *succeeds)),
     );
 }
 
@@ -116,6 +118,6 @@ impl Router<'_> {
 
     fn state(&self) -> u64 {
         let numbered = [Some(Vrrp::Backup), Some(Vrrp::Master), Some(Vrrp::Fault)];
-        (1..).zip(numbered).find(|(_, state)| *state == self.tally.state).map_or(0, |one| one.0)
+        (1..).zip(numbered).find(|(_, state)| *state == self.tally.state).map_or(0, |pair| pair.0)
     }
 }

@@ -83,7 +83,7 @@ impl Sources {
         out.counters(
             "leasehold_notify_failures_total",
             "Notifications that failed, or were dropped from a full queue.",
-            Sink::ALL.map(|way| ([("way", way.name())], way.failures())),
+            Sink::ALL.map(|sink| ([("way", sink.name())], sink.failures())),
         );
         self.fence(out);
     }

@@ -42,11 +42,13 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     let health = view.health.borrow().clone();
     let loads = view.loads.borrow().clone();
     let servers: Vec<_> =
-        state.config.virtual_servers.iter().map(|one| (one.name(), one)).collect();
+        state.config.virtual_servers.iter().map(|server| (server.name(), server)).collect();
     out.gauges(
         "leasehold_virtual_server_quorum",
         "Whether enough real servers pass this node's checks.",
-        servers.iter().map(|(name, one)| ([("virtual_server", &**name)], health.has_quorum(one))),
+        servers
+            .iter()
+            .map(|(name, server)| ([("virtual_server", &**name)], health.has_quorum(server))),
     );
     let (homes, mut reals) = (state.config.homes(), Vec::new());
     for (virtual_server, server) in &servers {

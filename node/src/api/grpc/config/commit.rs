@@ -78,7 +78,11 @@ impl ControlService {
             drop(sender.send(proposed));
         });
         match receiver.await.map_err(|_| Status::unknown("this node stopped during the call"))? {
-            Ok(one) if matches!(one.outcome, Outcome::Stale | Outcome::Conflict { .. }) => Ok(None),
+            Ok(proposed)
+                if matches!(proposed.outcome, Outcome::Stale | Outcome::Conflict { .. }) =>
+            {
+                Ok(None)
+            }
             proposed => {
                 let attempt = complete_response(answer, &heard(proposed)?.outcome);
                 self.warn_of_other_clusters(attempt, changes_instances).await
@@ -90,7 +94,7 @@ impl ControlService {
     /// change.
     fn prepare_response(&self, config: &Config) -> Result<ApplyResponse, Status> {
         let (state, reports) = (self.state(), self.view.governor.reports());
-        let report = |node| reports.get(node).map(|one| &one.eligibility);
+        let report = |node| reports.get(node).map(|report| &report.eligibility);
         if let Some(why) = disk_space::refuse(&state, report) {
             return Err(Status::resource_exhausted(why));
         }

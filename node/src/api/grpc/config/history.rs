@@ -52,7 +52,7 @@ impl ControlService {
     ) -> Result<bool, Status> {
         let latest = leader.history(HistoryRequest { local: false, limit: 1 }).await;
         let latest = reply::question(latest)?.into_inner().revisions;
-        let latest = Revision(latest.first().map_or(0, |one| one.number));
+        let latest = Revision(latest.first().map_or(0, |newest| newest.number));
         let mut state = self.raft.state();
         let arrived = state.wait_for(|state| state.revision >= latest);
         let Ok(Ok(state)) = tokio::time::timeout(self.raft.timing().ttl, arrived).await else {
@@ -75,7 +75,7 @@ impl ControlService {
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
         let state = self.state();
-        let revisions = state.revisions().rev().take(limit).map(|one| told(&one)).collect();
+        let revisions = state.revisions().rev().take(limit).map(|revised| told(&revised)).collect();
         let incoming_percent = state.draft.as_ref().map(|draft| draft.percent.into());
         Ok(Response::new(HistoryResponse {
             revisions,
@@ -85,9 +85,9 @@ impl ControlService {
     }
 }
 
-pub(super) fn told(one: &Revised<'_>) -> control::Revision {
-    let number = one.revision.0;
-    let Some(origin) = one.origin else {
+pub(super) fn told(revised: &Revised<'_>) -> control::Revision {
+    let number = revised.revision.0;
+    let Some(origin) = revised.origin else {
         return control::Revision { number, ..control::Revision::default() };
     };
     control::Revision {

@@ -61,11 +61,11 @@ impl ControlService {
     /// Runs the checks that need the directors' reports. Returns the first error.
     async fn validate_by_reports(&self, config: &Config) -> Option<String> {
         let needs_ipvs = backends::needs_ipvs(config);
-        if needs_ipvs || config.instances.values().any(|one| one.shared) {
+        if needs_ipvs || config.instances.values().any(|instance| instance.shared) {
             self.hear_all().await;
         }
         let (state, reports) = (self.state(), self.view.governor.reports());
-        let report = |node| reports.get(node).map(|one| &one.eligibility);
+        let report = |node| reports.get(node).map(|report| &report.eligibility);
         let by_kernel = needs_ipvs.then(|| backends::refuse(config, &state, &reports)).flatten();
         by_kernel.or_else(|| interfaces::refuse_shared(config, &state, report))
     }
@@ -77,7 +77,7 @@ impl ControlService {
             document::check_directors(config, &names).iter().map(ToString::to_string).collect();
         warnings.extend(overrides::ended(config, &state.overrides));
         let reports = self.view.governor.reports();
-        let report = |node| reports.get(node).map(|one| &one.eligibility);
+        let report = |node| reports.get(node).map(|report| &report.eligibility);
         warnings.extend(addresses::warn(config, &state, report));
         warnings.extend(interfaces::warn(config, &state, report));
         warnings

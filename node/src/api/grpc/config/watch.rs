@@ -40,10 +40,14 @@ pub(crate) struct Watching {
 
 impl Watching {
     pub(crate) fn begin(&self, from: Revision) -> Result<Response<Events>, Status> {
-        let seat = self.seat()?;
+        let permit = self.seat()?;
         let (sender, events) = mpsc::channel(AHEAD);
-        let watcher =
-            Watcher { state: self.state.clone(), told: from, sender: sender.clone(), _seat: seat };
+        let watcher = Watcher {
+            state: self.state.clone(),
+            sent: from,
+            sender: sender.clone(),
+            _permit: permit,
+        };
         tokio::spawn(until_stop(watcher.tell(), sender, self.ending.clone()));
         Ok(Response::new(ReceiverStream::new(events)))
     }
@@ -61,12 +65,12 @@ impl Watching {
 /// Runs `stream` until it ends or the client disconnects. If the daemon stops first, sends an
 /// `UNAVAILABLE` error to `client`.
 pub(crate) async fn until_stop<T>(
-    tell: impl Future,
+    stream: impl Future,
     client: mpsc::Sender<Result<T, Status>>,
     mut ending: watch::Receiver<bool>,
 ) {
     tokio::select! {
-        _ = tell => return,
+        _ = stream => return,
         () = client.closed() => return,
         // A dropped sender also means stop.
         _ = ending.wait_for(|ending| *ending) => {}
@@ -79,23 +83,23 @@ pub(crate) async fn until_stop<T>(
 struct Watcher {
     state: watch::Receiver<Arc<State>>,
     /// The last revision that the client has.
-    told: Revision,
+    sent: Revision,
     sender: mpsc::Sender<Result<WatchResponse, Status>>,
-    _seat: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Watcher {
     async fn tell(mut self) {
         loop {
             let state = Arc::clone(&self.state.borrow_and_update());
-            let told = self.told;
-            let next = tokio::task::spawn_blocking(move || next(&state, told)).await;
+            let sent = self.sent;
+            let next = tokio::task::spawn_blocking(move || next(&state, sent)).await;
             match next {
                 Ok(Some((revision, event))) => {
                     if self.sender.send(Ok(event)).await.is_err() {
                         return;
                     }
-                    self.told = revision;
+                    self.sent = revision;
                 }
                 Ok(None) => {
                     if self.state.changed().await.is_err() {
@@ -117,31 +121,31 @@ fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
         return Some((dropped, WatchResponse { what, changed: None }));
     }
     let mut before = None;
-    for one in state.revisions() {
-        if one.revision > known {
+    for revised in state.revisions() {
+        if revised.revision > known {
             let nothing = Config::default();
             // If no revision was dropped, the oldest is compared with the empty configuration.
             let before = match before {
                 Some(before) => Some(before),
                 None => (dropped == Revision(0)).then_some(&nothing),
             };
-            let changed = before.map(|before| changed(before, one.config));
-            let what = Some(watch_response::What::Revision(told(&one)));
-            return Some((one.revision, WatchResponse { what, changed }));
+            let changed = before.map(|before| changed(before, revised.config));
+            let what = Some(watch_response::What::Revision(told(&revised)));
+            return Some((revised.revision, WatchResponse { what, changed }));
         }
-        before = Some(&**one.config);
+        before = Some(&**revised.config);
     }
     None
 }
 
 fn changed(before: &Config, after: &Config) -> Changed {
-    let item = |one: plan::Change| {
-        let what = match one.what {
+    let item = |change: plan::Change| {
+        let what = match change.what {
             What::Added => control::changed::What::Added,
             What::Removed => control::changed::What::Removed,
             What::Changed => control::changed::What::Changed,
         };
-        Item { kind: one.kind, name: one.name, what: what.into() }
+        Item { kind: change.kind, name: change.name, what: what.into() }
     };
     Changed { items: plan::changes(before, after).into_iter().map(item).collect() }
 }
@@ -196,37 +200,37 @@ mod tests {
                 format!("dropped up to {to}")
             }
             Some(Ok(WatchResponse {
-                what: Some(watch_response::What::Revision(one)),
+                what: Some(watch_response::What::Revision(revision)),
                 changed,
             })) => {
                 let items = changed.map_or_else(
                     || "?".to_owned(),
                     |changed| {
                         let item =
-                            |one: &Item| format!("{:?} {} {}", one.what(), one.kind, one.name);
+                            |item: &Item| format!("{:?} {} {}", item.what(), item.kind, item.name);
                         changed.items.iter().map(item).collect::<Vec<_>>().join(", ")
                     },
                 );
-                format!("{} by {}: {items}", one.number, one.author)
+                format!("{} by {}: {items}", revision.number, revision.author)
             }
             Some(Ok(WatchResponse { what: None, .. })) => "nothing".to_owned(),
         }
     }
 
     #[tokio::test]
-    async fn what_is_kept_is_told_and_then_what_comes() {
-        let mut desk = Desk::new();
-        desk.change("a", 1);
-        desk.change("b", 1);
-        desk.publish();
-        let (mut all, mut late) = (desk.watch(0), desk.watch(2));
+    async fn history_is_sent_first_and_then_new_revisions() {
+        let mut fixture = Desk::new();
+        fixture.change("a", 1);
+        fixture.change("b", 1);
+        fixture.publish();
+        let (mut all, mut late) = (fixture.watch(0), fixture.watch(2));
         assert_eq!(heard(&mut all).await, "1 by client ops: Added instance a");
         let second = "2 by client ops: Removed instance a, Added instance b";
         assert_eq!(heard(&mut all).await, second);
         // Revisions that are published together still get one message each.
-        desk.change("c", 1);
-        desk.change("d", 1);
-        desk.publish();
+        fixture.change("c", 1);
+        fixture.change("d", 1);
+        fixture.publish();
         for number in ["3", "4"] {
             assert!(heard(&mut all).await.starts_with(number));
             assert!(heard(&mut late).await.starts_with(number));
@@ -234,33 +238,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_dropped_is_told_too() {
-        let mut desk = Desk::new();
+    async fn dropped_revisions_are_reported_as_a_gap() {
+        let mut fixture = Desk::new();
         let large = leasehold_raft::state::BYTES_KEPT;
         for name in ["a", "b", "c"] {
-            desk.change(name, large);
+            fixture.change(name, large);
         }
-        desk.publish();
-        let mut all = desk.watch(0);
+        fixture.publish();
+        let mut all = fixture.watch(0);
         assert_eq!(heard(&mut all).await, "dropped up to 1");
         assert_eq!(heard(&mut all).await, "2 by client ops: ?");
         assert!(heard(&mut all).await.starts_with("3 by client ops: "));
-        let mut knows = desk.watch(1);
+        let mut knows = fixture.watch(1);
         assert_eq!(heard(&mut knows).await, "2 by client ops: ?");
     }
 
     #[tokio::test]
-    async fn watchers_are_so_many_and_are_told_of_the_end() {
-        let desk = Desk::new();
-        let (mut one, two) = (desk.watch(0), desk.watch(0));
-        let refused = desk.watching.begin(Revision(0)).unwrap_err();
+    async fn watchers_are_limited_and_notified_of_a_stop() {
+        let fixture = Desk::new();
+        let (mut first, second) = (fixture.watch(0), fixture.watch(0));
+        let refused = fixture.watching.begin(Revision(0)).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-        drop(two);
+        drop(second);
         // The dropped watcher's permit is released when its task notices the disconnect.
-        let free = desk.watching.seats.acquire();
+        let free = fixture.watching.seats.acquire();
         drop(tokio::time::timeout(Duration::from_secs(5), free).await.expect("in time").unwrap());
-        desk.end.send_replace(true);
-        assert_eq!(heard(&mut one).await, "this node is stopping; connect to another member");
-        assert_eq!(heard(&mut one).await, "the end");
+        fixture.end.send_replace(true);
+        assert_eq!(heard(&mut first).await, "this node is stopping; connect to another member");
+        assert_eq!(heard(&mut first).await, "the end");
     }
 }

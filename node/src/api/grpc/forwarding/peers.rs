@@ -26,11 +26,11 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(channels: Arc<dyn Channels>, group: RaftNode) -> Arc<Self> {
+    pub(crate) fn new(channels: Arc<dyn Channels>, raft: RaftNode) -> Arc<Self> {
         let connections = Connections::new(channels, |endpoint, connects_within| {
             tuned(endpoint, SILENCE).connect_timeout(connects_within).timeout(LONGEST_CALL)
         });
-        Arc::new(Self { connections, raft: group })
+        Arc::new(Self { connections, raft })
     }
 
     /// Returns a client for `node`, after a successful health check. Without the check, a change
@@ -41,8 +41,8 @@ impl Peers {
         address: &str,
     ) -> anyhow::Result<ControlClient<Transport>> {
         let connects_within = self.raft.silence();
-        let way = self.connections.to(node, address, connects_within)?;
-        let mut health = HealthClient::new(way.clone());
+        let transport = self.connections.to(node, address, connects_within)?;
+        let mut health = HealthClient::new(transport.clone());
         let limit = PROBED_WITHIN + connects_within;
         let answer = tokio::time::timeout(limit, health.check(HealthCheckRequest::default())).await;
         if answer.is_err() {
@@ -57,7 +57,7 @@ impl Peers {
         {
             bail!("{}", crate::member::dial::cause(&status));
         }
-        let client = ControlClient::new(way).max_decoding_message_size(MESSAGE_LIMIT);
+        let client = ControlClient::new(transport).max_decoding_message_size(MESSAGE_LIMIT);
         Ok(client.max_encoding_message_size(MESSAGE_LIMIT))
     }
 }

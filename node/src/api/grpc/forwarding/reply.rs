@@ -8,12 +8,12 @@ use tonic::{Code, Status};
 /// Converts the result of a forwarded change. After a connection failure the change may have been
 /// made, and a blind retry could undo another operator's change. `check_with` is the subcommand
 /// that shows whether the change was made.
-pub(crate) fn change<T>(answer: Result<T, Status>, look: &str) -> Result<T, Status> {
+pub(crate) fn change<T>(answer: Result<T, Status>, check_with: &str) -> Result<T, Status> {
     answer.map_err(|status| match status.source() {
         None => status,
         Some(why) => Status::deadline_exceeded(format!(
             "the connection failed ({why}) and the change may have been made; check `leasehold \
-             {look}` before you try again"
+             {check_with}` before you try again"
         )),
     })
 }
@@ -31,8 +31,12 @@ pub(crate) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
 }
 
 /// Converts the result of a forwarded change, which counts as read-only in a dry run.
-pub(crate) fn either<T>(looks: bool, answer: Result<T, Status>, look: &str) -> Result<T, Status> {
-    if looks { question(answer) } else { change(answer, look) }
+pub(crate) fn either<T>(
+    dry_run: bool,
+    answer: Result<T, Status>,
+    check_with: &str,
+) -> Result<T, Status> {
+    if dry_run { question(answer) } else { change(answer, check_with) }
 }
 
 #[cfg(test)]
@@ -45,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_way_to_the_leader_says_is_not_taken_for_its_answer() {
+    fn a_connection_failure_is_not_mistaken_for_the_leaders_reply() {
         let unknown = change(broken(), "history").unwrap_err();
         assert_eq!(unknown.code(), Code::DeadlineExceeded);
         assert_eq!(
@@ -61,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leaders_words_stay() {
+    fn the_leaders_errors_pass_through() {
         let conflict = || Err::<(), _>(Status::aborted("a conflict"));
         for refused in [change(conflict(), "history"), question(conflict())] {
             let refused = refused.unwrap_err();

@@ -19,9 +19,9 @@ impl ControlService {
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.override_real_server(request).await, "status");
         }
-        let (command, said) = wanted(&request, &self.state())?;
+        let (command, message) = wanted(&request, &self.state())?;
         self.propose_for(&request.author, command).await?;
-        Ok(done(said))
+        Ok(done(message))
     }
 }
 
@@ -48,7 +48,7 @@ fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command
         Some(word) => overrides.insert(real_server.clone(), word),
         None => overrides.remove(&real_server),
     };
-    let mut said = match (word, before) {
+    let mut message = match (word, before) {
         (Some(Override::Drain), _) => format!("{real_server} takes no new connections"),
         (Some(Override::Disable), _) => format!("{real_server} is disabled"),
         (Some(Override::Weight(weight)), _) => format!("{real_server} has weight {weight}"),
@@ -63,9 +63,9 @@ fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command
         ),
     };
     if word.is_some() && !takes_any(&state.config, &overrides, &real_server) {
-        said += "; no real server of this virtual server takes new connections now";
+        message += "; no real server of this virtual server takes new connections now";
     }
-    Ok((Command::Override { real_server, word }, said))
+    Ok((Command::Override { real_server, word }, message))
 }
 
 /// One warning for each override that ends because `config` removes its real server.
@@ -77,10 +77,12 @@ pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
 /// Whether any real server in the same virtual server as `name` still accepts new connections.
 fn takes_any(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
     let Some((server, _)) = config.real_server(name) else { return false };
-    server.real_servers.iter().any(|one| match overrides.get(&RealName::new(server, one.address)) {
-        Some(Override::Drain | Override::Disable) => false,
-        Some(Override::Weight(weight)) => *weight > 0,
-        None => one.weight > 0,
+    server.real_servers.iter().any(|real| {
+        match overrides.get(&RealName::new(server, real.address)) {
+            Some(Override::Drain | Override::Disable) => false,
+            Some(Override::Weight(weight)) => *weight > 0,
+            None => real.weight > 0,
+        }
     })
 }
 
@@ -119,39 +121,40 @@ mod tests {
     }
 
     #[test]
-    fn the_last_one_that_takes_connections_is_drained_with_a_warning() {
+    fn draining_the_last_active_real_server_warns() {
         let mut state = state();
-        let (command, said) = ask(&state, "10.0.0.8:80", Word::Weight, 0).unwrap();
-        assert_eq!(said, "10.0.0.8:80 of 192.168.1.100:80 has weight 0");
+        let (command, message) = ask(&state, "10.0.0.8:80", Word::Weight, 0).unwrap();
+        assert_eq!(message, "10.0.0.8:80 of 192.168.1.100:80 has weight 0");
         let Command::Override { real_server, word: Some(word) } = command else { panic!() };
         Arc::make_mut(&mut state.overrides).insert(real_server, word);
         for word in [Word::Drain, Word::Disable] {
-            let (_, said) = ask(&state, "10.0.0.9:80", word, 0).unwrap();
+            let (_, message) = ask(&state, "10.0.0.9:80", word, 0).unwrap();
             assert!(
-                said.ends_with("no real server of this virtual server takes new connections now"),
-                "{said}"
+                message
+                    .ends_with("no real server of this virtual server takes new connections now"),
+                "{message}"
             );
         }
-        let (_, said) = ask(&state, "10.0.0.9:80", Word::Weight, 1).unwrap();
-        assert_eq!(said, "10.0.0.9:80 of 192.168.1.100:80 has weight 1");
-        let (_, said) = ask(&state, "10.0.0.8:80", Word::Enable, 0).unwrap();
-        assert!(said.ends_with("the override (weight 0) is removed"), "{said}");
+        let (_, message) = ask(&state, "10.0.0.9:80", Word::Weight, 1).unwrap();
+        assert_eq!(message, "10.0.0.9:80 of 192.168.1.100:80 has weight 1");
+        let (_, message) = ask(&state, "10.0.0.8:80", Word::Enable, 0).unwrap();
+        assert!(message.ends_with("the override (weight 0) is removed"), "{message}");
     }
 
     #[test]
-    fn what_a_configuration_ends_is_told() {
+    fn removing_a_real_server_warns_that_its_override_ends() {
         let mut state = state();
         let (command, _) = ask(&state, "10.0.0.8:80", Word::Weight, 5).unwrap();
         let Command::Override { real_server, word: Some(word) } = command else { panic!() };
         Arc::make_mut(&mut state.overrides).insert(real_server, word);
         assert!(ended(&state.config, &state.overrides).is_empty());
-        let told = ended(&Config::default(), &state.overrides);
+        let warnings = ended(&Config::default(), &state.overrides);
         let line = "10.0.0.8:80 of 192.168.1.100:80 is removed, so its override (weight 5) ends";
-        assert_eq!(told, [line]);
+        assert_eq!(warnings, [line]);
     }
 
     #[test]
-    fn what_can_not_be_meant_is_refused() {
+    fn invalid_overrides_are_refused() {
         let state = state();
         let why =
             |real, word, weight| ask(&state, real, word, weight).unwrap_err().message().to_owned();

@@ -92,10 +92,10 @@ impl AdmissionService {
             .await
             .map_err(|_| Status::unavailable("this node is stopping"))?
             .clone();
-        let known = |(id, one): (&_, &leasehold_raft::state::Member)| KnownPeer {
+        let known = |(id, member): (&_, &leasehold_raft::state::Member)| KnownPeer {
             id: *id,
-            name: one.name.clone(),
-            address: one.address.clone(),
+            name: member.name.clone(),
+            address: member.address.clone(),
         };
         let members: Vec<_> = state.members.iter().map(known).collect();
         let timing = crate::member::timing::stored(&state, self.raft.timing());

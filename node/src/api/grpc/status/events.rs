@@ -42,14 +42,14 @@ impl ControlService {
         if !request.instance.is_empty() && Filter::new(&state, &request.instance).is_none() {
             return Err(no_instance(&state, &request.instance));
         }
-        let seat = self.watching.seat()?;
+        let permit = self.watching.seat()?;
         let (sender, stream) = mpsc::channel(AHEAD);
         let (state, outbox) = (self.raft.state(), self.view.outbox.clone());
         let reader = Reader { request, state, outbox, sender: sender.clone() };
         let ending = self.watching.ending.clone();
         tokio::spawn(async move {
             until_stop(reader.run(), sender, ending).await;
-            drop(seat);
+            drop(permit);
         });
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -82,10 +82,10 @@ impl Reader {
 
     /// Returns the current revision and the known events, omitting those for revisions up to
     /// `sent`.
-    fn look(&mut self, told: Revision) -> (Revision, Vec<Arc<Event>>) {
+    fn look(&mut self, sent: Revision) -> (Revision, Vec<Arc<Event>>) {
         let outbox = self.outbox.borrow_and_update().clone();
         let state = self.state.borrow_and_update().clone();
-        (state.revision, known(&state, &outbox, told))
+        (state.revision, known(&state, &outbox, sent))
     }
 
     async fn send(&self, events: &[Arc<Event>]) -> Option<()> {
@@ -115,7 +115,8 @@ fn awaits_account(event: &Event) -> bool {
 }
 
 fn answer(event: &Event) -> Answer {
-    let told = tell(event);
-    let json = serde_json::to_string(&told).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(EventsResponse { json, at_unix_ms: event.at_unix_ms, text: told.text })
+    let described = tell(event);
+    let json =
+        serde_json::to_string(&described).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(EventsResponse { json, at_unix_ms: event.at_unix_ms, text: described.text })
 }

@@ -18,7 +18,7 @@ pub(super) fn read(config: &Config) -> Result<Value, Error> {
     let services: Vec<Value> = client
         .table()?
         .iter()
-        .map(|(one, destinations)| service(one, destinations, &owners))
+        .map(|(status, destinations)| service(status, destinations, &owners))
         .collect();
     Ok(json!({
         "dataplane": "ipvs",
@@ -52,18 +52,18 @@ fn owners(config: &Config) -> BTreeMap<Key, &str> {
 }
 
 fn service(
-    one: &ServiceStatus,
+    status: &ServiceStatus,
     destinations: &[DestinationStatus],
     owners: &BTreeMap<Key, &str>,
 ) -> Value {
-    let key = key(one.service.id);
+    let key = key(status.service.id);
     let (protocol, address) = match key {
         Key::Address { protocol, address, port } => {
             (protocol.name(), std::net::SocketAddr::new(address, port).to_string())
         }
         Key::Fwmark { mark, .. } => ("fwmark", mark.to_string()),
     };
-    let flags = one.service.flags;
+    let flags = status.service.flags;
     let names = [
         (flags.sched_1, "flag-1"),
         (flags.sched_2, "flag-2"),
@@ -71,7 +71,8 @@ fn service(
         (flags.one_packet, "ops"),
     ];
     let flags: Vec<&str> = names.iter().filter(|(set, _)| *set).map(|(_, name)| *name).collect();
-    let persistence = one.service.persistence.as_ref().map(|Persistence { timeout, prefix, engine }| {
+    let persistence = status.service.persistence.as_ref();
+    let persistence = persistence.map(|Persistence { timeout, prefix, engine }| {
         json!({ "timeout_s": timeout, "prefix": prefix, "engine": engine })
     });
     json!({
@@ -82,17 +83,17 @@ fn service(
             leasehold_model::Family::Inet => "inet",
             leasehold_model::Family::Inet6 => "inet6",
         },
-        "scheduler": one.service.scheduler,
+        "scheduler": status.service.scheduler,
         "flags": flags,
         "persistence": persistence,
         "instance": owners.get(&key),
-        "stats": stats(&one.stats),
+        "stats": stats(&status.stats),
         "real_servers": destinations.iter().map(destination).collect::<Vec<_>>(),
     })
 }
 
-fn destination(one: &DestinationStatus) -> Value {
-    let is = one.destination;
+fn destination(status: &DestinationStatus) -> Value {
+    let is = status.destination;
     let forward = match is.forward {
         Forward::Masquerade => "Masq",
         Forward::Direct => "Route",
@@ -107,10 +108,10 @@ fn destination(one: &DestinationStatus) -> Value {
         "weight": is.weight,
         "uthreshold": is.upper,
         "lthreshold": is.lower,
-        "active": one.active,
-        "inactive": one.inactive,
-        "persistent": one.persistent,
-        "stats": stats(&one.stats),
+        "active": status.active,
+        "inactive": status.inactive,
+        "persistent": status.persistent,
+        "stats": stats(&status.stats),
     })
 }
 

@@ -77,7 +77,7 @@ impl Presence {
     pub(super) fn word(&self, node: NodeId, member: &Member) -> &'static str {
         let is_stopping = node != self.node
             && matches!(&self.source, Source::Reports(reports)
-                if reports.get(node).is_some_and(|one| one.eligibility.stopping));
+                if reports.get(node).is_some_and(|report| report.eligibility.stopping));
         match self.is_up(node, member) {
             _ if member.drained => "drained",
             Some(true) if is_stopping => "stopping",
@@ -102,7 +102,7 @@ impl Presence {
     pub(super) fn holders(&self, instance: &str) -> Option<Vec<String>> {
         let shares = self.state.shares.get(instance)?.iter();
         let served = shares.filter(|(_, group)| {
-            self.state.leases.get(group).is_some_and(|one| self.is_served(one))
+            self.state.leases.get(group).is_some_and(|lease| self.is_served(lease))
         });
         Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
@@ -112,7 +112,7 @@ impl Presence {
     pub(crate) fn is_served(&self, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
         self.no_quorum.is_none()
-            && holder.is_some_and(|(node, one)| self.absence(node, one).is_none())
+            && holder.is_some_and(|(node, member)| self.absence(node, member).is_none())
     }
 
     /// Why no director serves this lease; `None` if it is served.

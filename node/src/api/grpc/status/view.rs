@@ -60,13 +60,13 @@ struct Document<'a> {
 impl View {
     fn timing(&self, state: &State) -> Value {
         let timing = state.timing(self.raft.timing());
-        let longer = state.retimed.and_then(|one| one.longer);
+        let longer = state.retimed.and_then(|retimed| retimed.longer);
         json!({
             "profile": timing.name(),
-            "auto": state.retimed.is_some_and(|one| one.auto),
+            "auto": state.retimed.is_some_and(|retimed| retimed.auto),
             "ttl_ms": timing.ttl.as_millis(),
             "renew_ms": timing.renew_interval.as_millis(),
-            "longer_ttl_ms": longer.map(|one| one.ttl.as_millis()),
+            "longer_ttl_ms": longer.map(|longer| longer.ttl.as_millis()),
         })
     }
 
@@ -110,7 +110,7 @@ impl View {
         let state = &presence.state;
         let leadership = self.raft.leadership().borrow().clone();
         let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
-        let last_leader = last_leader.map(|one| &one.name);
+        let last_leader = last_leader.map(|member| &member.name);
         let heard_ms = self.raft.leader_heard_ago().map(|ago| ago.as_millis());
         let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
             json!({
@@ -118,7 +118,8 @@ impl View {
                 "text": voters.to_string(),
             })
         });
-        let name = |node| state.members.get(&node).map_or_else(String::new, |one| one.name.clone());
+        let name =
+            |node| state.members.get(&node).map_or_else(String::new, |member| member.name.clone());
         let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
         let faults = ways.map(|ways| placement::complaints(&ways, name));
         json!({
@@ -176,9 +177,10 @@ impl View {
                 instance.vips().map(|vip| format!("{}/{}", vip.address, vip.prefix)).collect();
             let (held, left) = self.lease_state(group, lease);
             let prospect = prospects.get(&group).copied();
+            let holder = lease.holder.and_then(|id| state.members.get(&id));
             let mut described = json!({
                 "name": name, "group": group, "epoch": lease.epoch, "vips": vips,
-                "holder": lease.holder.and_then(|id| state.members.get(&id)).map(|one| &one.name),
+                "holder": holder.map(|member| &member.name),
                 "state": held, "lease_ms_left": left,
                 "unserved": presence.unserved(lease, prospect),
                 "since_unix_ms": lease.since_unix_ms, "cause": lease.cause,
@@ -220,12 +222,12 @@ impl View {
     /// Each director's health check results. Only the leader has the results of other directors.
     fn witnesses<'a>(&self, state: &'a State) -> Vec<Witness<'a>> {
         let reports = self.governor.reports();
-        let directors = state.members.iter().filter(|(_, one)| one.role == Role::Director);
+        let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
         let witness = |(id, member): (&NodeId, &'a Member)| {
             let down = if *id == self.node {
                 self.down.borrow().clone()
             } else {
-                reports.get(*id).and_then(|one| one.eligibility.down.clone())
+                reports.get(*id).and_then(|report| report.eligibility.down.clone())
             };
             Witness { name: &member.name, down }
         };
@@ -239,8 +241,8 @@ impl View {
             Some(holder) if holder != self.node => ("assigned", None),
             Some(_) => {
                 let open = self.open.borrow();
-                let mine = open.get(&group).filter(|one| one.epoch == lease.epoch);
-                match mine.map(|one| one.until.since(boot_now())) {
+                let mine = open.get(&group).filter(|held| held.epoch == lease.epoch);
+                match mine.map(|held| held.until.since(boot_now())) {
                     Some(left) if !left.is_zero() => ("held", Some(left.as_millis())),
                     Some(_) | None => ("waiting", Some(0)),
                 }
@@ -253,32 +255,34 @@ impl View {
         let Some(group) = state.group_named(instance) else {
             return Err(no_instance(&state, instance));
         };
-        let told = self.governor.explain(group).await;
-        let told = told.ok_or_else(|| Status::unavailable("this node is no longer the leader"))?;
+        let explanation = self.governor.explain(group).await;
+        let explanation =
+            explanation.ok_or_else(|| Status::unavailable("this node is no longer the leader"))?;
         let disagreements = self.disagreements(&state, group);
-        let encoded = serde_json::to_value(&told).and_then(|mut json| {
+        let encoded = serde_json::to_value(&explanation).and_then(|mut json| {
             json["disagreements"] = serde_json::to_value(&disagreements)?;
             serde_json::to_string(&json)
         });
         let json = encoded
             .map_err(|error| Status::internal(format!("encoding the explanation: {error}")))?;
-        Ok((json, told.to_string() + &real_servers::text(&disagreements)))
+        Ok((json, explanation.to_string() + &real_servers::text(&disagreements)))
     }
 
     /// The real servers of this group on whose health the directors disagree.
     fn disagreements(&self, state: &State, group: GroupId) -> Vec<real_servers::Disagreement> {
         let lease = state.leases.get(&group).filter(|_| state.owner(group).is_none());
         let holder = lease.and_then(|lease| lease.holder);
-        let holder = holder.and_then(|id| state.members.get(&id)).map(|one| one.name.as_str());
-        let names: Vec<_> = state.all_groups().filter(|(_, one)| **one == group).collect();
+        let holder =
+            holder.and_then(|id| state.members.get(&id)).map(|member| member.name.as_str());
+        let names: Vec<_> = state.all_groups().filter(|(_, id)| **id == group).collect();
         let served = |instance: &str| names.iter().any(|(name, _)| *name == instance);
         real_servers::disagreements(&state.config, &self.witnesses(state), holder, served)
     }
 
     /// Whether this node can reach the leader, while the leader's own requests do not arrive here.
     fn is_unreached(&self, leadership: &Leadership) -> bool {
-        let told = self.raft.is_told(leadership.term, self.raft.silence() * 2);
-        !leadership.is_leader && !told && self.raft.has_leader()
+        let reached = self.raft.is_told(leadership.term, self.raft.silence() * 2);
+        !leadership.is_leader && !reached && self.raft.has_leader()
     }
 
     /// Whether this leader has a report from every member.
@@ -293,8 +297,8 @@ impl View {
         let reports = self.governor.reports();
         let situation = Situation::new(&state, &reports, |_, _| false);
         let (directors, slots) = (situation.directors(), situation.slots());
-        let director = directors.iter().position(|one| one.node == node);
-        let slot = slots.iter().find(|one| Some(one.group) == state.group_named(instance));
+        let director = directors.iter().position(|director| director.node == node);
+        let slot = slots.iter().find(|slot| Some(slot.group) == state.group_named(instance));
         let (Some(director), Some(slot)) = (director, slot) else {
             return Err(no_instance(&state, instance));
         };
@@ -311,16 +315,16 @@ impl View {
 
 /// How many real servers fail the checks of the director `name`; `None` if this node has no report.
 fn down_count(witnesses: &[Witness<'_>], name: &str) -> Option<usize> {
-    let down = witnesses.iter().find(|one| one.name == name)?.down.as_ref()?;
+    let down = witnesses.iter().find(|director| director.name == name)?.down.as_ref()?;
     Some(down.named.len() + usize::try_from(down.unnamed).unwrap_or(usize::MAX))
 }
 
 /// This node's VRRP advert counters for one instance.
-fn adverts(one: &InstanceView) -> Value {
+fn adverts(instance: &InstanceView) -> Value {
     json!({
-        "sent": one.sent, "heard": one.heard, "dropped": by_reason(&one.dropped),
-        "unsent": one.unsent,
-        "foreign_master": one.foreign.map(|(source, priority)| {
+        "sent": instance.sent, "heard": instance.heard, "dropped": by_reason(&instance.dropped),
+        "unsent": instance.unsent,
+        "foreign_master": instance.foreign.map(|(source, priority)| {
             json!({ "address": source, "priority": priority })
         }),
     })

@@ -29,8 +29,12 @@ pub(super) struct Facts<'a> {
 impl Serialize for Facts<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let homes = self.config.homes();
-        serializer
-            .collect_seq(self.config.virtual_servers.iter().map(|one| server(self, &homes, one)))
+        serializer.collect_seq(
+            self.config
+                .virtual_servers
+                .iter()
+                .map(|virtual_server| server(self, &homes, virtual_server)),
+        )
     }
 }
 
@@ -39,7 +43,7 @@ fn server(facts: &Facts<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Va
     let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server.protocol)).collect();
     let instances: Vec<_> = entrances.iter().filter_map(|(_, instance)| *instance).collect();
     let quorum = facts.health.has_quorum(server);
-    let real = |one: &RealServer| real_server(facts, server, one, load(&keys, one, facts.loads));
+    let real = |real: &RealServer| real_server(facts, server, real, load(&keys, real, facts.loads));
     let protocol = match server.service {
         Service::Fwmark(_) => "fwmark",
         Service::Address(_) | Service::Group(_) => server.protocol.name(),
@@ -52,8 +56,8 @@ fn server(facts: &Facts<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Va
         "scheduler": server.lb_algo.name(),
         "forward": forward(server.lb_kind),
         "quorum": quorum,
-        "sorry_server": server.sorry_server.as_ref().map(|one| json!({
-            "address": one.address.to_string(), "serves": !quorum,
+        "sorry_server": server.sorry_server.as_ref().map(|sorry| json!({
+            "address": sorry.address.to_string(), "serves": !quorum,
         })),
     });
     described["real_servers"] = server.real_servers.iter().map(real).collect();
@@ -121,7 +125,7 @@ fn dedup(mut names: Vec<&str>) -> Vec<&str> {
 
 /// A real server's load, summed over the services `keys`; `None` if this node serves none of them.
 pub(crate) fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
-    let of = |key| loads.get(key)?.servers.iter().find(|one| one.address == real.address);
-    let found = keys.iter().filter_map(of).map(|one| one.load);
+    let of = |key| loads.get(key)?.servers.iter().find(|loaded| loaded.address == real.address);
+    let found = keys.iter().filter_map(of).map(|loaded| loaded.load);
     found.reduce(Load::plus)
 }

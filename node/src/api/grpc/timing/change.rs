@@ -23,23 +23,23 @@ impl ControlService {
             return Err(Status::failed_precondition(why));
         }
         let survey = self.survey_all().await;
-        let (bears, profile) = (survey.bears(), named.unwrap_or_else(|| survey.bears()));
+        let (recommended, profile) = (survey.bears(), named.unwrap_or_else(|| survey.bears()));
         let timing = Timing::profile(profile);
         if let Some(why) = survey.objection(&current, profile) {
             return Err(Status::failed_precondition(format!("the timing stays {current}: {why}")));
         }
         let index = self.propose_for(author, self.retime(timing, choice)).await?.index;
-        let mut said = format!("the timing is {timing}");
+        let mut message = format!("the timing is {timing}");
         if timeout(DONE_WITHIN + current.ttl, self.until_in_force(index)).await.is_err() {
-            said += "; the longer ttl applies until every holder has the new timing (see \
+            message += "; the longer ttl applies until every holder has the new timing (see \
                  `leasehold timing`)";
         }
         if choice == Choice::Auto {
-            said += "; from now on it is adjusted automatically";
-        } else if timing.slack < survey.slack_needed() && bears != profile {
-            said += &format!("; current measurements recommend the profile {bears}");
+            message += "; from now on it is adjusted automatically";
+        } else if timing.slack < survey.slack_needed() && recommended != profile {
+            message += &format!("; current measurements recommend the profile {recommended}");
         }
-        Ok(done(said))
+        Ok(done(message))
     }
 
     /// Waits until the timing change at `index` is complete, and this node's Raft uses the new
@@ -70,7 +70,7 @@ pub(crate) async fn tune(control: ControlService) {
     let mut tuner = Tuner::default();
     loop {
         sleep(SURVEY_EVERY).await;
-        let is_auto = control.state().retimed.is_some_and(|one| one.auto);
+        let is_auto = control.state().retimed.is_some_and(|retimed| retimed.auto);
         if !is_auto || !control.raft.leadership().borrow().is_leader {
             tuner = Tuner::default();
             continue;

@@ -24,7 +24,7 @@ impl Authors {
     pub(crate) async fn of<T>(
         &self,
         request: &Request<T>,
-        passed_on: &str,
+        forwarded_author: &str,
     ) -> Result<String, Status> {
         if let Some(local) = request.extensions().get::<UdsConnectInfo>() {
             let Some(peer) = local.peer_cred else {
@@ -36,8 +36,8 @@ impl Authors {
         }
         match request.extensions().get::<Caller>() {
             Some(Caller::Client(name, _)) => Ok(format!("client {name}")),
-            Some(Caller::Node(node)) if passed_on.is_empty() => Ok(format!("node {node}")),
-            Some(Caller::Node(_)) => Ok(passed_on.to_owned()),
+            Some(Caller::Node(node)) if forwarded_author.is_empty() => Ok(format!("node {node}")),
+            Some(Caller::Node(_)) => Ok(forwarded_author.to_owned()),
             Some(Caller::Local) | None => {
                 Err(Status::unauthenticated("the caller is not authenticated"))
             }
@@ -72,30 +72,30 @@ mod tests {
 
     use super::*;
 
-    async fn told(caller: Option<Caller>, passed_on: &str) -> Result<String, String> {
+    async fn author_of(caller: Option<Caller>, forwarded_author: &str) -> Result<String, String> {
         let mut request = Request::new(());
         if let Some(caller) = caller {
             request.extensions_mut().insert(caller);
         }
         Authors::default()
-            .of(&request, passed_on)
+            .of(&request, forwarded_author)
             .await
             .map_err(|status| status.message().to_owned())
     }
 
     #[tokio::test]
-    async fn only_a_node_may_speak_for_another() {
+    async fn only_a_member_may_name_another_author() {
         let ops = || Some(Caller::Client("ops".to_owned(), Rights::View));
-        assert_eq!(told(ops(), "").await.unwrap(), "client ops");
-        assert_eq!(told(ops(), "uid 0 (root)").await.unwrap(), "client ops");
+        assert_eq!(author_of(ops(), "").await.unwrap(), "client ops");
+        assert_eq!(author_of(ops(), "uid 0 (root)").await.unwrap(), "client ops");
         let node = || Some(Caller::Node(NodeId(3)));
-        assert_eq!(told(node(), "uid 0 (root)").await.unwrap(), "uid 0 (root)");
-        assert_eq!(told(node(), "").await.unwrap(), "node 3");
-        assert!(told(None, "uid 0 (root)").await.is_err());
+        assert_eq!(author_of(node(), "uid 0 (root)").await.unwrap(), "uid 0 (root)");
+        assert_eq!(author_of(node(), "").await.unwrap(), "node 3");
+        assert!(author_of(None, "uid 0 (root)").await.is_err());
     }
 
     #[tokio::test]
-    async fn a_user_is_named_where_the_machine_knows_it() {
+    async fn a_user_is_named_if_the_uid_is_known() {
         let authors = Authors::default();
         assert_eq!(authors.user(0).await, "uid 0 (root)");
         assert_eq!(authors.user(4_000_000_000).await, "uid 4000000000");

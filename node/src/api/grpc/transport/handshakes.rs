@@ -41,12 +41,12 @@ impl HandshakeStep {
     /// Ready when the connection may take one handshake step. The next call joins the queue again.
     pub(super) fn poll(
         &mut self,
-        turns: &HandshakeQueue,
+        queue: &HandshakeQueue,
         from: IpAddr,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         if self.0.is_empty() {
-            self.0.spawn(turns.clone().wait(from));
+            self.0.spawn(queue.clone().wait(from));
         }
         ready!(self.0.poll_join_next(cx));
         Poll::Ready(())
@@ -60,23 +60,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn other_tasks_and_other_addresses_run_between_the_steps_of_a_crowd() {
-        let (turns, mut crowd) = (HandshakeQueue::default(), JoinSet::new());
+    async fn many_handshakes_do_not_starve_other_tasks_or_addresses() {
+        let (queue, mut handshakes) = (HandshakeQueue::default(), JoinSet::new());
         for _ in 0..200 {
-            let (turns, mut turn) = (turns.clone(), HandshakeStep::default());
-            crowd.spawn(poll_fn(move |cx| turn.poll(&turns, [192, 0, 2, 1].into(), cx)));
+            let (queue, mut step) = (queue.clone(), HandshakeStep::default());
+            handshakes.spawn(poll_fn(move |cx| step.poll(&queue, [192, 0, 2, 1].into(), cx)));
         }
         // Let all 200 tasks join the queue.
         for _ in 0..20 {
             yield_now().await;
         }
         let mut guard = HandshakeStep::default();
-        poll_fn(|cx| guard.poll(&turns, [192, 0, 2, 2].into(), cx)).await;
-        while crowd.try_join_next().is_some() {}
-        assert!(crowd.len() > 100, "{} handshakes are left", crowd.len());
-        while !crowd.is_empty() {
+        poll_fn(|cx| guard.poll(&queue, [192, 0, 2, 2].into(), cx)).await;
+        while handshakes.try_join_next().is_some() {}
+        assert!(handshakes.len() > 100, "{} handshakes are left", handshakes.len());
+        while !handshakes.is_empty() {
             yield_now().await;
-            let steps = std::iter::from_fn(|| crowd.try_join_next()).count();
+            let steps = std::iter::from_fn(|| handshakes.try_join_next()).count();
             assert!(steps <= 5, "{steps} steps in a row");
         }
     }

@@ -42,7 +42,7 @@ pub(crate) type Ends = (SocketAddr, SocketAddr);
 /// The table of open connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimiter {
-    inside: Arc<Mutex<Inside>>,
+    table: Arc<Mutex<Inside>>,
     strangers_stay: Duration,
     turns: HandshakeQueue,
 }
@@ -57,7 +57,7 @@ struct Inside {
 struct Seat {
     /// The connection's number, in order of arrival.
     nth: u64,
-    whose: Whose,
+    owner: Whose,
     /// Dropping this closes the connection.
     _stay: oneshot::Sender<()>,
 }
@@ -71,37 +71,37 @@ enum Whose {
 /// A connection that counts against the limits until it is dropped.
 pub(crate) struct Permit {
     stream: TcpStream,
-    pass: Pass,
+    registration: Pass,
     /// The deadline for authenticating.
-    patience: Option<Pin<Box<Sleep>>>,
+    deadline: Option<Pin<Box<Sleep>>>,
     shown_out: bool,
     turn: HandshakeStep,
 }
 
 struct Pass {
-    door: ConnectionLimiter,
+    limiter: ConnectionLimiter,
     ends: Ends,
     nth: u64,
-    stays: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
 }
 
 /// Accepts connections on every listener from `listeners`, until the returned stream is dropped.
 pub(crate) fn open(
     mut listeners: mpsc::Receiver<TcpListener>,
-    door: ConnectionLimiter,
+    limiter: ConnectionLimiter,
 ) -> ReceiverStream<io::Result<Permit>> {
-    let (sender, guests) = mpsc::channel(1);
+    let (sender, connections) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Some(listener) = listeners.recv().await {
-            tokio::spawn(accept(listener, door.clone(), sender.clone()));
+            tokio::spawn(accept(listener, limiter.clone(), sender.clone()));
         }
     });
-    ReceiverStream::new(guests)
+    ReceiverStream::new(connections)
 }
 
 async fn accept(
     listener: TcpListener,
-    door: ConnectionLimiter,
+    limiter: ConnectionLimiter,
     sender: mpsc::Sender<io::Result<Permit>>,
 ) {
     loop {
@@ -119,13 +119,18 @@ async fn accept(
         };
         // Without a local address, the connection is closed already.
         let Ok(ours) = stream.local_addr() else { continue };
-        let pass = door.let_in((ours, theirs));
-        let patience = Some(Box::pin(tokio::time::sleep(door.strangers_stay)));
+        let registration = limiter.let_in((ours, theirs));
+        let deadline = Some(Box::pin(tokio::time::sleep(limiter.strangers_stay)));
         // Nagle's algorithm would delay heartbeats. This fails only on a dying connection.
         let _ = stream.set_nodelay(true);
-        let guest =
-            Permit { stream, pass, patience, shown_out: false, turn: HandshakeStep::default() };
-        if sender.send(Ok(guest)).await.is_err() {
+        let connection = Permit {
+            stream,
+            registration,
+            deadline,
+            shown_out: false,
+            turn: HandshakeStep::default(),
+        };
+        if sender.send(Ok(connection)).await.is_err() {
             return;
         }
     }
@@ -134,7 +139,7 @@ async fn accept(
 impl Default for ConnectionLimiter {
     fn default() -> Self {
         Self {
-            inside: Arc::default(),
+            table: Arc::default(),
             strangers_stay: STRANGERS_STAY,
             turns: HandshakeQueue::default(),
         }
@@ -145,66 +150,66 @@ impl ConnectionLimiter {
     /// Registers a new, unauthenticated connection. At a limit, closes the oldest such connection.
     fn let_in(&self, ends: Ends) -> Pass {
         let from = neighbourhood(ends.1.ip());
-        let mut inside = self.inside();
-        inside.make_room(&Whose::Strangers(from));
-        let strangers = inside.strangers();
-        if strangers.values().sum::<usize>() >= STRANGERS
-            && let Some((most, _)) = strangers.into_iter().max_by_key(|(_, count)| *count)
+        let mut table = self.table();
+        table.make_room(&Whose::Strangers(from));
+        let unauthenticated = table.unauthenticated();
+        if unauthenticated.values().sum::<usize>() >= STRANGERS
+            && let Some((most, _)) = unauthenticated.into_iter().max_by_key(|(_, count)| *count)
         {
-            inside.show_out_oldest(&Whose::Strangers(most));
+            table.show_out_oldest(&Whose::Strangers(most));
         }
-        let (stay, stays) = oneshot::channel();
-        let nth = inside.next;
-        inside.next += 1;
-        inside.seats.insert(ends, Seat { nth, whose: Whose::Strangers(from), _stay: stay });
-        drop(inside);
-        Pass { door: self.clone(), ends, nth, stays }
+        let (keep_open, evicted) = oneshot::channel();
+        let nth = table.next;
+        table.next += 1;
+        table.seats.insert(ends, Seat { nth, owner: Whose::Strangers(from), _stay: keep_open });
+        drop(table);
+        Pass { limiter: self.clone(), ends, nth, evicted }
     }
 
     /// Counts the connection against `caller`'s limit, after a call on it was authenticated.
     pub(crate) fn recognise(&self, ends: Ends, caller: &Caller) {
-        let mut inside = self.inside();
-        let known = |seat: &Seat| matches!(seat.whose, Whose::Known(_));
-        if inside.seats.get(&ends).is_none_or(known) {
+        let mut table = self.table();
+        let known = |entry: &Seat| matches!(entry.owner, Whose::Known(_));
+        if table.seats.get(&ends).is_none_or(known) {
             return;
         }
-        let whose = Whose::Known(caller.clone());
-        inside.make_room(&whose);
-        if let Some(seat) = inside.seats.get_mut(&ends) {
-            seat.whose = whose;
+        let owner = Whose::Known(caller.clone());
+        table.make_room(&owner);
+        if let Some(entry) = table.seats.get_mut(&ends) {
+            entry.owner = owner;
         }
     }
 
-    fn inside(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
+    fn table(&self) -> MutexGuard<'_, Inside> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Inside {
     /// The number of unauthenticated connections per source address.
-    fn strangers(&self) -> BTreeMap<IpAddr, usize> {
-        let mut strangers = BTreeMap::new();
-        for seat in self.seats.values() {
-            if let Whose::Strangers(from) = seat.whose {
-                *strangers.entry(from).or_default() += 1;
+    fn unauthenticated(&self) -> BTreeMap<IpAddr, usize> {
+        let mut unauthenticated = BTreeMap::new();
+        for entry in self.seats.values() {
+            if let Whose::Strangers(from) = entry.owner {
+                *unauthenticated.entry(from).or_default() += 1;
             }
         }
-        strangers
+        unauthenticated
     }
 
     /// Closes the oldest connection of `owner` if `owner` is at its limit.
-    fn make_room(&mut self, whose: &Whose) {
-        if self.seats.values().filter(|seat| seat.whose == *whose).count() >= EACH {
-            self.show_out_oldest(whose);
+    fn make_room(&mut self, owner: &Whose) {
+        if self.seats.values().filter(|entry| entry.owner == *owner).count() >= EACH {
+            self.show_out_oldest(owner);
         }
     }
 
-    fn show_out_oldest(&mut self, whose: &Whose) {
-        let theirs = self.seats.iter().filter(|(_, seat)| seat.whose == *whose);
-        let Some(ends) = theirs.min_by_key(|(_, seat)| seat.nth).map(|(ends, _)| *ends) else {
+    fn show_out_oldest(&mut self, owner: &Whose) {
+        let theirs = self.seats.iter().filter(|(_, entry)| entry.owner == *owner);
+        let Some(ends) = theirs.min_by_key(|(_, entry)| entry.nth).map(|(ends, _)| *ends) else {
             return;
         };
-        tracing::debug!(from = %ends.1, ?whose, "too many connections; closing the oldest");
+        tracing::debug!(from = %ends.1, whose = ?owner, "too many connections; closing the oldest");
         self.seats.remove(&ends);
     }
 }
@@ -220,18 +225,18 @@ fn neighbourhood(from: IpAddr) -> IpAddr {
 
 impl Drop for Pass {
     fn drop(&mut self) {
-        let mut inside = self.door.inside();
-        if inside.seats.get(&self.ends).is_some_and(|seat| seat.nth == self.nth) {
-            inside.seats.remove(&self.ends);
+        let mut table = self.limiter.table();
+        if table.seats.get(&self.ends).is_some_and(|entry| entry.nth == self.nth) {
+            table.seats.remove(&self.ends);
         }
     }
 }
 
 impl Pass {
     fn is_strangers(&self) -> bool {
-        let inside = self.door.inside();
-        let seat = inside.seats.get(&self.ends);
-        seat.is_some_and(|seat| matches!(seat.whose, Whose::Strangers(_)))
+        let table = self.limiter.table();
+        let entry = table.seats.get(&self.ends);
+        entry.is_some_and(|entry| matches!(entry.owner, Whose::Strangers(_)))
     }
 }
 
@@ -241,13 +246,13 @@ impl Permit {
     fn may_stay(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if !self.shown_out {
             // The receiver resolves when the limiter drops the sender to evict this connection.
-            self.shown_out = Pin::new(&mut self.pass.stays).poll(cx).is_ready();
+            self.shown_out = Pin::new(&mut self.registration.evicted).poll(cx).is_ready();
         }
-        if let Some(patience) = &mut self.patience
-            && patience.as_mut().poll(cx).is_ready()
+        if let Some(deadline) = &mut self.deadline
+            && deadline.as_mut().poll(cx).is_ready()
         {
-            self.patience = None;
-            self.shown_out |= self.pass.is_strangers();
+            self.deadline = None;
+            self.shown_out |= self.registration.is_strangers();
         }
         if self.shown_out {
             return Err(io::Error::new(
@@ -275,13 +280,17 @@ impl AsyncRead for Permit {
     ) -> Poll<io::Result<()>> {
         self.may_stay(cx)?;
         // A connection stays authenticated, so later reads can skip the limiter's lock.
-        if self.patience.is_some() && !self.pass.is_strangers() {
-            self.patience = None;
+        if self.deadline.is_some() && !self.registration.is_strangers() {
+            self.deadline = None;
         }
-        if self.patience.is_some() {
-            let Self { stream, turn, pass, .. } = &mut *self;
+        if self.deadline.is_some() {
+            let Self { stream, turn, registration, .. } = &mut *self;
             ready!(stream.poll_read_ready(cx))?;
-            ready!(turn.poll(&pass.door.turns, neighbourhood(pass.ends.1.ip()), cx));
+            ready!(turn.poll(
+                &registration.limiter.turns,
+                neighbourhood(registration.ends.1.ip()),
+                cx
+            ));
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
@@ -322,8 +331,8 @@ mod tests {
         (ours, SocketAddr::from(([192, 0, 2, last], port)))
     }
 
-    fn is_inside(pass: &mut Pass) -> bool {
-        matches!(pass.stays.try_recv(), Err(oneshot::error::TryRecvError::Empty))
+    fn is_open(registration: &mut Pass) -> bool {
+        matches!(registration.evicted.try_recv(), Err(oneshot::error::TryRecvError::Empty))
     }
 
     fn node(id: u64) -> Caller {
@@ -331,72 +340,75 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_of_an_address_makes_room() {
-        let door = ConnectionLimiter::default();
-        let mut taken: Vec<_> = (0..=EACH).map(|nth| door.let_in(ends(1, nth))).collect();
-        assert!(!is_inside(&mut taken[0]));
-        assert!(taken[1..].iter_mut().all(is_inside));
+    fn an_address_at_its_limit_loses_its_oldest_connection() {
+        let limiter = ConnectionLimiter::default();
+        let mut taken: Vec<_> = (0..=EACH).map(|nth| limiter.let_in(ends(1, nth))).collect();
+        assert!(!is_open(&mut taken[0]));
+        assert!(taken[1..].iter_mut().all(is_open));
         drop(taken);
-        assert!(door.inside().seats.is_empty());
+        assert!(limiter.table().seats.is_empty());
     }
 
     #[test]
-    fn the_oldest_of_the_fullest_address_makes_room_for_another_stranger() {
-        let door = ConnectionLimiter::default();
-        let mut few: Vec<_> = (0..10).map(|nth| door.let_in(ends(1, nth))).collect();
+    fn the_total_limit_evicts_from_the_busiest_address() {
+        let limiter = ConnectionLimiter::default();
+        let mut few: Vec<_> = (0..10).map(|nth| limiter.let_in(ends(1, nth))).collect();
         let mut many: Vec<_> = (0..STRANGERS + 10)
-            .map(|nth| door.let_in(ends(2 + u8::try_from(nth / 50).expect("an address"), nth)))
+            .map(|nth| limiter.let_in(ends(2 + u8::try_from(nth / 50).expect("an address"), nth)))
             .collect();
-        assert!(few.iter_mut().all(is_inside), "the address with few connections keeps them");
+        assert!(few.iter_mut().all(is_open), "the address with few connections keeps them");
         assert_eq!(
-            many.iter_mut().filter_map(|one| is_inside(one).then_some(())).count(),
+            many.iter_mut().filter_map(|registration| is_open(registration).then_some(())).count(),
             STRANGERS - 10
         );
         assert!(
-            is_inside(many.last_mut().expect("a connection")),
+            is_open(many.last_mut().expect("a connection")),
             "the newest connection is never refused"
         );
     }
 
     #[test]
-    fn nobody_keeps_a_member_out_nor_drives_it_out() {
-        let door = ConnectionLimiter::default();
+    fn unauthenticated_clients_cannot_block_or_evict_a_member() {
+        let limiter = ConnectionLimiter::default();
         // These come from the member's own address: any user of its machine could open them.
-        let crowd: Vec<_> = (0..EACH).map(|nth| door.let_in(ends(1, nth))).collect();
-        let mut member = door.let_in(ends(1, 1000));
-        assert!(is_inside(&mut member));
-        door.recognise(member.ends, &node(7));
-        let after: Vec<_> = (0..EACH).map(|nth| door.let_in(ends(1, 2000 + nth))).collect();
+        let crowd: Vec<_> = (0..EACH).map(|nth| limiter.let_in(ends(1, nth))).collect();
+        let mut member = limiter.let_in(ends(1, 1000));
+        assert!(is_open(&mut member));
+        limiter.recognise(member.ends, &node(7));
+        let after: Vec<_> = (0..EACH).map(|nth| limiter.let_in(ends(1, 2000 + nth))).collect();
         let far: Vec<_> = (0..=255)
             .flat_map(|last| (0..2).map(move |nth| (last, nth)))
-            .map(|(last, nth)| door.let_in(ends(last, 3000 + nth)))
+            .map(|(last, nth)| limiter.let_in(ends(last, 3000 + nth)))
             .collect();
-        assert!(is_inside(&mut member));
-        assert_eq!(door.inside().strangers().values().sum::<usize>(), STRANGERS);
+        assert!(is_open(&mut member));
+        assert_eq!(limiter.table().unauthenticated().values().sum::<usize>(), STRANGERS);
         drop((crowd, after, far));
     }
 
     #[test]
-    fn a_member_has_a_number_of_its_own() {
-        let door = ConnectionLimiter::default();
-        let mut connections: Vec<_> = (0..=EACH).map(|nth| door.let_in(ends(1, nth))).collect();
-        let mut other = door.let_in(ends(2, 0));
-        door.recognise(other.ends, &node(8));
-        for pass in &connections[1..] {
-            door.recognise(pass.ends, &node(7));
+    fn each_member_has_its_own_limit() {
+        let limiter = ConnectionLimiter::default();
+        let mut connections: Vec<_> = (0..=EACH).map(|nth| limiter.let_in(ends(1, nth))).collect();
+        let mut other = limiter.let_in(ends(2, 0));
+        limiter.recognise(other.ends, &node(8));
+        for registration in &connections[1..] {
+            limiter.recognise(registration.ends, &node(7));
             // Every call authenticates the connection again, which must not count twice.
-            door.recognise(pass.ends, &node(7));
+            limiter.recognise(registration.ends, &node(7));
         }
-        assert!(connections[1..].iter_mut().all(is_inside));
-        assert!(door.inside().strangers().is_empty(), "all connections count as authenticated");
-        let mut newest = door.let_in(ends(1, 1000));
-        door.recognise(newest.ends, &node(7));
-        assert!(!is_inside(&mut connections[1]), "the member's oldest connection is closed");
-        assert!(is_inside(&mut newest) && is_inside(&mut other));
+        assert!(connections[1..].iter_mut().all(is_open));
+        assert!(
+            limiter.table().unauthenticated().is_empty(),
+            "all connections count as authenticated"
+        );
+        let mut newest = limiter.let_in(ends(1, 1000));
+        limiter.recognise(newest.ends, &node(7));
+        assert!(!is_open(&mut connections[1]), "the member's oldest connection is closed");
+        assert!(is_open(&mut newest) && is_open(&mut other));
     }
 
     #[test]
-    fn one_network_of_ipv6_is_one_stranger() {
+    fn an_ipv6_network_counts_as_one_source() {
         let of = |text: &str| neighbourhood(text.parse().expect("an address"));
         assert_eq!(of("2001:db8:0:1::5"), of("2001:db8:0:1:ffff::6"));
         assert_ne!(of("2001:db8:0:1::5"), of("2001:db8:0:2::5"));
@@ -410,37 +422,38 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_is_shown_out_in_time_and_a_member_stays() {
-        let stay = Duration::from_millis(100);
-        let door = ConnectionLimiter { strangers_stay: stay, ..ConnectionLimiter::default() };
+    async fn only_unauthenticated_connections_time_out() {
+        let timeout = Duration::from_millis(100);
+        let limiter = ConnectionLimiter { strangers_stay: timeout, ..ConnectionLimiter::default() };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let mut guests = open(only(listener), door.clone());
+        let mut connections = open(only(listener), limiter.clone());
         let _open = [(); 2].map(|()| std::net::TcpStream::connect(address).expect("connected"));
-        let mut come = async || guests.next().await.expect("an open stream").expect("a connection");
-        let (mut member, mut stranger) = (come().await, come().await);
-        door.recognise(member.pass.ends, &node(7));
-        let out = tokio::time::timeout(stay * 50, stranger.read_u8()).await;
+        let mut accept_next =
+            async || connections.next().await.expect("an open stream").expect("a connection");
+        let (mut member, mut anonymous) = (accept_next().await, accept_next().await);
+        limiter.recognise(member.registration.ends, &node(7));
+        let out = tokio::time::timeout(timeout * 50, anonymous.read_u8()).await;
         let error = out.expect("closed in time").expect_err("nothing was sent");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
         assert!(
-            tokio::time::timeout(stay * 3, member.read_u8()).await.is_err(),
+            tokio::time::timeout(timeout * 3, member.read_u8()).await.is_err(),
             "the member's connection stays open"
         );
     }
 
     #[tokio::test]
-    async fn one_who_makes_room_is_told_at_once() {
+    async fn an_evicted_connection_fails_at_once() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let mut guests = open(only(listener), ConnectionLimiter::default());
+        let mut connections = open(only(listener), ConnectionLimiter::default());
         let connect = || std::net::TcpStream::connect(address).expect("connected");
         let _first = connect();
-        let mut first = guests.next().await.expect("an open stream").expect("a connection");
+        let mut first = connections.next().await.expect("an open stream").expect("a connection");
         let read = tokio::spawn(async move { first.read_u8().await });
         let mut later = Vec::new();
         for _ in 0..EACH {
-            later.push((connect(), guests.next().await));
+            later.push((connect(), connections.next().await));
         }
         let out = tokio::time::timeout(STRANGERS_STAY / 2, read).await.expect("at once");
         assert_eq!(

@@ -53,16 +53,19 @@ pub(crate) struct Services {
 
 /// Wraps `gate`, to mark a connection as authenticated in `limiter` once a call on it is
 /// authorized.
-fn recognising<M>(door: &ConnectionLimiter, mut gate: Gate<M>) -> impl Interceptor + Clone + use<M>
+fn recognising<M>(
+    limiter: &ConnectionLimiter,
+    mut gate: Gate<M>,
+) -> impl Interceptor + Clone + use<M>
 where
     M: Fn(NodeId) -> bool + Clone,
 {
-    let door = door.clone();
+    let limiter = limiter.clone();
     move |request: Request<()>| {
         let request = gate.call(request)?;
         let ends = request.local_addr().zip(request.remote_addr());
         if let (Some(ends), Some(caller)) = (ends, request.extensions().get::<Caller>()) {
-            door.recognise(ends, caller);
+            limiter.recognise(ends, caller);
         }
         Ok(request)
     }
@@ -78,10 +81,10 @@ pub(crate) async fn peers(
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     let state = services.state;
-    let door = ConnectionLimiter::default();
+    let limiter = ConnectionLimiter::default();
     let is_member = move |node| counts(&state.borrow(), node);
-    let nodes = recognising(&door, identity.require_node(is_member.clone()));
-    let anyone = recognising(&door, identity.require_any(is_member));
+    let nodes = recognising(&limiter, identity.require_node(is_member.clone()));
+    let anyone = recognising(&limiter, identity.require_any(is_member));
     let raft = services.raft.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
@@ -97,7 +100,7 @@ pub(crate) async fn peers(
         .add_service(InterceptedService::new(control, anyone.clone()))
         .add_service(InterceptedService::new(health, anyone.clone()))
         .add_service(InterceptedService::new(standard_services::reflection()?, anyone))
-        .serve_with_incoming_shutdown(limiter::open(listeners, door), stop)
+        .serve_with_incoming_shutdown(limiter::open(listeners, limiter), stop)
         .await
         .context("serving peers")
 }

@@ -22,21 +22,21 @@ pub(crate) fn health(
     has_leader: impl Fn() -> bool + Send + Sync + 'static,
 ) -> HealthServer<impl Health> {
     let (reporter, server) = tonic_health::server::health_reporter();
-    let look = async move || {
+    let update = async move || {
         let serves = has_leader();
         let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status(SERVICE_NAME, status).await;
     };
     // Set the status before the first request. Nothing else holds the status lock yet, so the
     // future completes at once.
-    let looked = look().now_or_never();
-    debug_assert!(looked.is_some(), "the first health update had to wait");
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let updated = update().now_or_never();
+    debug_assert!(updated.is_some(), "the first health update had to wait");
+    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::spawn(async move {
         loop {
-            looks.tick().await;
-            look().await;
+            ticks.tick().await;
+            update().await;
         }
     });
     server
@@ -63,12 +63,12 @@ mod tests {
     const IN_TIME: Duration = Duration::from_secs(10);
 
     #[test]
-    fn what_is_described_can_be_read() {
+    fn the_reflection_descriptors_are_valid() {
         assert!(reflection().is_ok());
     }
 
     #[tokio::test]
-    async fn it_serves_while_there_is_a_leader() {
+    async fn the_status_is_serving_while_there_is_a_leader() {
         let (sender, led) = watch::channel(false);
         let mut client = HealthClient::new(health(move || *led.borrow()));
         let request = Request::new(HealthCheckRequest { service: SERVICE_NAME.to_owned() });

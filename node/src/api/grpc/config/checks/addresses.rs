@@ -22,7 +22,9 @@ pub(crate) fn refuse(config: &Config, state: &State) -> Option<String> {
 /// Like [`refuse`], for members whose address is a host name. The names are resolved only if the
 /// configuration adds a VIP.
 pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<String> {
-    for member in state.members.values().filter(|one| one.address.parse::<SocketAddr>().is_err()) {
+    for member in
+        state.members.values().filter(|member| member.address.parse::<SocketAddr>().is_err())
+    {
         let (homes, before) = (config.homes(), state.config.homes());
         config
             .instances
@@ -30,7 +32,7 @@ pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<Str
             .flat_map(Instance::vips)
             .find(|vip| before.of(vip.address).is_none())?;
         let resolved = tokio::time::timeout(RESOLVED_WITHIN, lookup_host(&member.address)).await;
-        for address in resolved.into_iter().flatten().flatten().map(|one| one.ip()) {
+        for address in resolved.into_iter().flatten().flatten().map(|socket| socket.ip()) {
             if let Some(instance) = homes.of(address) {
                 return Some(taken(address, instance, &member.name));
             }
@@ -103,7 +105,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_address_that_peers_use_is_no_vip() {
+    fn a_members_address_is_refused_as_a_vip() {
         let refused = |vip, address| refuse(&config(vip), &state(address));
         let why = refused("192.0.2.12/32", "192.0.2.12:7400").expect("a refusal");
         assert!(why.contains("instance web") && why.contains("reach ds2"), "{why}");
@@ -116,7 +118,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn nor_is_the_address_that_a_members_name_stands_for() {
+    async fn a_members_resolved_host_name_is_refused_as_a_vip() {
         let (mut config, state) = (config("192.0.2.12/32"), state("localhost:7400"));
         assert_eq!(refuse_by_name(&config, &state).await, None);
         config.instances.get_mut("web").unwrap().virtual_ipaddress[0].address =
@@ -125,7 +127,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn another_address_of_a_machine_is_warned_of() {
+    fn a_machines_other_address_causes_a_warning() {
         let report = Eligibility {
             own_addresses: [IpAddr::from([192, 0, 2, 12])].into(),
             ..Eligibility::default()

@@ -25,7 +25,7 @@ pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
     let without = state.members.iter().find(|(node, member)| {
         let report = reports.get(**node);
         member.role == Role::Director
-            && report.is_some_and(|one| one.eligibility.ipvs == Some(false))
+            && report.is_some_and(|report| report.eligibility.ipvs == Some(false))
     });
     let (_, member) = without?;
     Some(match what_nftables_lacks(config) {
@@ -39,7 +39,7 @@ pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
 
 fn what_nftables_lacks(config: &Config) -> Option<String> {
     let faults = document::check_backend(config, Dataplane::Nftables);
-    let mut errors = faults.into_iter().filter(|one| one.is_error()).map(|one| one.message);
+    let mut errors = faults.into_iter().filter(|fault| fault.is_error()).map(|fault| fault.message);
     let mut lines: Vec<_> = errors.by_ref().take(LISTED).collect();
     lines.extend(errors.next().map(|_| "and more".to_owned()));
     (!lines.is_empty()).then(|| lines.join("\n"))

@@ -12,10 +12,10 @@ pub(crate) fn warn<'a>(
     report: impl Fn(NodeId) -> Option<&'a Eligibility>,
 ) -> Vec<String> {
     let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
-    let heard: Vec<_> = directors
+    let reported: Vec<_> = directors
         .filter_map(|(node, member)| Some((member.name.as_str(), &report(*node)?.interfaces_up)))
         .collect();
-    missing_interfaces(config, &heard)
+    missing_interfaces(config, &reported)
 }
 
 /// Refuses a shared instance that no director could serve. A shared VIP needs an interface without
@@ -28,11 +28,12 @@ pub(crate) fn refuse_shared<'a>(
     let directors = || state.members.iter().filter(|(_, member)| member.role == Role::Director);
     let why = |(name, instance): (&String, &Instance)| {
         // Every director has `lo`, so an empty list means an older version that omits this field.
-        let knows = |one: &&Eligibility| !one.without_neighbours.is_empty();
-        let wires = directors()
-            .map(|(node, member)| wire_of(instance, &member.name, report(*node).filter(knows)?));
-        let wire = *wires.collect::<Option<Vec<_>>>()?.first()?;
-        Some(format!("{name} is shared, but {}", Bar::Neighbours(wire.to_owned())))
+        let has_field = |eligibility: &&Eligibility| !eligibility.without_neighbours.is_empty();
+        let interfaces = directors().map(|(node, member)| {
+            wire_of(instance, &member.name, report(*node).filter(has_field)?)
+        });
+        let interface = *interfaces.collect::<Option<Vec<_>>>()?.first()?;
+        Some(format!("{name} is shared, but {}", Bar::Neighbours(interface.to_owned())))
     };
-    config.instances.iter().filter(|(_, one)| one.shared).find_map(why)
+    config.instances.iter().filter(|(_, instance)| instance.shared).find_map(why)
 }
