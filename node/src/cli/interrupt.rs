@@ -33,7 +33,12 @@ async fn before_signal<T>(
 ) -> T {
     let signals = SigSet::from(signal);
     let pending = SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC);
-    let Some(pending) = pending.ok().and_then(|fd| AsyncFd::new(fd).ok()) else {
+    #[expect(
+        deprecated,
+        reason = "the replacement is unsafe; this is sound because a `SignalFd` owns its descriptor"
+    )]
+    let pending = pending.ok().and_then(|fd| AsyncFd::new(fd).ok());
+    let Some(pending) = pending else {
         return work.await;
     };
     // Blocking and unblocking fail only for invalid arguments.

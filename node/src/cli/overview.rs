@@ -280,7 +280,8 @@ mod tests {
     fn a_real_server_is_shown_with_its_override_and_disagreeing_directors() {
         let real = |address: &str, setting: Value, down: Value, up: Value| {
             json!({"address": address, "forward": "DR", "weight": 1, "state": "up",
-                   "active": 0, "inactive": null, "override": setting, "down_for": down, "up_for": up})
+                   "active": 0, "inactive": null, "override": setting,
+                   "down_for": down, "up_for": up})
         };
         let refused = json!([{"director": "ds1", "why": "refused"}]);
         let real_servers = [

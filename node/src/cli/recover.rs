@@ -171,9 +171,10 @@ fn explain_place(listen: &str, state: &State) {
         let all: Vec<_> =
             state.members.values().map(|member| format!("{}=HOST:PORT", member.name)).collect();
         out::note(&format!(
-            "This machine does not have its listen address {missing}. Pass --listen HOST:PORT to set \
-             a new address.\nIf the other members still exist and only their addresses changed, \
-             keep the cluster instead: run `leasehold recover --address {}` on each member.",
+            "This machine does not have its listen address {missing}. Pass --listen HOST:PORT to \
+             set a new address.\nIf the other members still exist and only their addresses \
+             changed, keep the cluster instead: run `leasehold recover --address {}` on each \
+             member.",
             all.join(" ")
         ));
     }
