@@ -329,8 +329,11 @@ impl One {
         let ((service, _), real, _) = &self.place;
         match outcome {
             Outcome::Passed(Effect::None) if changed => tracing::info!("{real} of {service} is up"),
-            Outcome::Passed(effect) if changed => {
-                tracing::info!("{real} of {service} is up: {effect:?}");
+            Outcome::Passed(Effect::Set(weight)) if changed => {
+                tracing::info!("{real} of {service} is up, with weight {weight}");
+            }
+            Outcome::Passed(Effect::Add(delta)) if changed => {
+                tracing::info!("{real} of {service} is up, with its weight adjusted by {delta:+}");
             }
             Outcome::Failed(why) if changed => {
                 tracing::warn!("{real} of {service} is down: {why}");

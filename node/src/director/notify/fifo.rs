@@ -399,8 +399,9 @@ impl Fifo {
             self.restarts = 0;
         }
         let pause = RESTART.delay(self.restarts);
+        let ended = ended.map_or_else(|| "ended".to_owned(), |ended| ended.to_string());
         tracing::warn!(
-            "{}_script ended ({ended:?}); restarting it in {:?}",
+            "{}_script {ended}; restarting it in {:?}",
             self.settings.which.name(),
             pause
         );
